@@ -11,6 +11,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any
 
+from ...kv.client.follow_up import follow_up, is_complete
 from ...kv.client.outcomes import Failed, Ok, Outcome, Unknown
 from ...kv.commands import decode, encode, is_write
 from ...kv.commands.command import Key, Rejected, Value
@@ -214,7 +215,18 @@ class ClientCalls:
                 return
             value = tuple(rest)
         expected = past.read(operation)
+        if is_watch and (value[0] < revision or value[3]):
+            expected = self._first_events(past, command, *value[::3])
         assert value == expected, f"read: expected {expected} at revision {revision}, got {value}"
+
+    def _first_events(self, past: Model, watch: Changes, revision: int, offset: int) -> object:
+        """Return what a watch response must contain if it ends at this revision and offset."""
+        assert (revision, offset) > (watch.after, watch.offset), f"read: no progress in {watch}"
+        self._stats["revisions split between responses"] += offset > 0
+        _, rows, previous, _ = past.read(encode(watch))
+        later = past.read(encode(watch._replace(after=revision, offset=offset)))[1]
+        count = len(rows) - len(later)
+        return revision, rows[:count], previous[:count], offset
 
     def check_linearizable(self) -> None:
         """Check that the outcomes that clients observed are linearizable."""
@@ -245,7 +257,22 @@ class ClientCalls:
         executed = call.executed
         assert executed is not None, f"outcome: succeeded, but was never executed: {call}"
         result = executed.revision if executed.value is None else executed.value
+        if not is_complete(call.operation, result):
+            self._stats["transactions completed by follow-up reads"] += 1
+            result = self._with_follow_up_reads(call.operation, result)
         assert outcome.value == result, f"result: expected {result}, got {outcome.value}: {call}"
+
+    def _with_follow_up_reads(self, operation: Operation, result: object) -> object:
+        """Complete a transaction's result from the model, which never discards history."""
+        reads, value = follow_up(operation, result), None
+        try:
+            while True:
+                read: Any = reads.send(value)
+                past = self.model.at(read.revision + bool(read.offset))
+                past.enforces_retention = False
+                value = past.read(encode(read))
+        except StopIteration as stop:
+            return stop.value
 
     def _next_time(self) -> int:
         self._time += 1

@@ -1,6 +1,7 @@
 """One simulation of whole nodes and their clerks, determined entirely by its seed."""
 
 from collections import Counter
+from contextlib import nullcontext
 from random import Random
 
 from ...messages.peer import SYSTEM_REGION
@@ -9,6 +10,7 @@ from ..transcript import TICK, Transcript
 from .clerks import Workload
 from .cluster import NodeCluster
 from .healing import NodeHealing
+from .limits import tiny_limits
 from .nemesis import NodeNemesis
 from .operator import Operator
 from .swarm import draw_nodes
@@ -49,6 +51,10 @@ class NodeSimulation:
         Raises:
             AssertionError: An invariant was violated.
         """
+        with tiny_limits() if self.plan.tiny_limits else nullcontext():
+            return self._run()
+
+    def _run(self) -> Counter[str]:
         self.timeline.stats["seeds with two regions"] += len(self.plan.regions) > 1
         for workload in self.workloads.values():
             workload.start()

@@ -14,7 +14,7 @@ import msgpack
 from ...messages.history import Record
 from ...messages.meta import DATABASES, DEFAULT_SPACE
 from ...messages.peer import Membership, Snapshot
-from ...storage.mvcc.database import DictDatabase, LongKeys
+from ...storage.mvcc.database import Database, DictDatabase, LongKeys
 from ...storage.mvcc.keyspace import Keyspace
 from ...storage.mvcc.keyspaces import Keyspaces, Verifier, flush
 from ...storage.mvcc.table import SegmentLimit, Table
@@ -54,20 +54,10 @@ class StateDisk:
         self.has_space = True  # not counting the emergency reserve
 
     def corrupt_value(self, key: bytes) -> bool:
-        """Change a stored value as a bug would: its checksum and summary stay consistent.
-
-        Returns False if the key is not on disk.
-        """
+        """Change a stored value with `alter_value`. Return False if the key is not on disk."""
         database = self.durable.database(DEFAULT_SPACE.database)
-        tables = Tables(database, self.layout)
-        head = tables.head(tables.live, key)
-        if head is None:
+        if not alter_value(database, self.layout, key):
             return False
-        (version,) = tables.versions([head[POSITION]])
-        value = Keyspace(database, self.layout).get(key) or b""
-        changed = (*version[:VALUE], value + b"?", *version[VALUE + 1 :])
-        versions = Table(LongKeys(database), b"v", self.layout.segment, set())
-        versions.put([head[POSITION]], [msgpack.packb(changed)])
         rows = {**self.durable.rows, DEFAULT_SPACE.database: database.rows}
         self.durable = self.durable._replace(rows=rows)
         return True
@@ -181,6 +171,23 @@ class SimulatedStore:
         self._visible, self._frozen = self._disk.durable, None
         self.has_garbage = False
         self.keyspaces = Keyspaces(self._visible.database, self._disk.layout)
+
+
+def alter_value(database: Database, layout: Layout, key: bytes) -> bool:
+    """Change a stored value as a bug would: its checksum and summary stay consistent.
+
+    Returns False if the key does not exist.
+    """
+    tables = Tables(database, layout)
+    head = tables.head(tables.live, key)
+    if head is None:
+        return False
+    (version,) = tables.versions([head[POSITION]])
+    value = Keyspace(database, layout).get(key) or b""
+    changed = (*version[:VALUE], value + b"?", *version[VALUE + 1 :])
+    versions = Table(LongKeys(database), b"v", layout.segment, set())
+    versions.put([head[POSITION]], [msgpack.packb(changed)])
+    return True
 
 
 def as_bytes(durable: Durable) -> bytes:

@@ -72,6 +72,7 @@ class NodePlan(NamedTuple):
     duplicate: float  # chance that a client frame is duplicated
     history_ms: int
     slice_steps: int  # the work per turn; small values pause commands after every chunk
+    tiny_limits: bool  # shrink pages, results and entries (limits.py)
     bootstrap_fault_ticks: int  # mean interval between faults of bootstrapping nodes; 0 for none
     quotas: Quotas = NO_QUOTAS  # of the nodes with odd numbers, so that the configurations differ
 
@@ -136,5 +137,6 @@ def _draw_plan(random: Random) -> NodePlan:
         duplicate=choice((0.0, 0.0, 0.0, 0.1)),
         history_ms=choice((10, 200, 600_000)),
         slice_steps=choice((20, 100, 5_000, 5_000)),
+        tiny_limits=random.random() < 0.3,
         bootstrap_fault_ticks=choice((0, 0, 0, 5, 20)),
     )

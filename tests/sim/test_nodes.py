@@ -20,8 +20,10 @@ from kvorum.kv.server.flush import FlushPolicy
 from kvorum.kv.server.server import Server
 from kvorum.kv.state.hash import HashChain
 from kvorum.kv.state.machine import StateMachine
+from kvorum.kv.state.txn import SpaceReader
 from kvorum.messages.client import ReadRequest, WriteResponse
 from kvorum.messages.hello import MemberStage
+from kvorum.messages.history import LATEST
 from kvorum.messages.peer import SYSTEM_REGION, AppendEntries
 from kvorum.raft.core import Action, Change, propose_membership
 from kvorum.raft.state.record import RaftConfig
@@ -118,7 +120,7 @@ def test_detects_a_session_that_does_not_deduplicate(monkeypatch):
 
 def test_detects_a_retry_that_returns_the_current_revision(monkeypatch):
     def write_as_of_now(machine, request, budget):
-        response = write(machine, request, budget)
+        response = yield from write(machine, request, budget)
         if isinstance(response, WriteResponse) and response.batches:
             *earlier, last = response.batches
             return response._replace(batches=(*earlier, last._replace(revision=machine.revision)))
@@ -134,7 +136,7 @@ def test_detects_a_retry_that_returns_the_current_revision(monkeypatch):
 def test_detects_reads_that_do_not_wait_for_their_index(monkeypatch):
     """The bug shows mainly on followers, so the simulation needs many read-only clients."""
     serve = ReadQueue.serve
-    monkeypatch.setattr(ReadQueue, "serve", lambda reads, _, execute: serve(reads, 2**63, execute))
+    monkeypatch.setattr(ReadQueue, "serve", lambda reads, _, *rest: serve(reads, 2**63, *rest))
     override(
         monkeypatch,
         {"voters": 3},
@@ -190,7 +192,7 @@ def test_detects_a_lost_flush(monkeypatch):
 
 
 def test_detects_corruption_that_is_never_scrubbed(monkeypatch):
-    monkeypatch.setattr(HashChain, "scrub", lambda *_: None)
+    monkeypatch.setattr(HashChain, "scrub", lambda *_: iter(()))
 
     assert_detected("liveness: no detection of the corruption")
 
@@ -217,9 +219,15 @@ def test_detects_a_watch_that_repeats_events(monkeypatch):
 
 
 def test_detects_keys_that_never_expire(monkeypatch):
-    monkeypatch.setattr(StateMachine, "_expire_keys", lambda *_: None)
+    monkeypatch.setattr(StateMachine, "_expire_keys", lambda *_: iter(()))
 
     assert_detected("state:|result:")
+
+
+def test_detects_a_reader_that_sees_an_uncommitted_revision(monkeypatch):
+    monkeypatch.setattr(SpaceReader, "_current", lambda _: LATEST)
+
+    assert_detected("atomicity")
 
 
 # Injected bugs that only two regions can reveal
@@ -380,7 +388,7 @@ def test_crash_between_flush_and_release_loses_nothing():
     store = SimulatedStore(disk)
     store.keyspaces[0].put(2, b"key", b"value")
     position = disk.durable.snapshot._replace(last_included_index=7)
-    store.freeze(b"meta", position, revision=2, compacted={0: 0})
+    store.freeze(b"meta", position, {0: 0})
     store.flush()
 
     assert store.applied_index == 0
@@ -403,6 +411,9 @@ def test_a_few_seeds_exercise_every_feature():
         "reads cancelled",
         "corrupt states detected",
         "snapshots installed",
+        "pauses inside a transaction",
+        "revisions split between responses",
+        "transactions completed by follow-up reads",
     }
     for seed in range(30):
         outcome = runner.run_seed(seed, Transcript(), NodeSimulation)

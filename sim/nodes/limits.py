@@ -1,0 +1,31 @@
+"""Shrinks the limits that decide how results and entries are split.
+
+These are constants rather than settings, because all replicas must agree on them. A simulation has
+only a few small keys, and would never reach their real values.
+"""
+
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
+from types import ModuleType
+
+from ...kv.commands import scan, transaction, watch
+from ...kv.state import leases, machine
+
+TINY_LIMITS: dict[ModuleType, dict[str, int]] = {
+    transaction: {"RESULT_BYTES_MAX": 150, "SMALL_RESULT_BYTES": 8},
+    scan: {"PAGE_KEYS": 1, "SORTED_KEYS_MAX": 1},
+    watch: {"PAGE_EVENTS": 1},
+    machine: {"SESSION_STEPS_MAX": 3, "ENTRY_STEPS_MAX": 5},
+    leases: {"UNSAVED_RENEWALS_MAX": 0},
+}
+
+
+@contextmanager
+def tiny_limits() -> Iterator[None]:
+    """Replace the constants with TINY_LIMITS for the duration of a `with` block."""
+    with ExitStack() as stack:
+        for module, limits in TINY_LIMITS.items():
+            for name, value in limits.items():
+                stack.callback(setattr, module, name, getattr(module, name))
+                setattr(module, name, value)
+        yield
