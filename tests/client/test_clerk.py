@@ -342,8 +342,8 @@ def test_errors_name_the_limit_that_was_exceeded(clerk):
     for _ in range(2):
         with pytest.raises(TooLarge, match=r"value is too large; the limit is 1572864 bytes"):
             clerk.put("k", bytes(1_700_000))
-        with pytest.raises(TooLarge, match=r"key is too large; the limit is 500 bytes"):
-            clerk.get(bytes(501))
+        with pytest.raises(TooLarge, match=r"key is too large; the limit is 16384 bytes"):
+            clerk.get(bytes(16_385))
         clerk.get("k")
     with pytest.raises(
         TooLarge, match=r"transaction is too large; the limit is \d+ bytes and 1024 operations"
@@ -351,9 +351,11 @@ def test_errors_name_the_limit_that_was_exceeded(clerk):
         clerk.txn(then=[op.put("k", bytes(1_000_000))] * 3)
     with pytest.raises(TooLarge, match=r"value is too large; the limit is 1572864 bytes"):
         clerk.txn(then=[op.txn(then=[op.put("k", bytes(1_572_865))])])
-    clerk.put("long", bytes(262_145))
-    with pytest.raises(TooLarge, match=r"result is too large; the limit is 262144 bytes"):
-        clerk.delete("long", previous=True)
+    clerk.create_space("no-history", history=0)
+    clerk.space("no-history").put("long", bytes(524_289))
+    with pytest.raises(TooLarge, match=r"result is too large; the limit is 524288 bytes"):
+        clerk.space("no-history").delete("long", previous=True)
+    clerk.drop_space("no-history")
     with pytest.raises(ValueError, match="must not be empty"):
         clerk.put("", "v")
     with pytest.raises(TypeError, match="bytes or str, not int"):
@@ -530,7 +532,7 @@ def test_renewing_too_many_leases_names_the_right_limit(clerk):
 def test_too_large_names_an_oversized_number_or_compare_key(clerk):
     with pytest.raises(TooLarge, match=f"the number is .* the limit is {2**63 - 1}"):
         clerk.increment("k", 2**63)
-    for request in (op.create("k" * 501, ""), op.txn([op.exists("k" * 501)])):
+    for request in (op.create("k" * 16_385, ""), op.txn([op.exists("k" * 16_385)])):
         with pytest.raises(TooLarge, match="the key is"):
             clerk.call(request)
 

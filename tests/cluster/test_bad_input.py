@@ -272,7 +272,7 @@ def test_excess_writes_are_refused_with_bounded_memory(make_cluster):
 
 LARGE = WriteRequest(1, 1 << 40, 1, ((PUT, b"key", bytes(100_000), None),))
 FLOODS: dict[str, ClientRequest] = {
-    "tiny": ReadRequest(1, LINEARIZABLE, ((GET, b"key", 0, None),)),
+    "tiny": ReadRequest(1, LINEARIZABLE, ((GET, b"key", 0, 0, None),)),
     "large": LARGE,
     "endless": LARGE,  # sent as frames of a single message
 }
@@ -309,11 +309,11 @@ def test_a_client_that_never_reads_costs_bounded_memory(make_cluster):
         stalled_clerk = RawClerk(node.endpoint, tiny_buffers=True)
         with stalled_clerk as stalled, RawClerk(node.endpoint, timeout_s=60) as probe:
             for number in range(100):
-                stalled.send(ReadRequest(number, LINEARIZABLE, ((GET, b"long", 0, None),) * 15))
+                stalled.send(ReadRequest(number, LINEARIZABLE, ((GET, b"long", 0, 0, None),) * 15))
             for _ in range(50):
                 assert isinstance(probe.hello(), Welcome)
                 peak = max(peak, resident_bytes(node.pid))
-            refusal = probe.call(ReadRequest(1, LINEARIZABLE, ((GET, b"long", 0, None),) * 100))
+            refusal = probe.call(ReadRequest(1, LINEARIZABLE, ((GET, b"long", 0, 0, None),) * 100))
             assert isinstance(refusal, ErrorResponse)
             assert refusal.code == ErrorCode.TOO_LARGE
         print(f"RSS {baseline >> 20} MiB, at most {peak >> 20} MiB for 1500 MiB of responses")

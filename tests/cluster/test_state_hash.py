@@ -4,13 +4,12 @@ import shutil
 
 import pytest
 
-from kvorum.messages.history import decode_record, encode_record
 from kvorum.messages.meta import DEFAULT_SPACE
+from kvorum.sim.nodes.store import alter_value
 from kvorum.storage.identity import Identity
 from kvorum.storage.lmdb_env import open_environment
-from kvorum.storage.mvcc.rows import RECORD
 from kvorum.storage.saved import read_header
-from kvorum.storage.state import StateStore
+from kvorum.storage.state import LAYOUT, LmdbDatabase, StateStore
 from tests.cluster.harness.clients import ACKNOWLEDGED, get, put
 from tests.cluster.harness.cluster import until
 
@@ -25,7 +24,7 @@ def test_a_node_with_diverged_state_stops(make_cluster):
     cluster.caught_up()
     victim, *others = cluster.ids
     cluster.stop(victim)  # a clean shutdown flushes all state to disk
-    corrupt_value(cluster, victim, b"cold", b"valuf")
+    corrupt_value(cluster, victim, b"cold")
     cluster.start(victim)
 
     until(lambda: write_and_check_exited(cluster, victim), what=f"node {victim} stops")
@@ -57,16 +56,13 @@ def write_and_check_exited(cluster, victim):
     return not cluster.nodes[victim].is_running()
 
 
-def corrupt_value(cluster, node_id, key, value):
-    """Overwrite a value in a stopped node's state, keeping the checksum valid."""
+def corrupt_value(cluster, node_id, key):
+    """Change a value in a stopped node's state, keeping the checksum valid."""
     identity = Identity(cluster.key.cluster, node_id)
     environment = open_environment(cluster.data(node_id) / "state", identity, must_exist=True)
     state = StateStore(environment)
     with state.disk.transaction() as txn:
         keys = state.slots[read_header(txn).slot][DEFAULT_SPACE.database]
-        raw = txn.get(RECORD + key, db=keys)
-        assert raw is not None
-        record = decode_record(key, raw)
-        txn.put(RECORD + key, encode_record(key, record._replace(value=value)), db=keys)
+        assert alter_value(LmdbDatabase(txn, keys), LAYOUT, key)
     state.close()
     environment.close()

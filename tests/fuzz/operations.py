@@ -33,8 +33,7 @@ from kvorum.messages.client import (
     WriteResponse,
 )
 from kvorum.messages.client_codec import decode_reply, encode
-from kvorum.messages.history import LATEST
-from tests.kv.conftest import NODE_INFO, Node
+from tests.kv.conftest import NODE_INFO, Node, rows_of
 
 T = TypeVar("T")
 
@@ -92,6 +91,7 @@ class AuthNode(Node):
             self.durable.flush()
             self.durable.release()
             self.region.machine = load_machine(StateMachine, self.durable, self.machine.applied)
+            self.region.applier.restart(self.machine)
 
     def handle(self, client: bytes, frame: bytes) -> list[Any]:
         """Handle a frame, check that Eve stayed within her permissions, and return the replies."""
@@ -115,7 +115,7 @@ class AuthNode(Node):
     def _protected_state(self) -> object:
         machine = self.machine
         keys = [
-            list(machine.keyspaces[space.database].scan(b"c", None, LATEST))
+            [row for row in rows_of(machine.keyspaces[space.database]) if row[0] >= b"c"]
             for space in machine.catalog.spaces.values()
         ]
         return keys, machine.catalog.spaces, machine.catalog.members, machine.compacted

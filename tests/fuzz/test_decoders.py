@@ -54,7 +54,6 @@ from kvorum.messages.client import BatchResult, Result, WriteRequest, WriteRespo
 from kvorum.messages.codec import CodecError, decode, decode_membership, encode, encode_membership
 from kvorum.messages.envelope import pack_messages, unpack_envelope, unpack_hello, unpack_messages
 from kvorum.messages.hello import MemberStage, PeerHello, decode_hello, encode_hello
-from kvorum.messages.history import CorruptRecord, Record, decode_record, encode_record
 from kvorum.messages.payload import (
     Payload,
     SessionWrite,
@@ -192,12 +191,7 @@ DECODERS = {
     ),
     "user": Decoder(decode_user, CODEC_ERRORS, encode_user(User("00", (b"1",), (b"role",)))),
     "role": Decoder(decode_role, CODEC_ERRORS, encode_role((Permission(1, None, b"a", b"b"),))),
-    "record": Decoder(
-        partial(decode_record, b"a"), (CorruptRecord,), encode_record(b"a", Record(1, 2, 3, b"v"))
-    ),
-    "log position": Decoder(
-        decode_position, (ValueError,), encode_position(position(5), 7, b"meta")
-    ),
+    "log position": Decoder(decode_position, (ValueError,), encode_position(position(5), b"meta")),
     "snapshot chunk": Decoder(
         _split, (SnapshotCorrupt,), struct.pack(">BHI", 0, 1, 2) + b"abc" + bytes(9)
     ),

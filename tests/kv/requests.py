@@ -3,6 +3,7 @@
 from collections.abc import Mapping
 from typing import TypeVar
 
+from kvorum.kv.client.follow_up import follow_up
 from kvorum.kv.client.op import Request, put
 from kvorum.kv.commands import encode, is_write
 from kvorum.kv.commands.command import Rejected
@@ -22,8 +23,13 @@ def do(model: Model, request: Request[T]) -> T:
         raw = revision if raw is None else raw
     else:
         raw = model.read(operation)
-    result: T = request.returns(raw)
-    return result
+    reads, value = follow_up(operation, raw), None
+    try:
+        while True:
+            value = model.read(encode(reads.send(value)))
+    except StopIteration as stop:
+        result: T = request.returns(stop.value)
+        return result
 
 
 def fill(model: Model, values: Mapping[str, str]) -> None:

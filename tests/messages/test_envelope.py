@@ -44,7 +44,7 @@ def test_no_messages_produce_no_frame():
 
 
 def test_many_or_large_messages_take_several_frames():
-    large = Entry(1, COMMAND, bytes(1_500_000))
+    large = Entry(1, COMMAND, bytes(FRAME_BYTES_MAX // 5))
     appends = [AppendEntries(0, 1, 2, 3, item, 1, 0, (large, large)) for item in range(8)]
     many = [HEARTBEAT] * (ENTRIES_MAX + 1)
 

@@ -17,16 +17,22 @@ FEATURE_LEVEL = 3
 PUT = (1, b"k", b"v")
 
 GOLDEN = [
-    (Payload(FEATURE_LEVEL, 0, 0, ()), "97030000 90 ce001c0000 c2 c2"),
+    (Payload(FEATURE_LEVEL, 0, 0, ()), "98030000 90 ce01000000 c2 c2 00"),
     (
         Payload(FEATURE_LEVEL, 60_000, 300, (SessionOpen(INTEGER_MAX, 9),)),
-        "9703cdea60cd012c 91 9301cf7fffffffffffffff09 ce001c0000 c2 c2",
+        "9803cdea60cd012c 91 9301cf7fffffffffffffff09 ce01000000 c2 c2 00",
     ),
     (
         Payload(
-            FEATURE_LEVEL, 5, 0, (SessionWrite(7, 2, 1, (PUT, (0,)), b"u"),), 9, is_over_quota=True
+            FEATURE_LEVEL,
+            5,
+            0,
+            (SessionWrite(7, 2, 1, (PUT, (0,)), b"u"),),
+            9,
+            is_over_quota=True,
+            lease_grace_ms=4,
         ),
-        "97030500 91 9602070201 92 9301c4016bc40176 9100 c40175 09 c3 c2",
+        "98030500 91 9602070201 92 9301c4016bc40176 9100 c40175 09 c3 c2 04",
     ),
 ]
 

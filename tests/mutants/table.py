@@ -1,6 +1,15 @@
 """The list of all mutants."""
 
-from tests.mutants import durability, elections, membership, reads, replication, snapshots, wire
+from tests.mutants import (
+    durability,
+    elections,
+    membership,
+    reads,
+    replication,
+    slices,
+    snapshots,
+    wire,
+)
 
 MUTANTS = (
     *durability.MUTANTS,
@@ -8,6 +17,7 @@ MUTANTS = (
     *replication.MUTANTS,
     *membership.MUTANTS,
     *reads.MUTANTS,
+    *slices.MUTANTS,
     *snapshots.MUTANTS,
     *wire.MUTANTS,
 )

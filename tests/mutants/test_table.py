@@ -10,6 +10,7 @@ REQUIRED_INVARIANTS = {
     *("durable vote", "durable log", "log matching", "monotonicity", "commit rule"),
     *("first commit", "stable leader", "one vote", "membership", "learners", "server IDs"),
     *("disruption", "disk stall", "transfer", "read IDs", "leases", "restart", "read index"),
+    *("atomicity", "lease grace"),
 }
 
 

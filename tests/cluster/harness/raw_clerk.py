@@ -119,7 +119,7 @@ class RawClerk:
         """Read keys from this node (a stale read by default). Return None on timeout."""
         request_id = self._next_request_id()
         reply = self.call(
-            ReadRequest(request_id, consistency, tuple((GET, key, 0, None) for key in keys))
+            ReadRequest(request_id, consistency, tuple((GET, key, 0, 0, None) for key in keys))
         )
         deadline = time.monotonic() + self._timeout_s
         while reply is not None and time.monotonic() < deadline:

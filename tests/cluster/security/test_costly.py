@@ -4,7 +4,6 @@ import msgpack
 import pytest
 
 from kvorum import Cluster, op
-from kvorum.kv.client.op import count_page
 from kvorum.kv.commands import encode
 from kvorum.kv.server.admission import SESSION_OPENS_MAX
 from kvorum.messages.client import (
@@ -21,7 +20,8 @@ from tests.cluster.harness.raw_clerk import APPEND, RawClerk
 
 TIMEOUT_S = 60.0
 LONG = b"1" * 2**20
-COUNT = count_page("key", "kez")
+COUNT = op.count("key")
+SORT = op.sort("key", by="version", limit=1)
 
 
 @pytest.fixture(scope="module")
@@ -78,7 +78,7 @@ def test_a_light_reader_overtakes_queued_expensive_reads(cluster, greedy):
     with cluster.clerk(TIMEOUT_S) as light_client:
         before = light_client.put("modest", "before")
         for number in range(200):
-            greedy.send(ReadRequest(number, STALE, (encode(COUNT.command),)))
+            greedy.send(ReadRequest(number, STALE, (encode(SORT.command),)))
         replies = [greedy.receive() for _ in range(10)]
         light_client.get("modest")
         light_client.put("modest", "meanwhile")

@@ -39,12 +39,13 @@ from kvorum.messages.local import (
     ReadIndexResponse,
     RoleChanged,
 )
-from kvorum.messages.meta import EXPIRATIONS_DATABASE
+from kvorum.messages.meta import INDEX_DATABASE
 from kvorum.messages.payload import Payload, encode_payload
 from kvorum.messages.peer import COMMAND, NOOP, SYSTEM_REGION, Entry, Membership, Snapshot
-from kvorum.sim.nodes.store import DictRows, SimulatedStore, StateDisk
+from kvorum.sim.nodes.store import SimulatedStore, StateDisk
+from kvorum.storage.mvcc.database import DictDatabase
 from kvorum.storage.mvcc.keyspace import Keyspace
-from tests.kv.conftest import FLUSH_LIMITS
+from tests.kv.conftest import FLUSH_LIMITS, LAYOUT
 
 KEYS = (b"x", b"y")
 NODES = (1, 2, 3)
@@ -70,12 +71,12 @@ class RecordingKeyspace(Keyspace):
     """An in-memory keyspace that records all appended values in order."""
 
     def __init__(self) -> None:
-        super().__init__(DictRows({}), 0)
+        super().__init__(DictDatabase(), LAYOUT)
         self.texts: list[bytes] = []
 
-    def append(self, revision: int, key: bytes, value: bytes) -> None:
-        self.texts.append(value)
-        super().append(revision, key, value)
+    def append(self, revision: int, key: bytes, suffix: bytes) -> None:
+        self.texts.append(suffix)
+        super().append(revision, key, suffix)
 
 
 class Proposal(NamedTuple):
@@ -88,7 +89,7 @@ class Proposal(NamedTuple):
 
 def _system_region(node: int, store: RecordingKeyspace) -> RegionSetup:
     keyspaces = cast(
-        "Keyspaces", OneSpace({0: store, EXPIRATIONS_DATABASE: Keyspace(DictRows({}), 0)})
+        "Keyspaces", OneSpace({0: store, INDEX_DATABASE: Keyspace(DictDatabase(), LAYOUT)})
     )
 
     def create_machine(_: Keyspaces, applied: Snapshot, meta: bytes) -> StateMachine:
@@ -281,6 +282,8 @@ class Simulation:
         """Return a key's value after the whole log has been applied."""
         for node in NODES:
             self.group.apply(node, len(self.group.log))
+            while self.group.servers[node].system.applier.has_work:
+                self.group.turn(node, int(self.now * 1000))
         values = {
             server.system.machine.keyspaces[0].get(key) for server in self.group.servers.values()
         }
@@ -348,7 +351,7 @@ def check(simulation: Simulation) -> None:
 def _value_read(result: Any) -> bytes:  # noqa: ANN401 - a value, or a page with one item or none
     """Extract the value from the result of a get or a scan."""
     if type(result) is tuple:
-        _, _, rows = result
+        rows = result[2]
         return rows[0][4] if rows else b""
     return result or b""
 

@@ -1,12 +1,9 @@
-"""Scans and counts that need several requests read a single revision."""
-
-from typing import Any
+"""A scan that needs several requests reads a single revision."""
 
 import pytest
 
-from kvorum import Clerk, op
+from kvorum import op
 from kvorum.kv.commands import scan
-from kvorum.sim.invariants import model
 from kvorum.sim.invariants.model import Model
 from tests.kv.requests import do, fill
 
@@ -15,8 +12,6 @@ from tests.kv.requests import do, fill
 def keys(monkeypatch) -> Model:
     """A store with five keys, and pages that hold two."""
     monkeypatch.setattr(scan, "PAGE_KEYS", 2)
-    monkeypatch.setattr(scan, "PAGE_STEPS", 2)
-    monkeypatch.setattr(model, "HISTORY_STEPS", 0, raising=False)
     store = Model()
     fill(store, dict.fromkeys("abcde", "1"))
     return store
@@ -41,19 +36,3 @@ def test_a_scan_sends_no_request_beyond_its_limit(keys):
     assert read_pages(keys, op.Paginator(limit=3)) == ["ab", "c"]
     assert read_pages(keys, op.Paginator("a", limit=5)) == ["a"]
     assert read_pages(keys, op.Paginator(limit=0)) == []
-
-
-def test_a_count_ignores_writes_between_its_requests(keys):
-    requests = []
-
-    class BusyTransport:
-        def call(self, request):
-            requests.append(request)
-            result = do(keys, request)
-            do(keys, op.put(f"x{len(requests)}", "new"))
-            return result
-
-    clerk: Any = Clerk("127.0.0.1:1")
-    clerk._transport = BusyTransport()
-
-    assert (clerk.count(start="b"), len(requests)) == (4, 2)

@@ -4,7 +4,7 @@ from random import Random
 
 import pytest
 
-from kvorum.kv.client.op import changes, count_page
+from kvorum.kv.client.op import changes, count
 from kvorum.kv.client.outcomes import NEVER, Failed, Ok
 from kvorum.kv.client.reads import ReadCall, ReadQueue
 from kvorum.kv.commands import encode
@@ -178,7 +178,7 @@ def test_the_counters_match_the_contents(seed):
 
 def test_a_heavy_read_is_sent_alone():
     reads = ReadQueue(10)
-    heavy = encode(count_page().command)
+    heavy = encode(count().command)
     for name, operation in enumerate([get(b"a"), heavy, heavy, get(b"b"), get(b"c")]):
         reads.submit(LINEARIZABLE, ReadCall(name, operation, 1.0))
 

@@ -14,6 +14,7 @@ FILTERS = {
     "max_create_revision": 7,
     "min_mod_revision": 8,
     "max_mod_revision": 9,
+    "offset": 4,
 }
 
 GOLDEN = [
@@ -38,21 +39,21 @@ GOLDEN = [
     (op.set_learner(4, "n", "c", "p"), (15, 4, b"n", b"c", b"p")),
     (
         op.txn([op.version("k") == 0], [op.put("k", "v")], [op.get("k")]),
-        (16, ((1, 0, b"k", b"k\0", 0, None),), ((1, b"k", b"v", None),), ((20, b"k", 0, None),)),
+        (16, ((1, 0, b"k", b"k\0", 0, None),), ((1, b"k", b"v", None),), ((20, b"k", 0, 0, None),)),
     ),
     (op.delete_range("a", "b"), (17, b"a", b"b", None)),
     (op.revoke(7), (18, 7)),
     (op.set_alarm(1, 4, active=True), (19, 1, 4, 1)),
-    (op.get("k", revision=5), (20, b"k", 5, None)),
-    (op.lookup("k", revision=5), (21, b"k", 5, None)),
+    (op.get("k", revision=5), (20, b"k", 5, 0, None)),
+    (op.lookup("k", revision=5), (21, b"k", 5, 0, None)),
     (
         op.page("a", "b", revision=5, limit=10, reverse=True, keys_only=True, **FILTERS),  # type: ignore[arg-type]
-        (22, b"a", b"b", 5, 10, 3, 6, 7, 8, 9, None),
+        (22, b"a", b"b", 5, 10, 3, 6, 7, 8, 9, 4, None),
     ),
-    (op.count_page("a", "b", revision=5), (23, b"a", b"b", 5, None)),
-    (op.changes("a", "b", 5, previous=True, puts=False), (24, b"a", b"b", 5, 3, None)),
+    (op.count(start="a", end="b", revision=5, offset=4), (23, b"a", b"b", 5, 4, None)),
+    (op.changes("a", "b", 5, previous=True, puts=False), (24, b"a", b"b", 5, 3, 0, None)),
     (op.spaces(), (25,)),
-    (op.time_to_live(7), (26, 7)),
+    (op.time_to_live(7), (26, 7, 1, 0, b"")),
     (op.leases(7), (27, 7)),
     (op.alarms(), (28,)),
     (op.expire("k", 8), (29, b"k", 8_000, None)),
@@ -61,7 +62,7 @@ GOLDEN = [
 ]
 """An example of every command. Logs on disk and clients in other languages rely on this format."""
 
-NOOP, PUT, GET = (0,), (1, b"k", b"v", None), (20, b"k", 0, None)
+NOOP, PUT, GET = (0,), (1, b"k", b"v", None), (20, b"k", 0, 0, None)
 DELETE_RANGE = (17, b"a", b"b", None)
 UNKNOWN = (126, b"k")
 
@@ -141,12 +142,13 @@ INVALID_READS = [
     PUT,
     DELETE_RANGE,
     (16, (), (GET,), ()),
-    (20, 5, 0, None),
-    (20, b"", 0, None),
-    (20, "k", 0, None),
-    (20, b"k", 0),
-    (20, b"k", 0, None, None),
-    (20, b"k", -1, None),
+    (20, 5, 0, 0, None),
+    (20, b"", 0, 0, None),
+    (20, "k", 0, 0, None),
+    (20, b"k", 0, 0),
+    (20, b"k", 0, 0, None, None),
+    (20, b"k", -1, 0, None),
+    (20, b"k", 1, -1, None),
     (22, b"", b"", 0, 5),
 ]
 
@@ -156,7 +158,7 @@ def test_invalid_read_is_rejected(operation):
     """A write that was accepted as a read would change only one replica."""
     validator = Validator(SizeLimits(), reads=True)
 
-    assert validator.first_too_large((GET, (21, b"k", 9, b"space"))) is None
+    assert validator.first_too_large((GET, (21, b"k", 9, 0, b"space"))) is None
     with pytest.raises(CodecError):
         validator.first_too_large((operation,))
 

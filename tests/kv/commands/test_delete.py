@@ -1,12 +1,6 @@
 """The Delete and DeleteRange commands."""
 
-import pytest
-
 from kvorum.kv.client.op import delete, delete_prefix, delete_range
-from kvorum.kv.commands import command
-from kvorum.kv.commands import delete as delete_module
-from kvorum.kv.commands.command import Rejected
-from kvorum.messages.errors import ErrorCode
 from tests.kv.requests import do, fill, values_of
 
 
@@ -42,27 +36,3 @@ def test_delete_of_an_empty_range_creates_no_revision(model):
 
     assert do(model, delete_prefix("b")) == 0
     assert model.revision == 2
-
-
-def test_range_over_the_limit_is_left_unchanged(model, monkeypatch):
-    monkeypatch.setattr(delete_module, "DELETED_KEYS_MAX", 2)
-    fill(model, {"a": "1", "b": "2", "c": "3"})
-
-    with pytest.raises(Rejected) as rejected:
-        do(model, delete_prefix(""))
-
-    assert (rejected.value.code, rejected.value.limit) == (ErrorCode.TOO_MANY_KEYS, 2)
-    assert values_of(model) == {b"a": b"1", b"b": b"2", b"c": b"3"}
-    assert do(model, delete_range("", "c")) == 2
-
-
-def test_large_values_count_as_several_keys(model, monkeypatch):
-    monkeypatch.setattr(command, "STEP_BYTES", 10)
-    monkeypatch.setattr(delete_module, "DELETED_KEYS_MAX", 4)
-    fill(model, {"a": "x" * 10, "b": "x" * 10, "c": ""})
-
-    with pytest.raises(Rejected) as rejected:
-        do(model, delete_prefix(""))
-
-    assert rejected.value.limit == 2
-    assert do(model, delete_range("", "c")) == 2

@@ -10,13 +10,13 @@ from kvorum.kv.client.op import (
     Page,
     Request,
     compact,
-    count_page,
+    count,
     delete,
     key_range,
     page,
     sort,
 )
-from kvorum.kv.commands import command, scan
+from kvorum.kv.commands import scan
 from kvorum.kv.commands.command import Rejected
 from kvorum.messages.errors import ErrorCode
 from tests.kv.requests import do, fill
@@ -103,11 +103,12 @@ def test_revision_filters_are_inclusive(model, filters, expected):
     assert b"".join(item.key for item in do(model, sort(**filters))).decode() == expected
 
 
-def test_page_ends_even_if_no_key_passes_the_filters(model, monkeypatch):
-    monkeypatch.setattr(scan, "PAGE_STEPS", 2)
-    fill(model, ABCD)
+def test_page_skips_any_number_of_keys_that_fail_the_filters(model, monkeypatch):
+    monkeypatch.setattr(scan, "PAGE_KEYS", 1)
+    fill(model, {"a": "", "b": "", "c": "", "d": ""})
 
-    assert do(model, page(min_create_revision=9)) == Page(5, [], (b"c", b""))
+    assert names(do(model, page(min_create_revision=5))) == "d"
+    assert do(model, page(min_create_revision=9)) == Page(5, [], None)
 
 
 ORDERS = [
@@ -119,26 +120,25 @@ ORDERS = [
 
 
 @pytest.mark.parametrize(("by", "order"), [*ORDERS, ("value", "adcb")])
-def test_sort_is_applied_before_the_limit_with_ties_broken_by_key(model, by, order):
+@pytest.mark.parametrize("bound", [None, "PAGE_KEYS", "SORTED_KEYS_MAX", "SORTED_BYTES_MAX"])
+def test_sort_is_applied_before_the_limit_with_ties_broken_by_key(
+    model, monkeypatch, by, order, bound
+):
+    """The result is the same if it exceeds one of the server's bounds, and the client sorts."""
+    if bound:
+        monkeypatch.setattr(scan, bound, 1)
     fill(model, {"c": "1", "a": "0", "d": "2", "b": "9"})
     fill(model, {"c": "3"})
 
     for reverse in (False, True):
         expected = order[::-1] if reverse else order
-        for limit in (0, 1, 3, 1_000):
+        for limit in (0, 1, 3, 1_001, None):
             result = do(model, sort(by=by, reverse=reverse, limit=limit))
             assert b"".join(item.key for item in result).decode() == expected[:limit]
     assert [item.value for item in do(model, sort(by="value", keys_only=True))] == [b""] * 4
 
 
-def test_range_too_large_to_sort_is_rejected_instead_of_truncated(model, monkeypatch):
-    fill(model, ABCD)
-    for name, value, limit in (("PAGE_STEPS", 3, 3), ("PAGE_BYTES", 3, 2)):
-        with monkeypatch.context() as patch:
-            patch.setattr(scan, name, value)
-            with pytest.raises(Rejected) as rejected:
-                do(model, sort())
-        assert (rejected.value.code, rejected.value.limit) == (ErrorCode.TOO_MANY_KEYS, limit)
+def test_unknown_sort_order_is_rejected():
     with pytest.raises(ValueError, match="one of key, create_revision, mod_revision"):
         sort(by="size")  # type: ignore[arg-type]
 
@@ -151,9 +151,9 @@ def test_range_can_be_read_at_an_earlier_revision(model):
     old = do(model, page(revision=3))
 
     assert (old.revision, names(old)) == (3, "ab")
-    assert [do(model, count_page(revision=at)).keys for at in (0, 1, 2, 3, 4)] == [2, 0, 1, 2, 1]
+    assert [do(model, count(revision=at)) for at in (0, 1, 2, 3, 4)] == [2, 0, 1, 2, 1]
     do(model, compact(4))
-    reads: list[Callable[..., Request[Any]]] = [page, count_page]
+    reads: list[Callable[..., Request[Any]]] = [page, count]
     for read in reads:
         for revision, code in ((3, ErrorCode.COMPACTED), (9, ErrorCode.FUTURE_REVISION)):
             with pytest.raises(Rejected) as rejected:
@@ -161,23 +161,12 @@ def test_range_can_be_read_at_an_earlier_revision(model):
             assert rejected.value.code == code
 
 
-def test_count_proceeds_in_pages(model, monkeypatch):
-    monkeypatch.setattr(scan, "PAGE_STEPS", 3)
-    fill(model, ABCD)
+def test_count_and_keys_only_are_not_limited_by_the_size_of_values(model, monkeypatch):
+    monkeypatch.setattr(scan, "PAGE_BYTES", 10)
+    fill(model, dict.fromkeys("abcd", "x" * 100))
 
-    assert do(model, count_page()) == (5, 3, (b"d", b""))
-    assert do(model, count_page("a", "d")) == (5, 3, None)
-
-
-def test_large_values_count_against_the_work_limit_but_each_page_makes_progress(model, monkeypatch):
-    monkeypatch.setattr(command, "STEP_BYTES", 10)
-    monkeypatch.setattr(scan, "PAGE_STEPS", 5)
-    fill(model, {"a": "x" * 20, "b": "x" * 10, "c": "x", "d": "x" * 100, "e": ""})
-
-    assert do(model, count_page()) == (6, 2, (b"c", b""))
-    assert do(model, count_page("d")) == (6, 1, (b"e", b""))
-    assert names(do(model, page(keys_only=True))) == "ab"
-    assert names(do(model, page("d", keys_only=True))) == "d"
+    assert (do(model, count()), do(model, count(start="a", end="d"))) == (4, 3)
+    assert names(do(model, page(keys_only=True))) == "abcd"
 
 
 @pytest.mark.parametrize(
@@ -193,8 +182,3 @@ def test_prefix_becomes_a_range(prefix, end):
 def test_prefix_and_bounds_are_mutually_exclusive():
     with pytest.raises(ValueError, match="not both"):
         key_range("a", "b", "")
-
-
-def test_sort_rejects_a_limit_above_one_page():
-    with pytest.raises(ValueError, match="at most 1,000"):
-        sort(limit=1_001)

@@ -11,19 +11,20 @@ from kvorum.kv.client.op import (
     append,
     compact,
     compare_and_set,
-    count_page,
+    count,
     create,
+    create_space,
     delete,
     delete_prefix,
-    delete_range,
     get,
+    in_space,
     increment,
     lookup,
     page,
     put,
     txn,
 )
-from kvorum.kv.commands import LIGHT_TXN_SIZE_MAX, Cost, command, cost_of, encode, transaction
+from kvorum.kv.commands import LIGHT_TXN_SIZE_MAX, Cost, cost_of, encode, transaction
 from kvorum.kv.commands.command import (
     NAME_BYTES_MAX,
     Rejected,
@@ -122,35 +123,6 @@ def test_unchanged_rejects_compacted_and_future_revisions(model):
         assert rejected.value.code == code
 
 
-ALL = Compare(VERSION, EQUAL, b"", b"", 1)
-WORK: dict[str, tuple[list[Compare], Requests]] = {
-    "compare of a large range": ([ALL], []),
-    "several range compares": ([ALL._replace(end=b"d")] * 2, []),
-    "unchanged compares": ([Compare(UNCHANGED, EQUAL, b"x", b"y", 5)] * 6, []),
-    "counts": ([], [count_page(end="d")] * 2),
-    "scans": ([], [page(end="d")] * 2),
-    "range deletes": ([], [delete_range("", "d"), delete_prefix("d")]),
-    "many commands": ([], [get("a")] * 6),
-    "nested commands": ([], [txn(then=[get("a")] * 2)] * 2),
-}
-
-
-@pytest.mark.parametrize("name", WORK)
-def test_transaction_over_the_work_limit_has_no_effect(model, monkeypatch, name):
-    monkeypatch.setattr(command, "STEPS_MAX", 5)
-    fill(model, {"a": "1", "b": "1", "c": "1", "d": "1"})
-    do(model, txn([ALL], [put("e", "1")]))  # exactly at the limit
-    fill(model, {"f": "1"})
-    before = values_of(model)
-    when, then = WORK[name]
-
-    with pytest.raises(Rejected) as rejected:
-        do(model, txn(when, then))
-
-    assert (rejected.value.code, rejected.value.limit) == (ErrorCode.TOO_MANY_KEYS, 5)
-    assert values_of(model) == before
-
-
 def test_failed_compare_runs_the_other_branch(model):
     fill(model, {"k": "1"})
     yes, no = (Compare(VALUE, EQUAL, b"k", b"k\0", value) for value in (b"1", b"2"))
@@ -176,12 +148,12 @@ def test_writes_share_one_revision_and_reads_create_none(model):
 
 def test_reads_see_earlier_writes_unless_they_name_a_revision(model):
     fill(model, {"a": "1"})
-    reads: Requests = [get("a"), get("a", revision=2), count_page(), page("b")]
+    reads: Requests = [get("a"), get("a", revision=2), count(), page("b")]
 
     result = do(model, txn(then=[put("a", "2"), put("b", "3"), *reads]))
 
-    new, old, count, scan = result.results[2:]
-    assert (new, old, count.keys) == (b"2", b"1", 2)
+    new, old, total, scan = result.results[2:]
+    assert (new, old, total) == (b"2", b"1", 2)
     assert [item.value for item in scan.items] == [b"3"]
 
 
@@ -210,16 +182,18 @@ def test_rejected_command_rolls_back_the_whole_transaction(model, is_nested):
     assert (model.revision, model.compacted) == (3, 0)
 
 
-def test_result_size_is_limited(model, monkeypatch):
+def test_large_results_are_limited_only_in_a_space_without_history(model, monkeypatch):
     monkeypatch.setattr(transaction, "RESULT_BYTES_MAX", 100)
-    fill(model, {"k": "x" * 60})
+    value = b"x" * 120
+    reads = txn(then=[put("k", value), get("k"), get("k"), put("k", "later")])
+    do(model, create_space("recent", history=0))
 
-    do(model, txn(then=[get("k")]))
+    assert do(model, reads).results == [3, value, value, 3]
     with pytest.raises(Rejected) as rejected:
-        do(model, txn(then=[put("l", "1"), get("k"), get("k")]))
+        do(model, in_space("recent", reads))
 
-    assert (rejected.value.code, rejected.value.limit) == (ErrorCode.TOO_LARGE, 100)
-    assert b"l" not in values_of(model)
+    assert (rejected.value.code, rejected.value.limit) == (ErrorCode.TOO_LARGE, 200)
+    assert do(model, in_space("recent", count())) == 0
 
 
 def test_create_and_compare_and_set(model):
@@ -261,7 +235,7 @@ INVALID: dict[str, Operation] = {
     "unknown opcode in the other branch": (TXN, (), (), ((126, b"k"),)),
     "command with an extra field": (TXN, (), ((*PUT, b""),), ()),
     "command with an empty key": (TXN, (), ((3, b"", None),), ()),
-    "watch": (TXN, (), ((24, b"a", b"b", 5, 0, None),), ()),
+    "watch": (TXN, (), ((24, b"a", b"b", 5, 0, 0, None),), ()),
     "nested too deeply": nested(NESTING_MAX),
     "compare that is not an array": (TXN, (5,), (), ()),
     "compare with missing fields": (TXN, (COMPARE[:4],), (), ()),
@@ -290,7 +264,7 @@ def test_invalid_transaction_is_rejected_before_it_reaches_the_log(name):
 
 
 ONE_KEY = (VERSION, EQUAL, b"k", b"k\0", 0, None)
-GET = (20, b"k", 0, None)
+GET = (20, b"k", 0, 0, None)
 
 COSTS = {
     "single-key writes": (Cost.LIGHT, (ONE_KEY,), (PUT,), (PUT,)),
@@ -333,7 +307,7 @@ def test_size_limits_apply_inside_a_transaction(name):
 def test_accepted_transaction_fits_into_one_request():
     puts = [put(f"{number}", bytes(VALUE_BYTES_LIMIT // 2)) for number in range(4)]
     validator = Validator(SizeLimits())
-    txns = [encode(txn(then=puts[:count]).command) for count in (2, 3)]
+    txns = [encode(txn(then=puts[:length]).command) for length in (2, 3)]
 
     indexes = [validator.first_too_large((operation,)) for operation in txns]
 
@@ -354,7 +328,7 @@ def test_maximum_nesting_is_accepted():
 
 
 def test_transactions_built_by_op_are_valid():
-    inner = txn([Compare(*COMPARE)], [put("k", "v"), get("k")], [page(), count_page()])
+    inner = txn([Compare(*COMPARE)], [put("k", "v"), get("k")], [page(), count()])
 
     operation = encode(txn(then=[inner, create("k", "v")]).command)
 

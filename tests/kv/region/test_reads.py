@@ -63,9 +63,8 @@ def test_a_greedy_reader_does_not_starve_the_others():
 
 
 def test_expensive_reads_end_the_turn_and_are_limited_per_client(monkeypatch):
-    monkeypatch.setattr(reads, "STEPS_MAX", 1)
     monkeypatch.setattr(reads, "POSTPONED_PER_CLIENT_MAX", 2)
-    follower = Node(FOLLOWER, LIMITS._replace(reads_max=9))
+    follower = Node(FOLLOWER, LIMITS._replace(reads_max=9, slice_steps=1))
     follower.store.put(1, b"long", bytes(2 * STEP_BYTES))
     long = get(1, b"long", consistency=STALE)
 

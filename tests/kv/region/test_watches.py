@@ -8,7 +8,7 @@ from kvorum.kv.client.op import (
     Request,
     Text,
     changes,
-    count_page,
+    count,
     create_space,
     delete,
     drop_space,
@@ -32,7 +32,7 @@ from kvorum.messages.local import RoleChanged
 from kvorum.messages.peer import SYSTEM_REGION
 from tests.kv.conftest import FOLLOWER, Node, get, refusals
 
-COUNT = encode(count_page().command)
+COUNT = encode(count().command)
 
 
 class Writer:
@@ -64,7 +64,7 @@ def poll(
 
 def keys_of(replies):
     """Return (client, key) for each event in the responses."""
-    return sorted((client, row[1]) for client, reply in replies for row in reply.values[0][2])
+    return sorted((client, row[0]) for client, reply in replies for row in reply.values[0][2])
 
 
 def test_a_poll_waits_until_its_range_changes(node, writer):
@@ -97,7 +97,7 @@ def test_past_events_are_returned_immediately(node, writer):
     ((client, response),) = node.send(b"late", poll(7, after=2))
 
     assert (client, response.request_id, response.revision) == (b"late", 7, 3)
-    assert response.values == ((ErrorCode.OK, 3, ((3, b"a", (2, 3, 2, b"2", 0), None),)),)
+    assert response.values == ((ErrorCode.OK, 3, ((b"a", 2, 3, 2, b"2", 0),), (), 0),)
 
 
 def test_a_filtered_event_does_not_end_the_poll(node, writer):
@@ -116,7 +116,7 @@ def test_an_idle_poll_is_advanced_when_its_revision_is_compacted(node, writer):
 
     node.machine.compact(node.machine.revision, keep_events=False)
 
-    no_events = ((ErrorCode.OK, node.machine.revision, ()),)
+    no_events = ((ErrorCode.OK, node.machine.revision, (), (), 0),)
     assert [(client, reply.values) for client, reply in node.turn()] == [
         (b"quiet", no_events),
         (b"filtered", no_events),
@@ -130,7 +130,7 @@ def test_a_poll_times_out_with_an_empty_response(node):
 
     node.now_ms += 1
 
-    assert node.turn() == [(b"clerk", ReadResponse(1, 1, 0, ((ErrorCode.OK, 1, ()),)))]
+    assert node.turn() == [(b"clerk", ReadResponse(1, 1, 0, ((ErrorCode.OK, 1, (), (), 0),)))]
     assert node.turn() == []
 
 
@@ -181,7 +181,7 @@ def test_polls_continue_after_a_snapshot_is_installed(node, writer):
     behind.server.system.machine = node.machine
 
     result = {client: reply.values[0][2] for client, reply in behind.turn()}
-    revisions = {client: [row[0] for row in rows] for client, rows in result.items()}
+    revisions = {client: [row[2] for row in rows] for client, rows in result.items()}
     assert revisions == {b"early": [2, 3], b"late": [3]}
 
 

@@ -73,7 +73,7 @@ def test_unauthenticated_requests_are_refused_except_for_status(node):
         assert (response.code, response.number) == (ErrorCode.PERMISSION_DENIED, 5)
     assert node.send(OTHER, StatusRequest(6)) == []  # it waits for Raft's log status
     assert node.send(ANN, get(7, b"k", consistency=STALE)) == [
-        (ANN, ReadResponse(7, 5, 0, (None,)))
+        (ANN, ReadResponse(7, 1, 0, (None,)))
     ]
 
 
@@ -82,7 +82,7 @@ def test_the_operator_may_do_everything(node):
 
     change(node, 1, 5, op.in_space(USERS, op.delete(AUTH_ENABLED)), OTHER)
 
-    response = ReadResponse(1, 6, 0, (None,))
+    response = ReadResponse(1, 1, 0, (None,))
     assert node.send(b"anybody", get(1, b"k", consistency=STALE)) == [(b"anybody", response)]
 
 
@@ -92,7 +92,7 @@ def test_the_operator_may_log_in_as_any_existing_user(node):
         (OTHER, LoginResponse(1, "ann", ""))
     ]
     assert node.send(OTHER, get(7, b"k", consistency=STALE)) == [
-        (OTHER, ReadResponse(7, 5, 0, (None,)))
+        (OTHER, ReadResponse(7, 1, 0, (None,)))
     ]
     ((_, response),) = node.send(ANN, Login(1, "nobody", OPERATOR_SECRET.hex()))
     assert response.code == ErrorCode.INVALID_CREDENTIALS

@@ -56,7 +56,7 @@ class Harness:
 
     def install(self, index):
         """Install a snapshot on disk, as the StateWriter would."""
-        self.disk.install(Durable(Snapshot(index, 3, MEMBERS), 1, b"", installed=True, rows={}))
+        self.disk.install(Durable(Snapshot(index, 3, MEMBERS), b"", installed=True, rows={}))
 
 
 @pytest.fixture
@@ -112,7 +112,7 @@ def test_a_failed_flush_is_merged_back_and_retried_later(harness):
     harness.store.keyspaces[0].put(2, b"a", b"1")
     harness.commit(through=1)
     harness.reach_flush_age()
-    harness.store.keyspaces[0].put(3, b"a", None)
+    harness.store.keyspaces[0].delete(3, b"a")
     harness.store.keyspaces[0].put(4, b"b", b"2")
     harness.commit(through=2)
 

@@ -22,10 +22,9 @@ from kvorum.kv.commands import COMMANDS, FEATURE_LEVEL
 from kvorum.kv.commands import encode as encode_operation
 from kvorum.kv.commands.command import Key, Value
 from kvorum.kv.commands.put import Append
+from kvorum.kv.region.applier import APPLIED_REPORT_BYTES, APPLIED_REPORT_MS
 from kvorum.kv.region.proposals import BATCH_MS_MAX
 from kvorum.kv.region.region import (
-    APPLIED_REPORT_BYTES,
-    APPLIED_REPORT_MS,
     PARKED_MAX,
     PARKED_MS_MAX,
     PAUSE_MS,

@@ -10,7 +10,9 @@ from hypothesis import strategies as st
 from kvorum.kv.auth import Guard
 from kvorum.kv.client import op
 from kvorum.kv.client.op import Request
+from kvorum.kv.commands import encode
 from kvorum.kv.state.leases import ALLOCATED_ID_MAX
+from kvorum.kv.state.machine import StateMachine
 from kvorum.messages.access import (
     ADMIN,
     AUTH_ENABLED,
@@ -28,7 +30,7 @@ from kvorum.messages.access import (
 from kvorum.messages.client import ErrorResponse
 from kvorum.messages.errors import ErrorCode
 from tests.kv.conftest import values_of
-from tests.kv.state.conftest import apply, write
+from tests.kv.state.conftest import apply, read, write
 
 ROLES = {
     b"reader": (Permission(READ, b"", b"a", b"b"),),
@@ -154,7 +156,59 @@ def test_revoking_a_lease_requires_write_permission_for_all_its_keys(cluster):
     assert cluster.run(b"rita", op.revoke(5)) == [DENIED]
     cluster.run(OPERATOR, op.put("c/l", "", lease=5))
     assert cluster.run(b"both", op.revoke(5)) == [DENIED]
-    assert cluster.run(b"both", op.keep_alive(5)) == [ErrorCode.OK]
+    cluster.run(OPERATOR, op.delete("c/l"))
+    assert cluster.run(b"both", op.revoke(5)) == [ErrorCode.OK]
+
+
+@pytest.mark.parametrize("request_", [op.keep_alive(5), op.revoke(5)], ids=["renew", "revoke"])
+@pytest.mark.parametrize("user", [b"rita", b"ada", OPERATOR])
+def test_only_its_owner_or_an_administrator_controls_an_empty_lease(cluster, request_, user):
+    cluster.run(b"rita", op.grant(60, lease=5))
+    machine = cluster.machine
+    cluster.machine = StateMachine(machine.keyspaces, machine.applied, machine.meta())
+
+    assert cluster.run(b"both", request_) == [DENIED]
+    assert cluster.run(user, request_) == [ErrorCode.OK]
+
+
+def test_an_owner_can_revoke_a_lease_with_keys_that_it_may_not_write(cluster):
+    cluster.run(b"rita", op.grant(60, lease=5))
+    cluster.run(OPERATOR, op.put("c/l", "", lease=5))
+
+    assert cluster.run(b"rita", op.revoke(5)) == [ErrorCode.OK]
+    assert b"c/l" not in values_of(cluster.machine.keyspaces[0])
+
+
+def test_a_denied_revocation_restores_the_keys_that_it_had_deleted(cluster):
+    puts = [op.put(f"a/l{number}", "", lease=5) for number in range(600)]
+    cluster.run(OPERATOR, op.grant(60, lease=5), *puts, op.put("c/l", "", lease=5))
+    before = values_of(cluster.machine.keyspaces[0])
+
+    assert cluster.run(b"both", op.revoke(5)) == [DENIED]
+
+    assert values_of(cluster.machine.keyspaces[0]) == before
+    assert cluster.run(OPERATOR, op.revoke(5)) == [ErrorCode.OK]
+    assert len(values_of(cluster.machine.keyspaces[0])) == 2
+
+
+def test_anyone_can_renew_a_lease_that_was_granted_without_a_login(cluster):
+    cluster.run(OPERATOR, op.in_space(USERS, op.delete(AUTH_ENABLED)))
+    cluster.run(None, op.grant(60, lease=5))
+    cluster.run(OPERATOR, op.in_space(USERS, op.put(AUTH_ENABLED, "")))
+
+    assert cluster.run(b"rita", op.keep_alive(5), op.revoke(5)) == [ErrorCode.OK] * 2
+
+
+def test_the_users_space_has_its_own_revisions(cluster):
+    machine = cluster.machine
+    keys, users = machine.revision, machine.users_revision
+    user, key = op.in_space(USERS, op.put("x", "1")), op.put("x", "1")
+
+    cluster.run(OPERATOR, user, user, op.txn(then=[user, key]), op.compact(keys + 1))
+
+    assert (machine.revision, machine.users_revision) == (keys + 1, users + 3)
+    lookup = op.in_space(USERS, op.lookup("x", revision=users + 2))
+    assert read(machine, encode(lookup.command))[:3] == (users + 1, users + 2, 2)
 
 
 def test_users_cannot_attach_keys_to_another_users_lease(cluster):
@@ -172,7 +226,8 @@ def test_chosen_lease_ids_never_collide_with_allocated_ones(cluster):
 
     cluster.run(b"walt", op.grant(60), op.revoke(ALLOCATED_ID_MAX), op.grant(60), op.grant(60))
 
-    assert sorted(lease - ALLOCATED_ID_MAX for lease in cluster.machine.leases) == [-1, 1, 2, 3]
+    leases = read(cluster.machine, encode(op.leases().command))
+    assert [lease - ALLOCATED_ID_MAX for lease in leases] == [-1, 1, 2, 3]
 
 
 @pytest.mark.parametrize("damaged", [USER_PREFIX + b"ada", ROLE_PREFIX + b"admin"])

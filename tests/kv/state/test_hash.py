@@ -50,7 +50,7 @@ class Replica:
         machine = self.machine
         if machine.applied_index > self.store.applied_index:
             meta, position = machine.meta(), machine.applied
-            self.store.freeze(meta, position, machine.revision, machine.retention_by_database())
+            self.store.freeze(meta, position, machine.retention_by_database())
             self.store.flush()
             self.store.release()
 

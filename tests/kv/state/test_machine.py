@@ -2,14 +2,13 @@
 
 from random import Random
 
-import msgpack
 import pytest
 
 from kvorum.kv.client.op import (
     Paginator,
     Request,
     compact,
-    count_page,
+    count,
     increment,
     page,
     remove_member,
@@ -28,7 +27,6 @@ from kvorum.kv.commands.scan import Scan
 from kvorum.kv.commands.spaces import CreateSpace, DropSpace
 from kvorum.kv.commands.transaction import Transaction
 from kvorum.kv.commands.ttl import Expire
-from kvorum.kv.state import txn as txn_module
 from kvorum.kv.state.machine import StateMachine
 from kvorum.messages.client import (
     VALUE_BYTES_LIMIT,
@@ -49,7 +47,8 @@ from kvorum.messages.payload import (
     encode_payload,
 )
 from kvorum.messages.peer import COMMAND, MEMBERSHIP, NOOP, Entry, Membership, Snapshot
-from tests.kv.conftest import make_keyspaces, values_of
+from kvorum.sim.nodes.store import TINY_LAYOUT
+from tests.kv.conftest import make_keyspaces, rows_of, values_of
 from tests.kv.state.conftest import FAR_FUTURE, INITIAL, append, apply, execute, put, read, write
 
 LONGEST = bytes(VALUE_BYTES_LIMIT)
@@ -257,7 +256,7 @@ def test_a_rejected_transaction_has_no_effect_of_any_kind(machine):
         machine, PutWithOptions(key, value, 2, 0, 0), PutWithOptions(Key(b"t"), value, 0, 900, 0)
     )
     apply(machine, elapsed_ms=10)
-    before, keys_before = decode_meta(machine.meta()), list(machine.keyspaces[0].scan(b"", None))
+    before, keys_before = decode_meta(machine.meta()), rows_of(machine.keyspaces[0])
     effects = (
         *(Grant(0, 5), Renew((1,)), Revoke(2), PutWithOptions(Key(b"new"), value, 1, 0, 0)),
         *(Expire(Key(b"t"), 1), CreateSpace(Name(b"new"), 9, 9), DropSpace(name), Compact(2)),
@@ -268,8 +267,10 @@ def test_a_rejected_transaction_has_no_effect_of_any_kind(machine):
 
     assert rejected.code == ErrorCode.NOT_A_NUMBER
     after = decode_meta(machine.meta())
-    assert after._replace(state_hash=before.state_hash, sessions=before.sessions) == before
-    assert list(machine.keyspaces[0].scan(b"", None)) == keys_before
+    # The earliest deadline is only a lower bound, so a rollback need not restore it.
+    changed = {"state_hash", "sessions", "earliest_deadline_ms"}
+    assert after._replace(**{field: getattr(before, field) for field in changed}) == before
+    assert rows_of(machine.keyspaces[0]) == keys_before
 
 
 def test_a_space_id_is_never_reused(machine):
@@ -330,20 +331,21 @@ def rejection(machine, operation):
 @pytest.mark.parametrize("seed", range(20))
 def test_a_restored_machine_behaves_like_one_that_never_stopped(seed):
     random = Random(seed)
-    stores = [make_keyspaces({b"full": LONGEST}) for _ in range(2)]
+    stores = [make_keyspaces({b"full": bytes(100)}) for _ in range(2)]
     steady, moved = (StateMachine(store, INITIAL, b"") for store in stores)
     for _ in range(60):
         if random.random() < 0.2:
             moved = StateMachine(stores[1], moved.applied, moved.meta())
         requests = [random_request(random) for _ in range(random.randint(0, 3))]
         elapsed_ms = random.choice([0, 5, 60_000, 1_800_000])
-        responses = [apply(each, *requests, elapsed_ms=elapsed_ms) for each in (steady, moved)]
+        entry = Entry(1, COMMAND, encode_payload(Payload(1, elapsed_ms, 0, tuple(requests), 100)))
+        responses = [each.apply(each.applied_index + 1, entry) for each in (steady, moved)]
         assert responses[0] == responses[1]
 
-    assert list(stores[0][0].scan(b"", None)) == list(stores[1][0].scan(b"", None))
+    assert rows_of(stores[0][0]) == rows_of(stores[1][0])
     assert steady.meta() == moved.meta()
     assert steady.sessions.result_bytes == moved.sessions.result_bytes
-    assert msgpack.unpackb(moved.meta())[:2] == [FEATURE_LEVEL, moved.revision]
+    assert decode_meta(moved.meta())[:2] == (FEATURE_LEVEL, (moved.revision, 1, 1))
 
 
 def random_request(random):
@@ -361,10 +363,9 @@ def random_request(random):
 
 
 @pytest.mark.parametrize("reverse", [False, True])
-def test_a_historical_scan_ends_its_page_after_skipping_many_newer_keys(
-    machine, monkeypatch, reverse
-):
-    monkeypatch.setattr(txn_module, "SKIPPED_KEYS_MAX", 3)
+def test_a_historical_scan_skips_any_number_of_newer_keys(reverse):
+    machine = StateMachine(make_keyspaces(layout=TINY_LAYOUT), INITIAL, b"")
+    apply(machine, SessionOpen(7, FAR_FUTURE))
     apply(machine, write(1, *(put(b"", bytes([key])) for key in b"azbcdefgh")))
     pages, keys = Paginator(revision=3, reverse=reverse), []
 
@@ -372,8 +373,8 @@ def test_a_historical_scan_ends_its_page_after_skipping_many_newer_keys(
         response = request.returns(read(machine, encode(request.command)))
         keys.append([item.key for item in pages.take(response)])
 
-    assert keys == [[b"a"], [], [b"z"]][:: -1 if reverse else 1]
-    assert read(machine, encode(count_page(revision=3).command)) == (3, b"e", 1)
+    assert keys == [[b"a", b"z"][:: -1 if reverse else 1]]
+    assert read(machine, encode(count(revision=3).command)) == (3, 2)
     whole = transaction(then=[page(revision=3)])
-    (written,) = apply(machine, write(10, whole.command, acknowledged_below=10))
-    assert whole.returns(written.batches[0].results[0].value).results[0].rest is None
+    (written,) = execute(machine, whole.command)
+    assert whole.returns(written.value).results[0].rest is None

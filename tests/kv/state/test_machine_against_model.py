@@ -10,48 +10,42 @@ from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, precondition, rule
 
-from kvorum.kv.commands import FEATURE_LEVEL, decode, delete, is_write, scan, transaction, watch
-from kvorum.kv.commands import command as definition
-from kvorum.kv.commands.command import Rejected, View
+from kvorum.kv.client.follow_up import follow_up
+from kvorum.kv.commands import FEATURE_LEVEL, decode, encode, is_write, scan, transaction, watch
+from kvorum.kv.commands import leases as lease_commands
+from kvorum.kv.commands.command import Rejected, View, complete, execute
 from kvorum.kv.commands.validate import SizeLimits, Validator
 from kvorum.kv.state import hash as hash_chain
-from kvorum.kv.state import leases, machine, system, txn
+from kvorum.kv.state import leases, machine, system
 from kvorum.kv.state.machine import Response, StateMachine
 from kvorum.messages.client import Operation, Result, WriteResponse
 from kvorum.messages.errors import ErrorCode
+from kvorum.messages.meta import INDEX_DATABASE
 from kvorum.messages.payload import Payload, SessionOpen, SessionWrite, encode_payload
 from kvorum.messages.peer import COMMAND, NOOP, Entry, Membership, Snapshot
 from kvorum.sim.invariants import model
 from kvorum.sim.invariants.model import Model
+from kvorum.sim.nodes.store import TINY_LAYOUT
+from kvorum.storage import state
 from kvorum.storage.lmdb_env import open_environment
 from kvorum.storage.snapshot import SnapshotWriter
 from kvorum.storage.state import StateStore
-from tests.kv.conftest import make_keyspaces
+from tests.kv.conftest import make_keyspaces, rows_of
 from tests.storage.conftest import fast_tmp_root
 from tests.storage.fakes import IDENTITY
-from tests.storage.mvcc.test_keyspace import SMALL
 from tests.storage.test_snapshot import read, stage
 
-LEASE_LIMITS = {"LEASES_MAX": 2, "KEYS_MAX": 2}
-HISTORY_LIMITS = {"HISTORY_STEPS": 1, "CHANGES_MAX": 8, "CHANGES_PER_STEP": 2, "STEP_BYTES": 2}
-
-BOUNDS = SMALL | {
-    definition: {"STEP_BYTES": 2, "STEPS_MAX": 12},
+BOUNDS = {
+    state: {"LAYOUT": TINY_LAYOUT},
     machine: {"EXPIRED_KEYS_MAX": 2},
     system: {"SPACES_MAX": 3},
-    # The model has no flushes, so work that depends on them must not end pages sooner.
-    txn: LEASE_LIMITS | HISTORY_LIMITS | {"FLUSHED_EVENT_STEPS": 0, "SKIPPED_KEY_STEPS": 0},
-    leases: {"KEYS_MAX": 2, "PRUNE_INTERVAL_MS": 5},
-    model: LEASE_LIMITS
-    | HISTORY_LIMITS
-    | {"PRUNE_INTERVAL_MS": 5, "SPACES_MAX": 3, "EXPIRED_KEYS_MAX": 2},
-    hash_chain: {"SCRUB_KEYS": 3, "SCRUB_INTERVAL_MS": 1},
-    scan: {"PAGE_KEYS": 3, "PAGE_BYTES": 6, "PAGE_STEPS": 4},
-    delete: {"DELETED_KEYS_MAX": 4},
-    watch: {"PAGE_EVENTS": 2, "PAGE_BYTES": 5, "PAGE_STEPS": 4, "REVISION_BYTES_MAX": 9},
-    transaction: {
-        "RESULT_BYTES_MAX": 150,
-    },
+    leases: {"UNSAVED_RENEWALS_MAX": 1},
+    lease_commands: {"PAGE_KEYS": 1},
+    model: {"SPACES_MAX": 3, "EXPIRED_KEYS_MAX": 2},
+    hash_chain: {"SCRUB_KEYS": 3, "CHANGES_PER_SLICE": 2},
+    scan: {"PAGE_KEYS": 3, "PAGE_BYTES": 6, "SORTED_KEYS_MAX": 2},
+    watch: {"PAGE_EVENTS": 2, "PAGE_BYTES": 5, "PAGE_STEPS": 50},
+    transaction: {"RESULT_BYTES_MAX": 150},
 }
 """Limits so low that a few keys reach them."""
 
@@ -59,12 +53,13 @@ INITIAL_SNAPSHOT = Snapshot(0, 0, Membership((1, 2, 3)))
 SESSION = 7
 FAR_FUTURE = 10**9
 
-a_key = st.sampled_from([b"a", b"a\0", b"aa", b"b", b"ba", b"c", b"\xff", b"\xff\xff"])
+a_key = st.sampled_from([b"a", b"a\0", b"aa", b"b", b"ba", b"c", b"\xff", b"\xff\xff", b"b" * 500])
 a_bound = st.just(b"") | a_key
 a_name = st.sampled_from([b"", b"one", b"two", b"three"])
 a_space = st.none() | st.none() | st.none() | a_name
 in_space = st.tuples(a_space)
 a_lease = st.integers(0, 3)
+an_offset = st.sampled_from([0, 0, 1, 2])
 a_time = st.integers(0, 9)
 a_value = st.sampled_from([b"", b"1", b"-22", b"x"])
 a_range = st.tuples(a_bound, a_bound) | a_key.map(lambda key: (key, key + b"\0"))
@@ -97,10 +92,10 @@ def a_read(compacted: int, revision: int) -> st.SearchStrategy[Operation]:
     filters = st.tuples(*[st.just(0) | st.just(0) | st.integers(0, revision)] * 4)
     options = st.integers(0, 3) | st.integers(0, 127)
     return (
-        an_array(20, a_key, read_revision, a_space)
-        | an_array(21, a_key, read_revision, a_space)
+        an_array(20, a_key, read_revision, an_offset, a_space)
+        | an_array(21, a_key, read_revision, an_offset, a_space)
         | an_array(25)
-        | an_array(26, a_lease)
+        | an_array(26, a_lease, st.just(1), st.just(0), st.just(b""))
         | an_array(27, a_lease)
         | an_array(28)
         | an_array(30, a_key, a_space)
@@ -110,16 +105,16 @@ def a_read(compacted: int, revision: int) -> st.SearchStrategy[Operation]:
             a_range,
             st.tuples(read_revision, st.integers(0, 5), options),
             filters,
-            in_space,
+            st.tuples(an_offset, a_space),
         )
-        | flat(an_array(23), a_range, st.tuples(read_revision), in_space)
+        | flat(an_array(23), a_range, st.tuples(read_revision, an_offset, a_space))
     )
 
 
 @cache
 def a_read_of_changes(compacted: int, revision: int) -> st.SearchStrategy[Operation]:
     after = a_revision(compacted, revision)
-    return flat(an_array(24), a_range, st.tuples(after, one_of(0, 1, 3, 5), a_space))
+    return flat(an_array(24), a_range, st.tuples(after, one_of(0, 1, 3, 5), an_offset, a_space))
 
 
 @cache
@@ -189,7 +184,7 @@ class AgainstModel(RuleBasedStateMachine):
         self.generation = 0
         self.model = Model()
         self.validator = Validator(SizeLimits())
-        self.steady = StateMachine(make_keyspaces(), INITIAL_SNAPSHOT, b"")
+        self.steady = StateMachine(make_keyspaces(), INITIAL_SNAPSHOT, b"", scrub_interval_ms=5)
         self.log: list[Entry] = []
         self.responses: list[list[Response]] = []
         self.sequence = 0
@@ -211,7 +206,7 @@ class AgainstModel(RuleBasedStateMachine):
         """Load the state from disk and replay the rest of the log."""
         index, meta = self.state.load()
         base = self.state.last_included if index else INITIAL_SNAPSHOT
-        self.machine = StateMachine(self.state.keyspaces, base, meta)
+        self.machine = StateMachine(self.state.keyspaces, base, meta, scrub_interval_ms=5)
         for position in range(index, len(self.log)):
             assert self.machine.apply(position + 1, self.log[position]) == self.responses[position]
 
@@ -284,7 +279,7 @@ class AgainstModel(RuleBasedStateMachine):
         machine = self.machine
         if machine.applied_index > self.state.applied_index:
             position, oldest = machine.applied, machine.retention_by_database()
-            self.state.freeze(machine.meta(), position, machine.revision, oldest)
+            self.state.freeze(machine.meta(), position, oldest)
 
     @rule()
     def flush(self) -> None:
@@ -329,11 +324,12 @@ class AgainstModel(RuleBasedStateMachine):
     def states_are_equal(self) -> None:
         for replica in (self.machine, self.steady):
             assert list(replica.catalog.spaces) == list(self.model.contents.spaces)
+            index_rows = rows_of(replica.keyspaces[INDEX_DATABASE])
             assert replica.catalog.alarms == self.model.alarms
-            assert len(replica.expirations) == len(self.model.deadlines())
+            assert len(index_rows) == len(self.model.expiries()) + len(self.model.contents.leases)
             assert replica.catalog.members == self.model.contents.members
             for space in replica.catalog.spaces.values():
-                records = list(replica.keyspaces[space.database].scan(b"", None, 2**63 - 1))
+                records = [(row[0], row[1:]) for row in rows_of(replica.keyspaces[space.database])]
                 assert records == sorted(self.model.contents.states[space.id].items())
             actual = (replica.revision, replica.compacted)
             assert actual == (self.model.revision, self.model.compacted)
@@ -346,8 +342,17 @@ class AgainstModel(RuleBasedStateMachine):
 
 
 def read_result(view: View, operation: Operation) -> object:
+    """Execute a read and its follow-up reads. A watch continues until it has caught up."""
     try:
-        return decode(operation).apply(view)
+        reads, value = follow_up(operation, complete(execute(decode(operation), view))), None
+        while True:
+            value = complete(execute(reads.send(value), view))
+    except StopIteration as stop:
+        command, result = decode(operation), stop.value
+        if isinstance(command, watch.Changes) and result[0] < view.revision:
+            later: Any = read_result(view, encode(command._replace(after=result[0], offset=0)))
+            return later[0], result[1] + later[1], result[2] + later[2], 0
+        return result
     except Rejected as rejected:
         return "rejected", rejected.code, rejected.limit
 

@@ -166,19 +166,18 @@ def test_an_empty_request_acknowledges_results(machine):
 
 
 def test_sessions_share_the_work_budget_of_an_entry(machine, monkeypatch):
+    """Once it is used up, heavy operations wait, and light ones get the same budget again."""
     monkeypatch.setattr(machine_module, "SESSION_STEPS_MAX", 2)
     monkeypatch.setattr(machine_module, "ENTRY_STEPS_MAX", 4)
-    apply(machine, SessionOpen(8, FAR_FUTURE), SessionOpen(9, FAR_FUTURE))
-    two_steps = op.keep_alive(1, 2).command
+    apply(machine, *(SessionOpen(session, FAR_FUTURE) for session in range(8, 13)))
+    two_steps, heavy = op.keep_alive(1, 2).command, op.delete_prefix("k").command
     requests = [
-        write(sequence, two_steps, session=session_id)
-        for session_id, sequence in ((7, 1), (7, 2), (8, 1), (9, 1))
+        *(write(1, two_steps), write(2, two_steps), write(1, two_steps, session=8)),
+        write(1, heavy, session=9),
+        *(write(1, two_steps, session=session) for session in (10, 11, 12)),
     ]
 
-    assert list(map(type, apply(machine, *requests))) == [
-        WriteResponse,
-        ErrorResponse,
-        WriteResponse,
-        ErrorResponse,
-    ]
-    assert list(map(type, apply(machine, *requests))) == [WriteResponse] * 4
+    refused = [each.session for each in apply(machine, *requests) if type(each) is ErrorResponse]
+
+    assert refused == [7, 9, 12]
+    assert list(map(type, apply(machine, *requests))) == [WriteResponse] * len(requests)

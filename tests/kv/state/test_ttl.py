@@ -14,9 +14,9 @@ from kvorum.kv.commands.spaces import CreateSpace, DropSpace
 from kvorum.kv.commands.transaction import LEASE, Compare, Transaction
 from kvorum.kv.commands.ttl import Expire, Ttl
 from kvorum.kv.commands.watch import Changes
-from kvorum.kv.state.leases import EXPIRED_KEYS_MAX
-from kvorum.kv.state.machine import StateMachine
+from kvorum.kv.state.machine import EXPIRED_KEYS_MAX, StateMachine
 from kvorum.messages.client import KEY_BYTES_LIMIT
+from kvorum.messages.meta import INDEX_DATABASE
 from kvorum.messages.payload import SessionOpen
 from kvorum.messages.peer import NOOP, Entry
 from kvorum.storage.lmdb_env import open_environment
@@ -32,6 +32,10 @@ def put_with_ttl(ttl_ms: int, key: bytes = KEY, space: Name | None = None) -> Pu
     return PutWithOptions(Key(key), Value(b"1"), 0, ttl_ms, 0, space)
 
 
+def deadline_count(machine):
+    return sum(key.startswith(b"t") for key in values_of(machine.keyspaces[INDEX_DATABASE]))
+
+
 def ttl(machine):
     return read(machine, encode(Ttl(KEY)))
 
@@ -39,16 +43,16 @@ def ttl(machine):
 def test_a_key_expires_after_its_ttl_and_watchers_see_the_deletion(machine):
     key = bytes(KEY_BYTES_LIMIT)
     (written,) = execute(machine, put_with_ttl(100, key))
-    assert machine.next_timeout_ms == 101
+    assert machine.next_timeout_ms() == 101
 
     apply(machine, elapsed_ms=100)
     assert values_of(machine.keyspaces[0]) == {key: b"1"}
     apply(machine, elapsed_ms=1)
 
     assert values_of(machine.keyspaces[0]) == {}
-    _, events = read(machine, encode(Changes(Bound(b""), Bound(b""), written.revision, 0)))
-    assert events == ((written.revision + 1, key, None, None),)
-    assert (len(machine.leases), len(machine.expirations)) == (0, 0)
+    _, events, _, _ = read(machine, encode(Changes(Bound(b""), Bound(b""), written.revision, 0)))
+    assert events == ((key, 0, written.revision + 1, 0, b"", 0),)
+    assert (len(machine.leases), deadline_count(machine)) == (0, 0)
 
 
 def test_an_election_does_not_reset_a_ttl(machine):
@@ -80,7 +84,7 @@ def test_a_later_write_keeps_replaces_or_clears_the_ttl(machine, command, expect
     execute(machine, command, elapsed_ms=10)
 
     assert ttl(machine) == expected_ms
-    assert len(machine.expirations) == (expected_ms is not None)
+    assert deadline_count(machine) == (expected_ms is not None)
 
 
 def test_increment_sets_the_ttl_of_a_new_key(machine):
@@ -111,7 +115,7 @@ def test_a_dropped_space_does_not_expire_the_keys_of_its_successor(machine):
     apply(machine, elapsed_ms=101)
 
     assert read(machine, encode(Ttl(KEY, name))) == 399
-    assert len(machine.expirations) == 1
+    assert deadline_count(machine) == 1
 
 
 def test_expiry_keeps_up_with_entries_that_add_more_than_one_slice(machine):
@@ -120,7 +124,7 @@ def test_expiry_keeps_up_with_entries_that_add_more_than_one_slice(machine):
         puts = [put_with_ttl(1, b"%d/%d" % (batch, number)) for number in range(count)]
         execute(machine, *puts, elapsed_ms=2)
 
-    assert len(machine.expirations) == count
+    assert deadline_count(machine) == count
 
 
 def test_deadlines_live_on_disk_and_expire_in_slices_after_a_restart(tmp_path):
@@ -132,13 +136,13 @@ def test_deadlines_live_on_disk_and_expire_in_slices_after_a_restart(tmp_path):
             execute(machine, *(put_with_ttl(100, b"%d" % number) for number in range(count)))
             assert len(machine.meta()) < 200
             retention = machine.retention_by_database()
-            state.freeze(machine.meta(), machine.applied, machine.revision, retention)
+            state.freeze(machine.meta(), machine.applied, retention)
             state.flush()
         with closing(StateStore(environment)) as state:
             machine = StateMachine(state.keyspaces, state.last_included, state.load()[1])
             remaining = []
             for elapsed_ms in (101, 0, 0):
-                assert machine.next_timeout_ms == elapsed_ms
+                assert machine.next_timeout_ms() == elapsed_ms
                 apply(machine, elapsed_ms=elapsed_ms)
                 remaining.append(len(values_of(state.keyspaces[0])))
 

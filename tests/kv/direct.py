@@ -1,0 +1,128 @@
+"""Routers connected directly to one in-memory server that pauses after every chunk of work."""
+
+from collections.abc import Callable
+from dataclasses import dataclass
+from random import Random
+from typing import Any, TypeVar
+
+from kvorum.client.errors import make_error
+from kvorum.kv.client import op
+from kvorum.kv.client.op import Request
+from kvorum.kv.client.outcomes import NEVER, Ok, Outcome
+from kvorum.kv.client.reads import ReadCall
+from kvorum.kv.client.router import Router
+from kvorum.kv.commands import encode as encode_command
+from kvorum.kv.commands.validate import SizeLimits
+from kvorum.messages.client import ClientRequest
+from kvorum.messages.client_codec import decode_reply, encode
+from kvorum.messages.local import Committed, Proposed, StateFlushed
+from kvorum.messages.peer import COMMAND, SYSTEM_REGION, Entry
+from kvorum.sim.nodes.store import TINY_LAYOUT, StateDisk
+from tests.kv.conftest import LIMITS, NODE_INFO, Node
+
+T = TypeVar("T")
+
+SERVER = NODE_INFO.endpoints[1]
+TURNS_MAX = 20_000
+SLICED_LIMITS = LIMITS._replace(
+    key_bytes_max=16_384,
+    pending_bytes_max=2**24,
+    client_requests_max=100,
+    reads_max=100,
+    slice_steps=1,
+)
+
+
+@dataclass(eq=False)
+class Call:
+    """A submitted request, and its outcome once it has one."""
+
+    request: Request[Any]
+    outcome: Outcome | None = None
+    read: ReadCall | None = None
+
+    @property
+    def result(self) -> Any:  # noqa: ANN401 - any request's result
+        """What a clerk would return. It raises what a clerk would raise."""
+        assert self.outcome is not None
+        if not isinstance(self.outcome, Ok):
+            raise make_error(self.outcome, self.request.command, SizeLimits())
+        return self.request.returns(*self.outcome)
+
+
+class DirectCluster:
+    """A leader whose proposals commit at once, and any number of named clients.
+
+    Attributes:
+        log: The committed entries.
+        requests: Everything that the clients have sent.
+        turn_ms: How far the clock advances in each turn.
+    """
+
+    def __init__(self) -> None:
+        self.node = Node(limits=SLICED_LIMITS, disk=StateDisk(TINY_LAYOUT))
+        self.routers: dict[str, Router] = {}
+        self.log: list[Entry] = []
+        self.requests: list[ClientRequest] = []
+        self.turn_ms = 1
+
+    def submit(self, request: Request[Any], client: str = "main") -> Call:
+        """Submit a request without a timeout."""
+        if client not in self.routers:
+            self.routers[client] = Router([SERVER], Random(client), self.node.now_ms / 1000)
+        call, operation = Call(request), encode_command(request.command)
+        if request.consistency is None:
+            self.routers[client].write(call, operation, NEVER)
+        else:
+            call.read = ReadCall(call, operation, NEVER)
+            self.routers[client].read(request.consistency, call.read)
+        return call
+
+    def wait(self, call: Call) -> Any:  # noqa: ANN401 - any request's result
+        """Run until a call has completed, and return its result."""
+        self.run_until(lambda: call.outcome is not None)
+        return call.result
+
+    def call(self, request: Request[T], client: str = "main") -> T:
+        """Run a request to completion."""
+        result: T = self.wait(self.submit(request, client))
+        return result
+
+    def fill(self, count: int, value: str = "v", lease: int = 0) -> list[bytes]:
+        """Write the keys k000, k001 and so on in one revision, and return them."""
+        keys = [b"k%03d" % number for number in range(count)]
+        self.call(op.txn(then=[op.put(key, value, lease=lease) for key in keys]))
+        return keys
+
+    def flush(self) -> None:
+        """Start a flush unless one is in progress, and complete it."""
+        self.node.region.flush()
+        self.node.durable.flush()
+        self.node.server.on_state_writer(StateFlushed(SYSTEM_REGION))
+
+    def run_until(self, condition: Callable[[], object]) -> None:
+        for _ in range(TURNS_MAX):
+            if condition():
+                return
+            self.turn()
+        raise AssertionError("the condition was never met")
+
+    def turn(self) -> None:
+        """Give each client and then the server one turn."""
+        node = self.node
+        node.now_ms += self.turn_ms
+        now = node.now_ms / 1000
+        for name, router in self.routers.items():
+            messages, completed = router.turn(now)
+            for call, outcome in completed:
+                call.outcome = outcome
+            for _, request in messages:
+                self.requests.append(request)
+                node.server.on_frame(name.encode(), encode(request))
+        while node.log:
+            proposal = node.log.pop(0)
+            self.log.append(Entry(node.term, COMMAND, proposal.payload))
+            node.server.on_raft(Proposed(SYSTEM_REGION, proposal.number, node.term, len(self.log)))
+            node.server.on_raft(Committed(SYSTEM_REGION, len(self.log), (self.log[-1],)))
+        for client, reply in node.confirm_reads(len(self.log)):
+            self.routers[client.decode()].on_reply(SERVER, decode_reply(encode(reply)), now)
