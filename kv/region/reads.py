@@ -56,6 +56,10 @@ SHARED_MS, SHARED_SLICES = 1_000, 5
 """For SHARED_MS after requests from two connections, reads get only 1/SHARED_SLICES of the usual
 work per turn. A request takes several turns, and would otherwise wait for a full slice in each."""
 
+REST_MS_MAX = 50
+"""After a request that took a whole turn by itself, the postponed reads rest for as long as that
+turn took, up to this limit. Other clients' requests can then finish without further long turns."""
+
 LOOKUP_STEPS = 20
 """The fixed work of checking one watched range for events."""
 
@@ -98,7 +102,8 @@ class Reads:
         self._leader_seen_ms = 0
         self._now_ms = 0
         self._last_client = b""
-        self._shared_until_ms = 0
+        self._shared_until_ms = self._rest_until_ms = 0
+        self._was_long_turn = False
         self._slice_steps = host.limits.slice_steps
 
     @property
@@ -151,7 +156,9 @@ class Reads:
 
     def turn(self, now_ms: int) -> None:
         """Request a read index for the next batch, and serve the reads that are ready."""
-        self._now_ms = now_ms
+        if self._was_long_turn and now_ms < self._shared_until_ms:
+            self._rest_until_ms = now_ms + min(REST_MS_MAX, now_ms - self._now_ms)
+        self._now_ms, self._was_long_turn = now_ms, False
         slices = SHARED_SLICES if now_ms < self._shared_until_ms else 1
         self._slice_steps = self._host.limits.slice_steps // slices or 1
         if self._paused:
@@ -160,7 +167,12 @@ class Reads:
             for context, lease in self._queue.start_batches(now_ms):
                 self._host.outbox.to_raft.append(ReadIndexRequest(self._region.id, context, lease))
             applied_index = self._region.machine.applied_index
-            self._queue.serve(applied_index, self._serve, self._slice_steps)
+            self._was_long_turn = self._queue.serve(
+                applied_index,
+                self._serve,
+                self._slice_steps,
+                is_resting=now_ms < self._rest_until_ms,
+            )
         if self._region.leader_endpoint:
             self._leader_seen_ms = now_ms
         if now_ms - self._leader_seen_ms >= LEADERLESS_MS_MAX:
@@ -375,29 +387,48 @@ class ReadQueue:
         return reads
 
     def serve(
-        self, applied_index: int, execute: Callable[[bytes, ReadRequest], int], steps_max: int
-    ) -> None:
+        self,
+        applied_index: int,
+        execute: Callable[[bytes, ReadRequest], int],
+        steps_max: int,
+        *,
+        is_resting: bool = False,
+    ) -> bool:
         """Run the reads whose read index has been applied, by passing them to `execute`.
 
         `execute` returns the work that a read did, roughly in keys visited. If the reads exceed the
-        work limit of one event loop iteration, each account gets an equal share of it.
+        work limit of one event loop iteration, each account gets an equal share of it. With
+        `is_resting`, only accounts that have no postponed reads are served.
+
+        Returns:
+            Whether a single request exceeded the work limit.
         """
         ready: deque[WaitingRead] = deque()
         for queue in (self._indexed, self._stale):
             while queue and queue[0][0] <= applied_index:
                 ready += queue.popleft()[1]
-        if (
+        if is_resting:
+            busy = self._postponed_counts
+            behind = deque(read for read in ready if self._account_of(read.client) in busy)
+            ready = deque(read for read in ready if self._account_of(read.client) not in busy)
+            self._postpone(behind)
+        elif (
             self._postponed
             or sum([len(read.request.operations) for read in ready]) > READS_PER_TURN
         ):
             self._postpone(ready)
-        operations = steps = 0
-        while (ready or self._postponed) and operations < READS_PER_TURN and steps <= steps_max:
+        operations = steps = work = 0
+        while operations < READS_PER_TURN and steps <= steps_max:
+            if not ready and (is_resting or not self._postponed):
+                break
             client, request = ready.popleft() if ready else self._next_postponed()
             self.waiting -= 1
             operations += len(request.operations)
-            steps += execute(client, request)
+            work = execute(client, request)
+            steps += work
+            work += len(request.operations)
         self._postpone(ready)
+        return work > steps_max
 
     def _postpone(self, reads: deque[WaitingRead]) -> None:
         while reads:

@@ -262,6 +262,17 @@ def test_heavy_reads_run_in_shorter_turns_while_another_client_is_active():
     assert len(node.send(b"ann", *[scan] * 10)) > 2 * shared
 
 
+def test_a_light_read_does_not_share_a_turn_with_a_backlog_of_long_ones():
+    node = Tenants(slice_steps=20)
+    long = get(1, *[b"a"] * reads.READS_PER_TURN, consistency=STALE)
+    assert len(node.send(b"ann", long, long)) == 1
+    node.now_ms += 10  # the duration of that turn
+
+    assert [to for to, _ in node.send(b"bob", get(1, b"b", consistency=STALE))] == [b"bob"]
+    node.now_ms += 10
+    assert [to for to, _ in node.turn()] == [b"ann"]
+
+
 FORBIDDEN = {
     "a range": op.delete_prefix(""),
     "a compare": op.txn([op.exists("b")]),
