@@ -135,7 +135,7 @@ class Experiment:
                 return None
             gets = [reader.submit(op.get(key, consistency="stale")) for key in keys]
             return (
-                [get.result() for get in gets] == list(map(expected.get, keys))
+                [get.result() or None for get in gets] == list(map(expected.get, keys))
                 and reader.count(consistency="stale") == len(expected)
                 and {item.key: item.value for item in reader.scan(consistency="stale")} == expected
             )
