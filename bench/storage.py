@@ -1,4 +1,4 @@
-"""Benchmarks log writes, flushes and snapshots on the local disk.
+"""Benchmarks log writes, flushes, verification and snapshots on the local disk.
 
     python -m kvorum.bench.storage [--quick] [--directory D]
 
@@ -23,6 +23,7 @@ from ..storage.identity import Identity
 from ..storage.log import LogStore
 from ..storage.snapshot import SnapshotReader, SnapshotWriter
 from ..storage.state import StateStore
+from ..storage.verification import STEP_BYTES
 
 MEMBERS = Membership((1, 2, 3))
 BATCHES = (1, 64, 1000)
@@ -100,6 +101,10 @@ def _open(directory: Path) -> None:
     state = StateStore(node.state)
     LogStore(node.log).load(0)
     _print("open", f"{(perf_counter() - started) * 1e3:.1f} ms")
+    verifier, started = state.new_verifier(), perf_counter()
+    while not verifier.is_done:
+        state.verify(verifier, STEP_BYTES)
+    _print("verify", f"{verifier.checked_bytes / 1e6 / (perf_counter() - started):,.0f} MB/s")
     state.close()
     node.close()
 

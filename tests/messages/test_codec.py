@@ -47,8 +47,10 @@ from kvorum.messages.peer import (
     ReadIndexReply,
     RequestVote,
     RequestVoteReply,
+    StateChunk,
     StateHashReply,
     StateHashRequest,
+    StateRequest,
     SupportedLevel,
     TimeoutNow,
     TransferLeader,
@@ -83,6 +85,11 @@ GOLDEN: list[tuple[PeerMessage, str]] = [
     (StateHashReply(0, 1, 2, 9, 256), "961100010209cd0100"),
     (SupportedLevel(0, 1, 2, 3), "951200010203"),
     (PeerAddress(0, 1, 2, 3, b"a:1"), "961300010203 c403613a31"),
+    (StateRequest(0, 1, 2, 3, 4), "96140001020304"),
+    (
+        StateChunk(0, 1, 2, 3, 4, Membership((1,)), 5, b"a", True),
+        "9a150001020304 95910190909090 05c40161c3",
+    ),
 ]
 MESSAGES = [message for message, _ in GOLDEN]
 

@@ -15,8 +15,10 @@ from kvorum.messages.peer import (
     InstallSnapshot,
     Membership,
     Snapshot,
+    StateChunk,
     StateHashReply,
     StateHashRequest,
+    StateRequest,
     SupportedLevel,
 )
 
@@ -57,6 +59,8 @@ MESSAGES = [
     StateHashRequest(0, 1, 2, 9),
     StateHashReply(0, 1, 2, 9, 4711),
     SupportedLevel(0, 1, 2, 3),
+    StateRequest(0, 1, 2, 3, 4),
+    StateChunk(0, 1, 2, 3, 4, Membership((1,)), 5, b"a", True),
     RaftViewRequest(1, 2, 3),
     RaftView(1, 2, (("role", 3),), ((2, 1),), (), ()),
 ]

@@ -2,11 +2,13 @@
 
 from collections.abc import Mapping, Sequence
 from random import Random
+from typing import Any
 
-from kvorum.messages.history import LATEST
+from kvorum.messages.history import LATEST, Position, Row, position_of
 from kvorum.messages.peer import COMMAND, Entry, HardState, Membership, Snapshot
 from kvorum.storage.identity import Identity
 from kvorum.storage.log import LoadedLog, LogWrite
+from kvorum.storage.mvcc.keyspace import Keyspace
 from kvorum.storage.state import StateStore
 
 IDENTITY = Identity("test", 1)
@@ -81,6 +83,15 @@ def position(index: int, term: int = 1) -> Snapshot:
     return Snapshot(index, term, MEMBERS)
 
 
+def put(state: StateStore, revision: int, values: Mapping[bytes, bytes | None]) -> None:
+    """Apply changes as one revision. A value of None deletes its key."""
+    for key, value in values.items():
+        if value is None:
+            state.keyspaces[0].delete(revision, key)
+        else:
+            state.keyspaces[0].put(revision, key, value)
+
+
 def fill(
     state: StateStore,
     index: int,
@@ -89,13 +100,29 @@ def fill(
     compacted: int = 0,
 ) -> None:
     """Write and flush values, using `index` as both the log index and the revision."""
-    for key, value in values.items():
-        state.keyspaces[0].put(index, key, value)
-    state.freeze(meta, position(index), index, {0: compacted})
+    put(state, index, values)
+    state.freeze(meta, position(index), {0: compacted})
     state.flush()
     state.release()
 
 
-def pairs(state: StateStore, revision: int = LATEST) -> list[tuple[bytes, bytes]]:
-    """Return all keys and values at a revision, in order."""
-    return [(key, record.value) for key, record in state.keyspaces[0].scan(b"", None, revision)]
+def pairs(state: StateStore, revision: int | None = None) -> list[tuple[bytes, bytes]]:
+    """Return all keys and values, now or at a revision, in order."""
+    before = LATEST if revision is None else position_of(revision + 1, 0)
+    return [(row[0], row[4]) for row in scan(state.keyspaces[0], before=before)]
+
+
+def scan(
+    keyspace: Keyspace,
+    start: bytes = b"",
+    end: bytes = b"",
+    before: Position = LATEST,
+    **options: Any,
+) -> list[Row]:
+    """Read all chunks of a range."""
+    chunk = keyspace.scan(start, end, before, **options)
+    rows = chunk.rows
+    while chunk.rest is not None:
+        chunk = keyspace.scan(*chunk.rest, before, **options)
+        rows += chunk.rows
+    return rows

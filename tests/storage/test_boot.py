@@ -9,7 +9,7 @@ import pytest
 from kvorum.messages.peer import HardState, Membership, Snapshot
 from kvorum.storage.boot import RecoveredState, load_region
 from kvorum.storage.directory import open_node
-from kvorum.storage.errors import StorageUnusable
+from kvorum.storage.errors import Damaged
 from kvorum.storage.log import LogStore
 from kvorum.storage.snapshot import SnapshotReader, SnapshotWriter
 from kvorum.storage.state import StateStore
@@ -84,14 +84,14 @@ def test_a_log_older_than_its_state_is_refused(node):
     node.log.write(0, HardState(1, 1, 1), position(0, 0), 1, commands(1, b"a"))
     fill(node.state, 5, {})
 
-    with pytest.raises(StorageUnusable, match="does not match the state"):
+    with pytest.raises(Damaged, match="the log is damaged: region 0 lacks entry"):
         load_region(node.log, node.state, 0)
 
 
 def test_an_empty_log_with_a_nonempty_state_is_refused(node):
     fill(node.state, 5, {})
 
-    with pytest.raises(StorageUnusable, match="does not match the state"):
+    with pytest.raises(Damaged, match="the log is damaged: region 0 lacks entry"):
         load_region(node.log, node.state, 0)
 
 
@@ -101,7 +101,7 @@ def test_a_state_older_than_the_log_is_refused(node):
     node.log.write(0, HardState(1, 1, 9), position(6), 10, ())
     fill(node.state, 5, {})
 
-    with pytest.raises(StorageUnusable, match="does not match the state"):
+    with pytest.raises(Damaged, match="the state is damaged: it ends at index 5"):
         load_region(node.log, node.state, 0)
 
 
@@ -109,7 +109,7 @@ def test_an_installed_state_never_undoes_committed_entries(node, directory):
     node.log.write(0, HardState(2, 1, 9), position(0, 0), 1, commands(1, *[b"x"] * 9))
     install(node.state, directory, position(5, 2))
 
-    with pytest.raises(StorageUnusable, match="does not match the state"):
+    with pytest.raises(Damaged, match="the log is damaged: region 0 lacks entry"):
         load_region(node.log, node.state, 0)
 
 
@@ -117,14 +117,14 @@ def test_a_state_with_a_conflicting_term_is_refused(node):
     node.log.write(0, HardState(3, 1, 0), position(0, 0), 1, commands(3, b"a", b"b"))
     fill(node.state, 2, {})
 
-    with pytest.raises(StorageUnusable, match="does not match the state"):
+    with pytest.raises(Damaged, match="the log is damaged: region 0 lacks entry"):
         load_region(node.log, node.state, 0)
 
 
 def test_a_log_that_ends_before_its_commit_index_is_refused(node):
     node.log.write(0, HardState(1, 1, 5), position(0, 0), 1, commands(1, b"a"))
 
-    with pytest.raises(StorageUnusable, match="ends at index 1"):
+    with pytest.raises(Damaged, match="ends at index 1"):
         load_region(node.log, node.state, 0)
 
 
@@ -132,7 +132,7 @@ def install(state: StateStore, directory: Path, snapshot: Snapshot) -> None:
     """Install a snapshot into the state without updating the log."""
     opened = open_node(directory / "elsewhere", IDENTITY)
     source = StateStore(opened.state)
-    source.freeze(b"", snapshot, 0, {0: 0})
+    source.freeze(b"", snapshot, {0: 0})
     source.flush()
     source.release()
     reader = SnapshotReader(source)

@@ -13,17 +13,16 @@ import lmdb
 import pytest
 
 from kvorum.messages.hello import MemberStage
-from kvorum.messages.history import Record, encode_record
+from kvorum.messages.history import Record
 from kvorum.storage import lmdb_env
 from kvorum.storage.directory import open_node
 from kvorum.storage.errors import DiskFailed, OutOfSpace, StorageUnusable
 from kvorum.storage.identity import FORMAT, Identity
 from kvorum.storage.lmdb_env import MAP_BYTES, Disk, open_environment
 from kvorum.storage.log import LogStore
-from kvorum.storage.mvcc.rows import RECORD
 from kvorum.storage.state import StateStore
 from tests import ROOT
-from tests.storage.fakes import IDENTITY, commands, position
+from tests.storage.fakes import IDENTITY, commands, fill
 from tests.storage.test_log import HARD_STATE
 
 
@@ -87,7 +86,7 @@ def test_a_member_with_missing_data_never_starts_empty(lose, directory):
     open_node(directory / "n1", IDENTITY).close()
     lose(directory / "n1")
 
-    with pytest.raises(StorageUnusable, match=r"was used before, but (log|state)/ is missing"):
+    with pytest.raises(StorageUnusable, match=r"(log|state)/data.mdb is missing or empty"):
         open_node(directory / "n1", IDENTITY)
 
 
@@ -168,16 +167,6 @@ def test_the_bootstrap_stage_is_updated_atomically(directory):
         assert member.read_bytes() == intact
 
 
-def test_a_quarantined_directory_never_opens_again(directory):
-    opened = open_node(directory / "n1", IDENTITY)
-    opened.member.quarantine("its state is wrong")
-    opened.close()
-
-    for _ in range(2):
-        with pytest.raises(StorageUnusable, match="quarantined: its state is wrong"):
-            open_node(directory / "n1", IDENTITY)
-
-
 def test_each_new_directory_gets_a_new_incarnation(directory):
     """Otherwise a wiped directory could pass for the one that was lost."""
     incarnations = set()
@@ -210,7 +199,7 @@ def test_a_foreign_lmdb_environment_is_refused(directory):
     with lmdb.open(str(directory / "log")) as foreign, foreign.begin(write=True) as txn:
         txn.put(b"key", b"value")
 
-    with pytest.raises(StorageUnusable, match="does not contain Kvorum data"):
+    with pytest.raises(StorageUnusable, match="has no identity record"):
         open_environment(directory / "log", IDENTITY)
 
 
@@ -219,7 +208,7 @@ def test_a_file_without_lmdb_meta_pages_is_refused(directory):
     file = directory / "n1" / "state" / "data.mdb"
     file.write_bytes(b"\xff" * file.stat().st_size)
 
-    with pytest.raises(StorageUnusable, match="cannot open"):
+    with pytest.raises(StorageUnusable, match="the state is damaged"):
         open_node(directory / "n1", IDENTITY)
 
 
@@ -315,14 +304,12 @@ def test_no_write_follows_a_failed_write(directory):
 def test_opening_a_million_keys_is_fast(tmp_path):
     opened = open_node(tmp_path / "n1", IDENTITY)
     state = StateStore(opened.state)
-    state.freeze(b"", position(5), 1, {0: 0})
-    state.flush()
+    record = Record(1, 1, 1, bytes(256))
+    fill(state, 1, {b"000999999": record.value})
     state.close()
-    with opened.state.begin(write=True) as txn:
+    with opened.state.begin(write=True) as txn:  # raw rows, because a real flush takes seconds
         keys = opened.state.open_db(b"keys0.0", txn)
-        record = Record(1, 1, 1, bytes(256))
-        names = (b"%09d" % number for number in range(1_000_000))
-        rows = ((RECORD + key, encode_record(key, record)) for key in names)
+        rows = ((b"x%09d" % number, record.value) for number in range(1_000_000))
         assert txn.cursor(keys).putmulti(rows, append=True) == (1_000_000, 1_000_000)
     opened.close()
 

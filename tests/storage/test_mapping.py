@@ -43,7 +43,7 @@ def test_unmapped_pages_can_be_read_again(state):
 def test_a_flush_unmaps_the_pages_it_reads(state):
     for number, key in enumerate(ROWS):
         state.keyspaces[0].put(2, key, b"%d" % number)
-    state.freeze(b"", position(2), 2, {0: 0})
+    state.freeze(b"", position(2), {0: 0})
 
     state.flush()
 

@@ -8,11 +8,11 @@ from random import Random
 import pytest
 import zstandard
 
+from kvorum.messages.client import KEY_BYTES_LIMIT
 from kvorum.messages.codec import ENTRY_BYTES_MAX
 from kvorum.messages.meta import DATABASES
 from kvorum.storage import snapshot as snapshot_module
 from kvorum.storage.lmdb_env import open_environment
-from kvorum.storage.mvcc.rows import KEY_BYTES_MAX
 from kvorum.storage.saved import encode_position
 from kvorum.storage.snapshot import (
     _RECORD,
@@ -162,7 +162,7 @@ def test_a_reader_remembers_a_bounded_number_of_offsets(source, monkeypatch):
 def test_a_chunk_always_fits_into_a_message(source, target):
     """This holds even with the largest keys and incompressible values."""
     random = Random(1)
-    values = {random.randbytes(KEY_BYTES_MAX): random.randbytes(3 << 20) for _ in range(2)}
+    values = {random.randbytes(KEY_BYTES_LIMIT): random.randbytes(3 << 20) for _ in range(2)}
     fill(source, 9, values)
     chunks = read(source)
 
@@ -228,7 +228,7 @@ def test_a_malformed_chunk_sequence_is_refused(corrupt, source, target):
         stage(writer, chunks)
 
 
-HEADER = (b"", encode_position(position(9), 9, b"meta"))
+HEADER = (b"", encode_position(position(9), b"meta"))
 FORGED: dict[str, tuple[list[tuple[bytes, bytes]], str]] = {
     "keys that do not ascend": ([HEADER, (b"kb", b"1"), (b"ka", b"2")], "ascend"),
     "a key twice": ([HEADER, (b"ka", b"1"), (b"ka", b"2")], "ascend"),
@@ -306,7 +306,7 @@ def test_a_staged_snapshot_is_invisible_until_installed(source, target):
         None,
     )
     reader = SnapshotReader(target)
-    assert reader.index == 4
+    assert reader.snapshot == position(4)
     reader.close()
     writer.install()
     target.adopt()
@@ -326,7 +326,7 @@ def test_a_flush_after_an_install_changes_nothing(source, target):
     writer = SnapshotWriter(target, position(9))
     stage(writer, read(source))
     target.keyspaces[0].put(4, b"a", b"late")
-    target.freeze(b"late", position(4), 4, {0: 0})
+    target.freeze(b"late", position(4), {0: 0})
 
     writer.install()
     target.flush()

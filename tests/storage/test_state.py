@@ -1,18 +1,20 @@
 """The state behaves like a dict, and the disk always holds it as of one applied index."""
 
 import os
-from collections.abc import Mapping
 from threading import Thread
 
 import pytest
 
+from kvorum.messages.client import KEY_BYTES_LIMIT
+from kvorum.messages.history import position_of
 from kvorum.messages.peer import Membership, Snapshot
-from kvorum.storage import state as state_module
+from kvorum.storage import lmdb_env
 from kvorum.storage.errors import StorageUnusable
-from kvorum.storage.mvcc.memtable import CHANGE_OVERHEAD_BYTES
-from kvorum.storage.mvcc.rows import KEY_BYTES_MAX, flush_part
-from kvorum.storage.state import CHUNK_KEYS_MAX, StateStore
-from tests.storage.fakes import fill, pairs, position
+from kvorum.storage.mvcc import tables
+from kvorum.storage.mvcc.memtable import VERSION_OVERHEAD_BYTES
+from kvorum.storage.mvcc.table import Table
+from kvorum.storage.state import LAYOUT, StateStore
+from tests.storage.fakes import fill, pairs, position, put, scan
 
 
 def test_a_new_state_is_empty(state):
@@ -25,7 +27,7 @@ def test_a_new_state_is_empty(state):
 def test_a_flush_writes_keys_meta_and_position_atomically(environment, state):
     state.keyspaces[0].put(5, b"a", b"1")
     state.keyspaces[0].put(6, b"b", b"")
-    state.freeze(b"sessions", position(7), 6, {0: 0})
+    state.freeze(b"sessions", position(7), {0: 0})
     state.keyspaces[0].put(7, b"a", b"2")
     state.flush()
     state.release()
@@ -39,7 +41,7 @@ def test_a_flush_writes_keys_meta_and_position_atomically(environment, state):
         reopened.keyspaces[0].get(b"c"),
     ) == (b"1", b"", None)
     assert reopened.load() == (7, b"sessions")
-    assert reopened.keyspaces[0].revision == 6
+    assert reopened.keyspaces[0].last == position_of(6, 0)
     assert reopened.last_included == position(7)
     assert not reopened.installed
     reopened.close()
@@ -48,7 +50,7 @@ def test_a_flush_writes_keys_meta_and_position_atomically(environment, state):
 def test_unflushed_changes_are_lost_on_close(environment, state):
     fill(state, 1, {b"a": b"1"})
     state.keyspaces[0].put(2, b"a", b"2")
-    state.keyspaces[0].put(2, b"b", None)
+    state.keyspaces[0].delete(2, b"a")
     state.close()
 
     reopened = StateStore(environment)
@@ -61,7 +63,7 @@ def test_newer_layers_hide_older_ones(state):
     """The memtable hides the frozen memtable, which hides the disk, even with deletions."""
     fill(state, 1, {b"a": b"disk", b"b": b"disk", b"c": b"disk", b"d": b"disk"})
     put(state, 2, {b"b": b"frozen", b"c": None, b"d": b"frozen"})
-    state.freeze(b"", position(2), 2, {0: 0})
+    state.freeze(b"", position(2), {0: 0})
     put(state, 3, {b"d": b"memory", b"c": b"memory", b"a": None})
 
     result = [state.keyspaces[0].get(key) for key in (b"a", b"b", b"c", b"d")]
@@ -73,15 +75,15 @@ def test_a_scan_includes_start_and_excludes_end(state):
     fill(state, 1, {b"a": b"1", b"c": b"3", b"e": b"5"})
     put(state, 2, {b"b": b"2", b"d": b"4"})
 
-    def keys(start: bytes, end: bytes | None) -> list[bytes]:
-        forward = [key for key, _ in state.keyspaces[0].scan(start, end)]
-        backward = [key for key, _ in state.keyspaces[0].scan(start, end, reverse=True)]
+    def keys(start: bytes, end: bytes) -> list[bytes]:
+        forward = [key for key, *_ in scan(state.keyspaces[0], start, end)]
+        backward = [key for key, *_ in scan(state.keyspaces[0], start, end, reverse=True)]
         assert backward == forward[::-1]
         return forward
 
     assert keys(b"b", b"d") == [b"b", b"c"]
-    assert keys(b"b", None) == [b"b", b"c", b"d", b"e"]
-    assert keys(b"f", None) == []
+    assert keys(b"b", b"") == [b"b", b"c", b"d", b"e"]
+    assert keys(b"f", b"") == []
     assert keys(b"d", b"b") == []
 
 
@@ -96,19 +98,19 @@ def test_a_scan_sees_keys_added_since_the_last_scan(state):
 
 
 def test_the_memtable_reports_its_size(state):
-    put(state, 1, {b"key": bytes(1000)})
+    put(state, 1, {b"key": bytes(1000), b"gone": b""})
     put(state, 2, {b"key": bytes(10), b"gone": None})
 
     assert state.memtable_keys == 2
-    assert state.memtable_bytes == 3 * CHANGE_OVERHEAD_BYTES + 2 * len(b"key") + 1010 + len(b"gone")
+    assert state.memtable_bytes == 4 * VERSION_OVERHEAD_BYTES + 2 * len(b"key" + b"gone") + 1010
 
-    state.freeze(b"", position(1), 2, {0: 0})
+    state.freeze(b"", position(1), {0: 0})
     assert (state.memtable_keys, state.memtable_bytes) == (0, 0)
 
 
 def test_the_flush_size_includes_rewritten_pages(state):
     fill(state, 1, {b"%05d" % number: bytes(950) for number in range(1_000)})
-    change_bytes = CHANGE_OVERHEAD_BYTES + 5
+    change_bytes = VERSION_OVERHEAD_BYTES + 5
     page = os.sysconf("SC_PAGE_SIZE")
 
     put(state, 2, {b"00007": b""})
@@ -124,27 +126,20 @@ def test_the_flush_size_counts_an_appended_value_once(state):
     for revision in (2, 3):
         state.keyspaces[0].append(revision, b"log", b"12345")
 
-    changes = 2 * (CHANGE_OVERHEAD_BYTES + len(b"log"))
-    assert state.keyspaces[0].memtable.bytes == changes + 100_005 + 5
-    state.keyspaces[0].undo()
-    state.keyspaces[0].undo()
-    assert state.keyspaces[0].memtable.bytes == 0
+    changes = 2 * (VERSION_OVERHEAD_BYTES + len(b"log"))
+    assert state.keyspaces[0].memtable.memory_bytes == changes + 100_010
 
 
-def test_a_flush_holds_few_large_values_in_memory(state, monkeypatch):
-    """A small change to a large value puts the whole old value into the history."""
-    monkeypatch.setattr(state_module, "CHUNK_BYTES", 1_000_000)
-    large = {b"%03d" % number: bytes(100_000) for number in range(300)}
-    fill(state, 1, large)
-    sizes = []
+def test_a_flush_copies_few_large_values_at_once(state, monkeypatch):
+    monkeypatch.setattr(tables, "BATCH_BYTES", 1_000_000)
+    sizes, write = [], Table.put
 
-    def record_size(memtable, revision, compacted, rows, part):
-        result = flush_part(memtable, revision, compacted, rows, part)
-        sizes.append(sum(len(value) for _, value in result.histories))
-        return result
+    def record_size(table, keys, bodies, **options):
+        sizes.append(sum(map(len, bodies)))
+        write(table, keys, bodies, **options)
 
-    monkeypatch.setattr(state_module, "flush_part", record_size)
-    fill(state, 2, dict.fromkeys(large, b""))
+    monkeypatch.setattr(Table, "put", record_size)
+    fill(state, 1, {b"%03d" % number: bytes(100_000) for number in range(300)})
 
     assert sum(sizes) > 30_000_000
     assert max(sizes) < 2_000_000
@@ -152,37 +147,36 @@ def test_a_flush_holds_few_large_values_in_memory(state, monkeypatch):
 
 def test_a_flush_unmaps_pages_as_it_proceeds(state, monkeypatch):
     unmapped = []
+    monkeypatch.setattr(lmdb_env, "UNMAP_INTERVAL_S", 0)
     monkeypatch.setattr(state.disk, "unmap_pages", lambda: unmapped.append(True))
-    put(state, 1, {b"%d" % number: b"v" for number in range(5 * CHUNK_KEYS_MAX)})
-    state.freeze(b"", position(1), 1, {0: 0})
+    put(state, 1, {b"%d" % number: b"v" for number in range(5 * LAYOUT.batch)})
+    state.freeze(b"", position(1), {0: 0})
 
     state.flush()
 
     assert len(unmapped) >= 5
 
 
-def test_key_length_is_bounded_by_lmdb(state):
-    longest = bytes([255]) * KEY_BYTES_MAX
-    fill(state, 1, {longest: b"value"})
-    assert state.keyspaces[0].get(longest) == b"value"
+def test_a_key_may_be_much_longer_than_lmdb_allows(state):
+    longest = bytes([255]) * KEY_BYTES_LIMIT
+    fill(state, 1, {longest: b"value", longest[1:]: b"shorter"})
 
-    for key in (b"", longest + b"x"):
-        with pytest.raises(AssertionError):
-            state.keyspaces[0].put(2, key, b"value")
+    assert state.keyspaces[0].get(longest) == b"value"
+    assert pairs(state) == [(longest[1:], b"shorter"), (longest, b"value")]
 
 
 def test_freezing_twice_fails_an_assertion(state):
     """Otherwise the later memtable could become durable first."""
-    state.freeze(b"", position(1), 1, {0: 0})
+    state.freeze(b"", position(1), {0: 0})
 
     with pytest.raises(AssertionError, match="not released"):
-        state.freeze(b"", position(2), 2, {0: 0})
+        state.freeze(b"", position(2), {0: 0})
 
 
 def test_release_before_flush_changes_nothing(state):
     """The response to an earlier flush may arrive late."""
     put(state, 1, {b"a": b"1"})
-    state.freeze(b"", position(1), 1, {0: 0})
+    state.freeze(b"", position(1), {0: 0})
 
     state.release()
 
@@ -198,7 +192,7 @@ def test_release_before_flush_changes_nothing(state):
 
 def test_a_flush_after_adopt_is_a_no_op(state):
     put(state, 1, {b"a": b"1"})
-    state.freeze(b"", position(1), 1, {0: 0})
+    state.freeze(b"", position(1), {0: 0})
     state.adopt()
 
     state.flush()
@@ -211,7 +205,7 @@ def test_reads_continue_during_a_background_flush(state):
     old = {b"%d" % number: b"old" for number in range(20_000)}
     fill(state, 1, old)
     put(state, 2, dict.fromkeys(old, b"new"))
-    state.freeze(b"", position(2), 2, {0: 0})
+    state.freeze(b"", position(2), {0: 0})
     thread = Thread(target=state.flush)
     thread.start()
 
@@ -247,9 +241,3 @@ def test_a_damaged_header_is_refused(environment, state):
 
     with pytest.raises(StorageUnusable, match="damaged"):
         StateStore(environment)
-
-
-def put(state: StateStore, revision: int, values: Mapping[bytes, bytes | None]) -> None:
-    """Apply these changes as one revision."""
-    for key, value in values.items():
-        state.keyspaces[0].put(revision, key, value)

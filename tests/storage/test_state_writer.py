@@ -24,6 +24,7 @@ from kvorum.storage.state_writer import READER_IDLE_S_MAX, StateWriter
 from tests.storage.fakes import IDENTITY, fill, pairs, position
 
 REGIONS = (0, 7)
+VERIFY_INTERVAL_S = 100.0
 
 
 class Node:
@@ -37,7 +38,12 @@ class Node:
             for region in REGIONS
         }
         self.writer = StateWriter(
-            self.states, SnapshotReader, SnapshotWriter, lambda: self.now, lambda *_, **__: None
+            self.states,
+            SnapshotReader,
+            SnapshotWriter,
+            lambda: self.now,
+            lambda *_, **__: None,
+            VERIFY_INTERVAL_S,
         )
 
     def read(self, region, offset=0):
@@ -91,7 +97,7 @@ def disk_full(*_: object) -> None:
 
 def test_a_flush_affects_only_its_region(leader, monkeypatch):
     for state in leader.states.values():
-        state.freeze(b"", position(10), 10, {0: 0})
+        state.freeze(b"", position(10), {0: 0})
     monkeypatch.setattr(leader.states[0], "flush", disk_full)
 
     assert leader.writer.handle(FlushState(0)) == [FlushFailed(0)]
@@ -150,3 +156,28 @@ def test_an_idle_snapshot_is_closed(leader):
     leader.now = 3 * READER_IDLE_S_MAX + 1
     leader.writer.tick()
     assert leader.read(0) == SnapshotUnavailable(0, 2)
+
+
+def verify(node):
+    """Run the verification passes that are due, and return how many have ever completed."""
+    while node.writer.verification.has_work:
+        node.writer.verification.step()
+    return dict(node.writer.verification.counters())["verifications"]
+
+
+def test_every_region_is_verified_at_startup_and_then_periodically(leader):
+    assert verify(leader) == 2
+    leader.now = VERIFY_INTERVAL_S - 1
+    assert verify(leader) == 2
+    leader.now = VERIFY_INTERVAL_S
+    assert verify(leader) == 4
+
+
+def test_an_installed_snapshot_is_verified_at_once(leader, follower):
+    assert verify(follower) == 2
+    stage_both_regions(leader, follower)
+
+    follower.writer.handle(InstallState(7, position(9)))
+
+    assert verify(follower) == 3
+    assert dict(follower.writer.verification.counters())["verified_bytes"] > 0

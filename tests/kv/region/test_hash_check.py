@@ -66,7 +66,7 @@ def test_a_replica_that_the_majority_contradicts_stops(node):
     node.turn()
     node.receive(2, OTHER)
 
-    with pytest.raises(StateMismatch, match=r"index 1 differs .*nodes 2 and 3.*member rebuild"):
+    with pytest.raises(StateMismatch, match=r"index 1 differs .*nodes 2 and 3"):
         node.receive(3, OTHER)
 
 

@@ -21,8 +21,11 @@ from typing import NamedTuple
 from kvorum import storage
 from kvorum.messages.peer import HardState
 from kvorum.storage.boot import RecoveredState, load_region
-from kvorum.storage.directory import NodeDirectory, open_node
+from kvorum.storage.damage import mark_damaged
+from kvorum.storage.directory import NodeDirectory, lock_node, open_node, random_incarnation
+from kvorum.storage.errors import STATE, Damaged
 from kvorum.storage.log import LogStore
+from kvorum.storage.repair import DAMAGED_STATE, replacement_state, switch_state
 from kvorum.storage.snapshot import SnapshotReader, SnapshotWriter
 from kvorum.storage.state import StateStore
 from tests.storage.conftest import fast_tmp_root
@@ -178,17 +181,45 @@ def check_write(directory: Path) -> None:
 def install_snapshot(directory: Path) -> None:
     """Install the source's state, as a lagging follower would."""
     node = open_stores(directory)
+    receive_snapshot(directory, node.state)
+    node.state.adopt()
+    node.log.reset(0, HardState(3, 2, 50), position(50))
+
+
+def receive_snapshot(directory: Path, state: StateStore) -> None:
     source = open_node(directory / "source", IDENTITY)
-    reader = SnapshotReader(StateStore(source.state), block_bytes=200)
-    writer = SnapshotWriter(node.state, reader.snapshot)
+    reader = SnapshotReader(StateStore(source.state), block_bytes=2_000)
+    writer = SnapshotWriter(state, reader.snapshot)
     offset, done = 0, False
     while not done:
         data, done = reader.chunk(offset)
         writer.stage(offset, data, done)
         offset += len(data)
     writer.install()
-    node.state.adopt()
-    node.log.reset(0, HardState(3, 2, 50), reader.snapshot)
+
+
+def write_damaged(directory: Path) -> None:
+    write_old(directory)
+    mark_damaged(directory / "node", Damaged(STATE, "a test says so"))
+
+
+def repair_state(directory: Path) -> None:
+    """Replace the damaged state with the source's."""
+    member = lock_node(directory / "node", IDENTITY, random_incarnation)
+    with replacement_state(member, 0) as state:
+        receive_snapshot(directory, state)
+    switch_state(member)
+
+
+def check_repair(directory: Path) -> None:
+    """Check that the repair is complete or can be repeated, and that it lost nothing."""
+    try:
+        open_stores(directory).close()
+    except Damaged:
+        assert not dies_at(LINES_MAX, lambda: repair_state(directory))
+    recovered, values = contents(directory)
+    assert (recovered.hard_state, values) == (HardState(1, 1, 50), NEW)
+    assert b"old" in (directory / "node" / DAMAGED_STATE / "data.mdb").read_bytes()
 
 
 def check_install(directory: Path) -> None:
@@ -229,6 +260,7 @@ CASES = {
     "write": Case(write_old, write_conflict, check_write),
     "flush": Case(write_old, flush_new, check_flush),
     "install": Case(write_old, install_snapshot, check_install),
+    "repair": Case(write_damaged, repair_state, check_repair),
 }
 
 if __name__ == "__main__":

@@ -67,7 +67,7 @@ def test_a_flush_survives_a_full_disk(opened, small_disk):
     fill_disk(small_disk)
     for number in range(1000):
         state.keyspaces[0].put(2, b"%d" % number, bytes(1000))
-    state.freeze(b"new", position(2), 2, {0: 0})
+    state.freeze(b"new", position(2), {0: 0})
     with pytest.raises(OutOfSpace):
         state.flush()
     assert (state.keyspaces[0].get(b"a"), state.keyspaces[0].get(b"7"), state.applied_index) == (
@@ -94,14 +94,14 @@ def test_deletions_free_space_on_a_full_disk(opened, small_disk):
     free = free_bytes(small_disk)
 
     for number in range(10, 10 * last):
-        state.keyspaces[0].put(last + 1, b"%04d" % number, None)
-    state.freeze(b"", position(last + 1), last + 1, {0: 0})
+        state.keyspaces[0].delete(last + 1, b"%04d" % number)
+    state.freeze(b"", position(last + 1), {0: 0})
     with pytest.raises(OutOfSpace):
         state.flush()
     assert state.keyspaces[0].get(b"0010") is None
     state.thaw()
     state.keyspaces[0].put(last + 2, b"later", b"value")
-    state.freeze(b"", position(last + 2), last + 2, {0: last + 1})
+    state.freeze(b"", position(last + 2), {0: last + 1})
     state.flush()
     state.release()
 

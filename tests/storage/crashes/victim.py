@@ -18,7 +18,7 @@ from kvorum.messages.peer import Snapshot
 from kvorum.storage.directory import open_node
 from kvorum.storage.log import LoadedLog, LogStore, LogWrite
 from kvorum.storage.state import StateStore
-from tests.storage.fakes import IDENTITY, MEMBERS, MemoryLog, next_write
+from tests.storage.fakes import IDENTITY, MEMBERS, MemoryLog, next_write, put
 
 STEPS_PER_FLUSH = 5
 """A flush starts at every fifth write, and is joined four writes later."""
@@ -76,13 +76,13 @@ def main() -> None:
         print("log", number, flush=True)
         while applied < step.write.hard_state.commit_index:
             applied += 1
-            state.keyspaces[0].put(applied, *effect(applied))
+            put(state, applied, dict([effect(applied)]))
         if step.is_flush_over:
             flush.join()
             state.release()
             print("state", state.applied_index, flush=True)
         if step.frozen:
-            state.freeze(b"%d" % applied, step.frozen, applied, {0: 0})
+            state.freeze(b"%d" % applied, step.frozen, {0: 0})
             flush = Thread(target=state.flush)
             flush.start()
 

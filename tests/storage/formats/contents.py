@@ -1,5 +1,6 @@
 """Dumps the contents of a node's directory: its state with the whole log applied."""
 
+import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -7,11 +8,14 @@ from typing import Any
 
 from kvorum.kv.region.region import load_machine
 from kvorum.kv.state.machine import StateMachine
+from kvorum.messages.history import position_of
+from kvorum.messages.meta import INDEX_DATABASE
 from kvorum.storage.boot import load_region
 from kvorum.storage.directory import open_node
 from kvorum.storage.identity import Identity
 from kvorum.storage.log import LogStore
 from kvorum.storage.state import StateStore
+from tests.storage.fakes import scan
 
 
 @contextmanager
@@ -20,6 +24,7 @@ def opened_node(directory: Path, cluster: str) -> Iterator[StateMachine]:
     opened = open_node(directory, Identity(cluster, 1))
     state = StateStore(opened.state)
     try:
+        state.verify(state.new_verifier(), sys.maxsize)
         _, base, entries, applied = load_region(LogStore(opened.log), state, 0)
         machine = load_machine(StateMachine, state, base)
         for index, entry in enumerate(entries, base.last_included_index + 1):
@@ -42,12 +47,9 @@ def contents_of(machine: StateMachine) -> dict[str, Any]:
             str(node): member and list(member[:3])
             for node, member in machine.catalog.members.items()
         },
-        "leases": [
-            [number, ttl_ms, [[_text(part) for part in key] for key in keys]]
-            for number in machine.leases
-            for ttl_ms, _, keys in [machine.read_view(b"").time_to_live(number) or (0, 0, ())]
-        ],
-        "alarms": [list(alarm) for alarm in machine.read_view(b"").alarms],
+        "index": [_text(row[0]) for row in scan(machine.keyspaces[INDEX_DATABASE])],
+        "leases": len(machine.leases),
+        "alarms": [list(alarm) for alarm in machine.catalog.alarms],
         "sessions": [number for number, *_ in machine.sessions.dump()[-1]],
         "spaces": {_text(name): _keys_in(machine, name) for name in machine.catalog.spaces},
     }
@@ -56,15 +58,17 @@ def contents_of(machine: StateMachine) -> dict[str, Any]:
 def _keys_in(machine: StateMachine, name: bytes) -> list[Any]:
     """Return a space's keys at every readable revision."""
     space = machine.catalog.spaces[name]
-    keys = machine.read_view(b"").keys(name)
+    keys = machine.keyspaces[space.database]
     return [
         list(space[3:]),
         *(
             [
                 revision,
                 *(
-                    [_text(key), _text(record.value), *record[:3], record.expiry]
-                    for key, record in keys.scan(b"", b"", revision)
+                    [_text(key), _text(value), *revisions, expiry]
+                    for key, *revisions, value, expiry in scan(
+                        keys, before=position_of(revision + 1, 0)
+                    )
                 ),
             ]
             for revision in range(

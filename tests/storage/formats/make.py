@@ -55,6 +55,9 @@ def write_flushed_data(clerk: Clerk) -> None:
     clerk.append("colour", "ish")
     clerk.put("bytes", bytes(range(256)))
     clerk.put("long", b"long" * 5_000)
+    clerk.put("long key " * 200, "split into parts")
+    for number in range(40):  # enough for a checkpoint
+        clerk.put("hot", str(number))
     clerk.put("gone", "soon")
     clerk.delete("gone")
     clerk.increment("number", -7)

@@ -134,7 +134,7 @@ class AgainstDicts(RuleBasedStateMachine):
         revision = len(self.revisions) - 1
         self.compacted = min(self.compacted + compact, revision)
         self.frozen = (self.index, revision, self.compacted)
-        self.state.freeze(b"", position(self.index), revision, {0: self.compacted})
+        self.state.freeze(b"", position(self.index), {0: self.compacted})
 
     @rule()
     def flush(self) -> None:
@@ -382,7 +382,7 @@ def test_flush_aborts_on_a_corrupt_record(state):
     corrupt(state, RECORD, -1)
     for key in (b"a", b"b"):
         state.keyspaces[0].put(2, key, b"2")
-    state.freeze(b"", position(2), 2, {0: 0})
+    state.freeze(b"", position(2), {0: 0})
 
     with pytest.raises(CorruptRecord):
         state.flush()
@@ -472,7 +472,7 @@ def test_watch_decodes_hot_keys_once_for_all_pages(state, keys):
     keyspace = state.keyspaces[0]
     for revision in range(1, 501):
         keyspace.put(revision, b"%d" % (revision % keys), b"")
-    state.freeze(b"", position(1), 500, {0: 0})
+    state.freeze(b"", position(1), {0: 0})
     state.flush()
     state.release()
     list(islice(keyspace.transitions(b"", None, 0), 100))
@@ -488,7 +488,7 @@ def flush_shuffled(state: StateStore) -> list[bytes]:
     keys = [b"%04d" % (number * 7 % 5_000) for number in range(5_000)]
     for revision, key in enumerate(keys, 1):
         state.keyspaces[0].put(revision, key, b"")
-    state.freeze(b"", position(1), len(keys), {0: 0})
+    state.freeze(b"", position(1), {0: 0})
     state.flush()
     state.release()
     return keys
