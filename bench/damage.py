@@ -102,9 +102,12 @@ class Experiment:
                 _, has_started, since_start = events.rpartition(" starting ")
                 is_verified = since_start.count("state verified") >= (1 if has_started else passes)
                 is_right = self._read_all(reader)
+                if " starting " in cluster.log(name)[logged + len(events) :]:
+                    is_right = None  # the node restarted between the reads, so it may be behind
                 if is_right is None:
                     time.sleep(POLL_S)
                 if is_right is False:
+                    print(f"{name} served a wrong answer after its {part} was damaged: {detail}")
                     wrong_times.append(time.monotonic())
                 if is_right is not None and " repaired " not in events:
                     last_served = time.monotonic()
@@ -112,7 +115,8 @@ class Experiment:
                     result = _summary(cluster.log(name)[logged:])
                     break
             else:
-                print(f"{name}: {part} {detail}; right: {is_right}\n{events[:5000]}")
+                print(f"{name} did not recover after its {part} was damaged: {detail}")
+                print(*(cluster.log(each)[-10_000:] for each in cluster.names), sep="\n")
                 result = "NOT RECOVERED"
         wrong_s = max(0.0, last_served - wrong_times[0]) if wrong_times else None
         return Outcome(result, wrong_s, time.monotonic() - started)
@@ -177,10 +181,10 @@ def main() -> int:
                 outcomes.append((part, kind, outcome := experiment.run_case(part, kind)))
                 has_recovered = outcome.result != "NOT RECOVERED"
                 print(len(outcomes), part, kind, outcome, file=sys.stderr, flush=True)
-            is_complete = experiment.has_all_writes()
+            is_complete = has_recovered and experiment.has_all_writes()
     _report(outcomes)
-    print("no acknowledged write was lost" if is_complete else "ACKNOWLEDGED WRITES WERE LOST")
-    return 0 if has_recovered and is_complete else 1
+    print("no acknowledged write was lost" if is_complete else "FAILED")
+    return 0 if is_complete else 1
 
 
 def _report(outcomes: list[tuple[str, str, Outcome]]) -> None:

@@ -377,7 +377,7 @@ class Keyspace:
             heads = [head for head in rewound if head and head[VERSION]]
         else:
             heads = [head for head in newest if head[VERSION]]
-            if len(newest) - len(heads) > GAP_KEYS_MIN:
+            if len(newest) - len(heads) > (GAP_KEYS_MIN if heads else 0):
                 self._remember_gap(heads, low, high, reverse=reverse)
         rest = None
         if (low, high) != part:

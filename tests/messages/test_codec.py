@@ -625,7 +625,7 @@ def messages(draw: st.DrawFn, message_type: Callable[..., PeerMessage]) -> PeerM
         if name == "entries":
             fields[name] = draw(entry_slices(fields["prev_log_term"], fields["term"]))
         elif name in {"prev_log_term", "last_included_term"}:
-            fields[name] = draw(st.integers(0, fields["term"]))
+            fields[name] = draw(st.integers(0, fields.get("term", INTEGER_MAX)))
         else:
             fields[name] = draw(strategies[name if name in strategies else kind])
     return message_type(**fields)

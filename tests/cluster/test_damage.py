@@ -1,0 +1,182 @@
+"""A node with damaged data repairs itself, or waits without losing anything."""
+
+import io
+import os
+from contextlib import closing
+
+import msgpack
+import pytest
+
+from kvorum import Clerk, op
+from kvorum.backup.create import Backup
+from kvorum.messages.hello import DAMAGED_ROLE
+from kvorum.storage.directory import open_node
+from kvorum.storage.identity import Identity
+from kvorum.storage.mvcc.database import LongKeys
+from kvorum.storage.mvcc.table import Table
+from kvorum.storage.mvcc.tables import Tables
+from kvorum.storage.mvcc.version import POSITION, VALUE
+from kvorum.storage.saved import read_slot
+from kvorum.storage.state import LAYOUT, LmdbDatabase, StateStore
+from tests.cluster.harness.clients import TIMEOUT_S, get, put
+from tests.cluster.harness.cluster import until
+from tests.storage.pages import PAGE_BYTES, hide_rows
+
+REFUSED_CODE = 2
+VALUES = {b"key%04d" % number: b"value%d" % number for number in range(600)}
+
+
+def filled(make_cluster, nodes=3, **settings):
+    """Start a cluster whose logs no longer contain the writes of `VALUES`."""
+    cluster = make_cluster(nodes, flush_ms=100, log_trailing_entries=1, **settings)
+    with Clerk(cluster.target(), timeout=TIMEOUT_S) as clerk:
+        clerk.txn(then=[op.put(key, value) for key, value in VALUES.items()])
+        index = cluster.caught_up()
+
+        def is_compacted():
+            clerk.delete("missing")
+            return min(each.truncated_index for each in cluster.statuses().values()) > index
+
+        until(is_compacted)
+    return cluster
+
+
+def assert_serves_everything(cluster, node_id):
+    def is_active():
+        status = cluster.statuses([node_id]).get(node_id)
+        return status and status.leader and not status.reason
+
+    until(is_active, what=f"node {node_id} is a voter again")
+    cluster.caught_up(*cluster.alive())
+    with Clerk(cluster.target([node_id]), timeout=TIMEOUT_S) as clerk:
+        items = clerk.scan(b"key", consistency="stale")
+        assert {item.key: item.value for item in items} == VALUES
+
+
+def waiting_reason(cluster, node_id):
+    status = cluster.statuses([node_id]).get(node_id)
+    return status.reason if status and status.role == DAMAGED_ROLE else ""
+
+
+def hide_keys(cluster, node_id):
+    """Clear one bit in the header of a leaf page."""
+    hide_rows(cluster.data(node_id) / "state" / "data.mdb", b"kkey0300")
+
+
+def test_hidden_keys_are_found_at_startup_and_repaired_from_a_single_peer(make_cluster):
+    cluster = filled(make_cluster)
+    member = (cluster.data(1) / "member").read_bytes()
+    cluster.stop()
+    hide_keys(cluster, 1)
+
+    cluster.start(1)
+    until(lambda: "no other node has sent a recent snapshot" in waiting_reason(cluster, 1))
+    cluster.restart(1)
+    until(lambda: waiting_reason(cluster, 1))
+    assert not (cluster.data(1) / "state.damaged").exists()
+    cluster.start(2)
+
+    assert_serves_everything(cluster, 1)
+    assert (cluster.data(1) / "state.damaged" / "damaged").exists()
+    assert (cluster.data(1) / "member").read_bytes() == member, "it is still the same voter"
+
+
+def test_a_backup_from_damaged_followers_omits_no_key(make_cluster):
+    cluster = filled(make_cluster)
+    followers = cluster.followers()
+    for follower in followers:
+        hide_keys(cluster, follower)
+
+    with Clerk(cluster.target(), timeout=TIMEOUT_S) as clerk:
+        summary = Backup(clerk, fast=True).write(io.BytesIO(), lambda _: None)
+
+    assert summary.keys == len(VALUES)
+    assert any(cluster.has_logged(follower, "repaired part=state") for follower in followers)
+
+
+@pytest.mark.nodes_may_fail
+def test_a_node_that_crashes_inside_lmdb_repairs_itself_after_a_restart(make_cluster):
+    cluster = filled(make_cluster, verify_interval_ms=100)
+    os.truncate(cluster.data(1) / "state" / "data.mdb", 2 * PAGE_BYTES)
+    assert cluster.nodes[1].wait() < 0
+
+    cluster.start(1)
+
+    assert_serves_everything(cluster, 1)
+    assert cluster.has_logged(1, "part=state reason=it crashed the process inside LMDB")
+
+
+def test_a_node_with_a_damaged_log_rejoins_once_the_others_have_a_quorum(make_cluster):
+    cluster = filled(make_cluster)
+    cluster.stop(1, 3)
+    os.truncate(cluster.data(1) / "log" / "data.mdb", 2 * PAGE_BYTES + 1)
+    old_data = cluster.data(1).with_suffix(".damaged")
+
+    cluster.start(1)
+    until(lambda: "only once the others have a quorum" in waiting_reason(cluster, 1))
+    assert not old_data.exists()
+    cluster.start(3)
+
+    assert_serves_everything(cluster, 1)
+    assert (old_data / "member.key").read_bytes() != (cluster.data(1) / "member.key").read_bytes()
+
+
+@pytest.mark.nodes_may_fail
+def test_the_only_node_keeps_its_damaged_data_and_refuses_to_start(make_cluster):
+    cluster = filled(make_cluster, 1)
+    cluster.stop()
+    file = cluster.data(1) / "state" / "data.mdb"
+    intact = file.read_bytes()
+    hide_keys(cluster, 1)
+
+    cluster.start()
+    assert cluster.nodes[1].wait() == REFUSED_CODE
+    assert cluster.has_logged(1, "no other node has a copy: restore a backup")
+
+    file.write_bytes(intact)
+    cluster.start()
+    assert_serves_everything(cluster, 1)
+
+
+def test_a_node_whose_log_is_complete_rebuilds_its_state_alone(make_cluster):
+    cluster = make_cluster(1)
+    put(cluster, b"key", b"value")
+    cluster.stop()
+    (cluster.data(1) / "state" / "data.mdb").unlink()
+
+    cluster.start()
+
+    assert get(cluster, b"key") == b"value"
+
+
+def test_a_node_with_diverged_state_replaces_it(make_cluster):
+    """The altered row has a valid checksum and summary, and is never written again."""
+    cluster = make_cluster(3, flush_ms=100)
+    with Clerk(cluster.target(), timeout=TIMEOUT_S) as clerk:
+        clerk.txn(then=[op.put(key, value) for key, value in VALUES.items()])
+    cluster.caught_up()
+    cluster.stop(1)
+    alter_value(cluster, 1, b"key0000", b"wrong")
+    cluster.start(1)
+
+    def is_repaired():
+        put(cluster, b"warm", b"value", [2, 3])  # advances the clock, which drives the scrub
+        return cluster.has_logged(1, "repaired part=state")
+
+    until(is_repaired)
+    assert cluster.has_logged(1, "differs from the majority's (nodes 2 and 3)")
+    assert not any(cluster.has_logged(other, " damaged ") for other in (2, 3))
+    assert_serves_everything(cluster, 1)
+
+
+def alter_value(cluster, node_id, key, value):
+    """Overwrite a value in a stopped node's state, as a bug would."""
+    node = open_node(cluster.data(node_id), Identity(cluster.key.cluster, node_id))
+    with closing(node), closing(StateStore(node.state)) as state, state.disk.transaction() as txn:
+        database = LmdbDatabase(txn, state.slots[read_slot(txn)][0])
+        tables = Tables(database, LAYOUT)
+        head = tables.head(tables.live, key)
+        assert head is not None
+        version = tables.version(head[POSITION])
+        altered = msgpack.packb((*version[:VALUE], value, *version[VALUE + 1 :]))
+        Table(LongKeys(database), b"v", LAYOUT.segment, set()).put([head[POSITION]], [altered])
