@@ -26,12 +26,18 @@ REFUSED_CODE = 2
 VALUES = {b"key%04d" % number: b"value%d" % number for number in range(600)}
 
 
+def write_values(cluster):
+    """Write `VALUES`, and return a log index that all nodes have applied since."""
+    with Clerk(cluster.target(), timeout=TIMEOUT_S) as clerk:
+        clerk.txn(then=[op.put(key, value) for key, value in VALUES.items()])
+    return cluster.caught_up()
+
+
 def filled(make_cluster, nodes=3, **settings):
     """Start a cluster whose logs no longer contain the writes of `VALUES`."""
     cluster = make_cluster(nodes, flush_ms=100, log_trailing_entries=1, **settings)
+    index = write_values(cluster)
     with Clerk(cluster.target(), timeout=TIMEOUT_S) as clerk:
-        clerk.txn(then=[op.put(key, value) for key, value in VALUES.items()])
-        index = cluster.caught_up()
 
         def is_compacted():
             clerk.delete("missing")
@@ -96,7 +102,8 @@ def test_a_backup_from_damaged_followers_omits_no_key(make_cluster):
 
 @pytest.mark.nodes_may_fail
 def test_a_node_that_crashes_inside_lmdb_repairs_itself_after_a_restart(make_cluster):
-    cluster = filled(make_cluster, verify_interval_ms=100)
+    cluster = make_cluster(3, flush_ms=3_600_000, verify_interval_ms=100)  # a flush would refill it
+    write_values(cluster)
     os.truncate(cluster.data(1) / "state" / "data.mdb", 2 * PAGE_BYTES)
     assert cluster.nodes[1].wait() < 0
 
@@ -152,9 +159,7 @@ def test_a_node_whose_log_is_complete_rebuilds_its_state_alone(make_cluster):
 def test_a_node_with_diverged_state_replaces_it(make_cluster):
     """The altered row has a valid checksum and summary, and is never written again."""
     cluster = make_cluster(3, flush_ms=100)
-    with Clerk(cluster.target(), timeout=TIMEOUT_S) as clerk:
-        clerk.txn(then=[op.put(key, value) for key, value in VALUES.items()])
-    cluster.caught_up()
+    write_values(cluster)
     cluster.stop(1)
     alter_value(cluster, 1, b"key0000", b"wrong")
     cluster.start(1)

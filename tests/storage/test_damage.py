@@ -150,14 +150,16 @@ def test_a_damaged_branch_page_does_not_hide_keys_from_a_search(shift, state):
 def test_a_flipped_bit_in_a_stored_key_never_hides_it(bit, state):
     fill(state, 1, VALUES)
     file = state.disk.path / "data.mdb"
-    ((start, page),) = pages_with(file, b"kkey0310")
-    first = page.index(b"kkey0310")
-    with file.open("r+b") as stream:
-        for offset in range(first, first + 8):
-            os.pwrite(stream.fileno(), bytes([page[offset] ^ 1 << bit]), start + offset)
+    intact = file.read_bytes()
+    starts = [match.start() for match in re.finditer(b"kkey0310", intact)]
+    with file.open("r+b", buffering=0) as stream:
+        for index in range(8):
+            for offset in (start + index for start in starts):
+                os.pwrite(stream.fileno(), bytes([intact[offset] ^ 1 << bit]), offset)
             state.adopt()
             assert_reads_are_right_or_fail(state, list(VALUES)[305:315])
-            os.pwrite(stream.fileno(), page, start)
+            for start in starts:
+                os.pwrite(stream.fileno(), b"kkey0310", start)
 
 
 def assert_reads_are_right_or_fail(state: StateStore, keys=VALUES) -> None:
