@@ -25,6 +25,7 @@ import zstandard
 from ..messages.history import CorruptRecord
 from ..messages.meta import DATABASES
 from ..messages.peer import Snapshot
+from .mvcc.tables import Tables
 from .saved import (
     META_BYTES_MAX,
     Slot,
@@ -34,7 +35,7 @@ from .saved import (
     read_header,
     write_header,
 )
-from .state import StateStore, databases_of
+from .state import LAYOUT, StateStore, databases_of
 
 BLOCK_BYTES = 1024 * 1024
 """The raw size of a chunk. Even incompressible data stays far below `ENTRY_BYTES_MAX`."""
@@ -53,6 +54,7 @@ _PREFIX = Struct(">IB")
 _RECORD = Struct(">BHI")
 _TRAILER = Struct(">Q32s")
 _KEY_BYTES_MAX = 511
+_ROW_OVERHEAD_BYTES = 20  # a record header and a typical stored key
 _ROWS_MAX = 1_000  # per call into LMDB, so that no call blocks other threads for long
 
 
@@ -98,6 +100,9 @@ class SnapshotReader:
         self._position = encode_position(saved.snapshot, saved.meta)
         self._databases = state.slots[saved.slot]
         self._records = 1 + sum(self._txn.stat(database)["entries"] for database in self._databases)
+        databases = map(databases_of(self._txn, self._databases), range(DATABASES))
+        value_bytes = sum(Tables(database, LAYOUT).value_bytes() for database in databases)
+        self._raw_bytes = len(self._position) + value_bytes + _ROW_OVERHEAD_BYTES * self._records
         self._verifier = state.new_verifier()
         self._boundaries = {0: _Boundary(0, 0, b"", 0, 0)}
         self._compressor = zstandard.ZstdCompressor(level=COMPRESSION_LEVEL)
@@ -133,10 +138,10 @@ class SnapshotReader:
     def expected_bytes(self, offset: int) -> int:
         """Estimate the snapshot's total size in bytes, or return 0 if no estimate is possible yet.
 
-        The estimate extrapolates from the records in the first `offset` bytes.
+        The estimate extrapolates from the compression of the first `offset` bytes.
         """
-        records_read = self._boundaries[offset].records
-        return offset * self._records // records_read if records_read else 0
+        raw_bytes_read = self._boundaries[offset].sequence * self._block_bytes
+        return max(offset, offset * self._raw_bytes // raw_bytes_read) if raw_bytes_read else 0
 
     def close(self) -> None:
         """End the read transaction, so that LMDB can reuse its pages."""

@@ -157,6 +157,10 @@ class Table:
                 return count, end
         return count, low[1:]
 
+    def value_bytes(self) -> int:
+        """Return the size of all stored values, according to the summaries."""
+        return sum(segment.totals.size for segment in self._segments(self._prefix + b"\0"))
+
     def verify(self, start: bytes) -> tuple[int, bytes]:
         """Check the segment that contains `start`, and that a search finds each of its rows.
 

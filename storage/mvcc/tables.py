@@ -135,6 +135,10 @@ class Tables:
                 return keys[0][len(end) - 1 :]
         return None
 
+    def value_bytes(self) -> int:
+        """Return the size of the stored values of all tables, according to their summaries."""
+        return 0 if self._is_new else sum(table.value_bytes() for table in self._all)
+
     def verify(self, cursor: VerificationCursor) -> tuple[int, VerificationCursor | None]:
         """Check one segment for missing, extra and altered rows.
 

@@ -33,9 +33,9 @@ def write_values(cluster):
     return cluster.caught_up()
 
 
-def filled(make_cluster, nodes=3, **settings):
+def filled(make_cluster, nodes=3):
     """Start a cluster whose logs no longer contain the writes of `VALUES`."""
-    cluster = make_cluster(nodes, flush_ms=100, log_trailing_entries=1, **settings)
+    cluster = make_cluster(nodes, flush_ms=100, log_trailing_entries=1)
     index = write_values(cluster)
     with Clerk(cluster.target(), timeout=TIMEOUT_S) as clerk:
 

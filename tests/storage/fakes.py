@@ -117,7 +117,7 @@ def scan(
     start: bytes = b"",
     end: bytes = b"",
     before: Position = LATEST,
-    **options: Any,
+    **options: Any,  # noqa: ANN401 - those of `Keyspace.scan`
 ) -> list[Row]:
     """Read all chunks of a range."""
     chunk = keyspace.scan(start, end, before, **options)

@@ -167,7 +167,7 @@ def test_a_damaged_entry_is_refused(damage, environment):
         else:
             txn.put(changed, value, db=entries)
 
-    with pytest.raises(StorageUnusable, match="the log is damaged: (the row|entry 2)"):
+    with pytest.raises(StorageUnusable, match=r"the log is damaged: (the row|entry 2)"):
         log.load(0)
 
 

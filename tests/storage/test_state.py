@@ -134,7 +134,7 @@ def test_a_flush_copies_few_large_values_at_once(state, monkeypatch):
     monkeypatch.setattr(tables, "BATCH_BYTES", 1_000_000)
     sizes, write = [], Table.put
 
-    def record_size(table, keys, bodies, **options):
+    def record_size(table, keys, bodies, **options: bool):
         sizes.append(sum(map(len, bodies)))
         write(table, keys, bodies, **options)
 
