@@ -103,6 +103,7 @@ class SnapshotReader:
         databases = map(databases_of(self._txn, self._databases), range(DATABASES))
         value_bytes = sum(Tables(database, LAYOUT).value_bytes() for database in databases)
         self._raw_bytes = len(self._position) + value_bytes + _ROW_OVERHEAD_BYTES * self._records
+        self._compression_ratio = 0.0
         self._verifier = state.new_verifier()
         self._boundaries = {0: _Boundary(0, 0, b"", 0, 0)}
         self._compressor = zstandard.ZstdCompressor(level=COMPRESSION_LEVEL)
@@ -132,16 +133,17 @@ class SnapshotReader:
             self._digested += 1
         data = _encode_chunk(boundary.sequence, done, self._compressor.compress(block))
         if not done:
+            self._compression_ratio = len(data) / len(block)
             self._remember(offset + len(data), next_boundary)
         return data, done
 
     def expected_bytes(self, offset: int) -> int:
         """Estimate the snapshot's total size in bytes, or return 0 if no estimate is possible yet.
 
-        The estimate extrapolates from the compression of the first `offset` bytes.
+        It assumes that the rest after `offset` compresses as well as the last chunk that was read.
         """
         raw_bytes_read = self._boundaries[offset].sequence * self._block_bytes
-        return max(offset, offset * self._raw_bytes // raw_bytes_read) if raw_bytes_read else 0
+        return offset + int(max(0, self._raw_bytes - raw_bytes_read) * self._compression_ratio)
 
     def close(self) -> None:
         """End the read transaction, so that LMDB can reuse its pages."""

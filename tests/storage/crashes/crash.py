@@ -32,6 +32,7 @@ from tests.storage.conftest import fast_tmp_root
 from tests.storage.fakes import IDENTITY, MEMBERS, commands, fill, pairs, position
 
 STORAGE_PATH = str(Path(storage.__file__).parent)
+MVCC_PATH = str(Path(STORAGE_PATH) / "mvcc")  # it never commits, so its lines are all alike
 DIED = 9
 LINES_MAX = 5_000
 REPEATS_MAX = 2
@@ -98,7 +99,8 @@ def tracer(line: int) -> Tracer:
 
     def trace(frame: FrameType, event: str, _: object) -> Tracer | None:
         nonlocal lines_left
-        if not frame.f_code.co_filename.startswith(STORAGE_PATH):
+        file = frame.f_code.co_filename
+        if not file.startswith(STORAGE_PATH) or file.startswith(MVCC_PATH):
             return None
         if event == "line":
             location = (frame.f_code, frame.f_lineno)

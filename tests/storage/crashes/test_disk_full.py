@@ -96,10 +96,10 @@ def test_deletions_free_space_on_a_full_disk(opened, small_disk):
     for number in range(10, 10 * last):
         state.keyspaces[0].delete(last + 1, b"%04d" % number)
     state.freeze(b"", position(last + 1), {0: 0})
-    with pytest.raises(OutOfSpace):
-        state.flush()
+    state.flush()
+    state.release()
     assert state.keyspaces[0].get(b"0010") is None
-    state.thaw()
+    assert not state.has_space(), "the history still holds the values"
     state.keyspaces[0].put(last + 2, b"later", b"value")
     state.freeze(b"", position(last + 2), {0: last + 1})
     state.flush()
