@@ -28,12 +28,11 @@ from kvorum.sim.invariants.model import Model
 from kvorum.sim.nodes.store import TINY_LAYOUT
 from kvorum.storage import state
 from kvorum.storage.lmdb_env import open_environment
-from kvorum.storage.snapshot import SnapshotWriter
+from kvorum.storage.snapshot import SnapshotReader, SnapshotWriter
 from kvorum.storage.state import StateStore
 from tests.kv.conftest import make_keyspaces, rows_of
 from tests.storage.conftest import fast_tmp_root
 from tests.storage.fakes import IDENTITY
-from tests.storage.test_snapshot import read, stage
 
 BOUNDS = {
     state: {"LAYOUT": TINY_LAYOUT},
@@ -307,7 +306,13 @@ class AgainstModel(RuleBasedStateMachine):
     def move(self) -> None:
         """Move the state to a new directory as a snapshot, and replay the rest of the log."""
         self.flush_all()
-        chunks, snapshot = read(self.state, 50), self.state.last_included
+        reader, snapshot = SnapshotReader(self.state, 50), self.state.last_included
+        chunks, offset, is_done = [], 0, False
+        while not is_done:
+            data, is_done = reader.chunk(offset)
+            chunks.append((offset, data, is_done))
+            offset += len(data)
+        reader.close()
         self.close()
         self.generation += 1
         self.environment = open_environment(
@@ -315,7 +320,8 @@ class AgainstModel(RuleBasedStateMachine):
         )
         self.state = StateStore(self.environment)
         writer = SnapshotWriter(self.state, snapshot)
-        stage(writer, chunks)
+        for chunk in chunks:
+            writer.stage(*chunk)
         writer.install()
         self.state.adopt()
         self.load()

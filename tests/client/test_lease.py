@@ -1,0 +1,33 @@
+"""When a clerk gives up on a lease whose renewals are delayed."""
+
+import time
+
+import pytest
+
+from kvorum import OutcomeUnknown
+from kvorum.client.lease import BaseLease, RenewalSchedule
+
+TTL_S = 60
+
+
+@pytest.mark.parametrize("is_checked", [False, True])
+def test_an_overdue_lease_is_renewed_unless_the_application_saw_it_lost(is_checked):
+    granted_at = time.monotonic() - 2 * TTL_S
+    lease, schedule = BaseLease(1, TTL_S, granted_at), RenewalSchedule()
+    schedule.add(lease, granted_at)
+    assert not is_checked or lease.is_lost
+
+    schedule.on_failed([lease], OutcomeUnknown("a long command is being applied"))
+    schedule.on_renewed([lease], [True], time.monotonic())
+
+    assert (lease.is_lost, bool(schedule)) == (is_checked, not is_checked)
+
+
+def test_a_late_renewal_does_not_revive_a_lease_that_the_application_saw_lost():
+    lease, schedule = BaseLease(1, TTL_S, time.monotonic() - 2 * TTL_S), RenewalSchedule()
+    schedule.add(lease, 0)
+    assert lease.is_lost
+
+    schedule.on_renewed([lease], [True], time.monotonic())
+
+    assert lease.is_lost and not schedule
