@@ -154,6 +154,7 @@ class WriteTxn(ReadView):
 
     # Most writes are plain puts, so the rarely used attributes have class-level defaults.
     dropped_databases: tuple[int, ...] = ()
+    appended: tuple[tuple[Keyspace, bytes], ...] = ()
     _deferred: tuple[Callable[[], None], ...] = ()
     _leases: "LeaseWriter | None" = None
 
@@ -224,6 +225,8 @@ class WriteTxn(ReadView):
         for keyspace, counter in self.written.items():
             while keyspace.undo(self.machine.last_revision(counter) + 1):
                 yield UNDO_STEPS
+        # The first append to a key copies its value. After a rollback, the next one does so again.
+        self.steps += sum(keyspace.size(key) for keyspace, key in self.appended) // STEP_BYTES
 
     def check_quota(self) -> None:
         """Reject the operation if a NOSPACE alarm is active."""
@@ -373,6 +376,7 @@ class SpaceWriter(SpaceReader):
     def append(self, key: bytes, value: bytes) -> None:
         self._check_may_add_data(key)
         self._keyspace.append(self.revision + 1, key, value)
+        self._view.appended += ((self._keyspace, key),)
         self._on_written()
 
     def delete(self, key: bytes) -> bool:
