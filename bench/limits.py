@@ -161,14 +161,18 @@ def _shrunk(step: Step) -> Step:
 
 def _run_group(system: Server, steps: list[Step], *, settles: bool) -> Iterator[tuple[str, Result]]:
     client = END_WITH_PARENT + system.load_command(Load("get", 1, 1, 0, 1, total=1))
+    failed_setups: dict[str, Result] = {}  # by prefix
     for step in steps:
         command = [*client, step.name, step.prefix, str(step.keys), str(step.size)]
-        with _probing(client) as stalls:
-            result = _measure(system, command)
+        result = failed_setups.get(step.prefix)
+        if result is None:
+            with _probing(client) as stalls:
+                result = _measure(system, command)
+            result = result._replace(stall_ms=stalls[0])
         if step.title:
-            yield step.title.format(keys=f"{step.keys:,}"), result._replace(stall_ms=stalls[0])
+            yield step.title.format(keys=f"{step.keys:,}"), result
         elif result.error:
-            raise SystemFailed(f"cannot write the keys to {system.name}: {result.error}")
+            failed_setups[step.prefix] = result._replace(error=f"setup failed: {result.error}")
         if settles:  # otherwise a flush would be charged to the next step
             time.sleep(system.background_s)
 
