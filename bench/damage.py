@@ -93,7 +93,7 @@ class Experiment:
             stop(name)
         detail = damage_file(cluster.directory / name / part / "data.mdb", kind, random)
         logged, started = len(cluster.log(name)), time.monotonic()
-        wrong_times, last_served = [], started
+        wrong_times, last_served, result = [], started, "NOT RECOVERED"
         passes = 1 if stop else 2  # a pass that is under way may be past the damage
         with Clerk([self._endpoints[name]], timeout=READ_TIMEOUT_S) as reader:
             while time.monotonic() < started + RECOVERY_S_MAX:
@@ -109,7 +109,7 @@ class Experiment:
                 if is_right is False:
                     print(f"{name} served a wrong answer after its {part} was damaged: {detail}")
                     wrong_times.append(time.monotonic())
-                if is_right is not None and " repaired " not in events:
+                if is_right is not None and " repaired " not in cluster.log(name)[logged:]:
                     last_served = time.monotonic()
                 if is_right and is_verified and self._is_whole():
                     result = _summary(cluster.log(name)[logged:])
@@ -117,7 +117,6 @@ class Experiment:
             else:
                 print(f"{name} did not recover after its {part} was damaged: {detail}")
                 print(*(cluster.log(each)[-10_000:] for each in cluster.names), sep="\n")
-                result = "NOT RECOVERED"
         wrong_s = max(0.0, last_served - wrong_times[0]) if wrong_times else None
         return Outcome(result, wrong_s, time.monotonic() - started)
 

@@ -14,7 +14,8 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 
 from .errors import LOG, STATE, Damaged
-from .lmdb_env import META_PAGES, sync_directory
+from .lmdb_env import sync_directory
+from .page_check import META_PAGES
 
 MARKER = "damaged"
 CRASH_REPORT = "crash.log"

@@ -6,7 +6,6 @@ import time
 from collections.abc import Iterable, Iterator
 from contextlib import closing, contextmanager, suppress
 from pathlib import Path
-from struct import Struct
 
 import lmdb
 
@@ -14,6 +13,7 @@ from ..messages.meta import DATABASES
 from .errors import Damaged, DiskFailed, OutOfSpace, StorageUnusable
 from .identity import Identity
 from .mapping import Mapping
+from .page_check import META_PAGES, check_pages
 from .tail import replay_lost_appends, sync_meta_pages
 
 MAP_BYTES = 1 << 40
@@ -36,7 +36,6 @@ UNWRITTEN_PAGES_MAX = 64
 
 UNMAP_INTERVAL_S = 0.1
 
-META_PAGES = 2
 BLOCK_BYTES = 512
 """The unit of `st_blocks`."""
 
@@ -45,7 +44,6 @@ RESERVE = "reserve"
 
 IDENTITY_KEY = b"identity"
 
-_META_TXN_ID = Struct("=144xQ")  # the transaction ID in an LMDB meta page
 _FULL_MESSAGES = tuple(os.strerror(code) for code in (errno.ENOSPC, errno.EDQUOT, errno.EFBIG))
 _NOT_DAMAGE = (lmdb.MapFullError, lmdb.ReadersFullError, lmdb.TlsFullError, lmdb.BadValsizeError)
 _MAP_TOO_LARGE_MESSAGES = tuple(
@@ -183,7 +181,7 @@ def open_log(path: Path, identity: Identity, *, must_exist: bool = False) -> lmd
     """
     environment = open_environment(path, identity, must_exist=must_exist, metasync=False)
     try:
-        _check_meta_pages(environment)
+        check_pages(path / "data.mdb", environment.stat()["psize"])
         sync_meta_pages(environment)
         _replay_using_reserve(environment, path / RESERVE)
     except (ValueError, OSError, lmdb.Error) as error:
@@ -194,18 +192,6 @@ def open_log(path: Path, identity: Identity, *, must_exist: bool = False) -> lmd
             raise Damaged(path.name, error) from error
         raise StorageUnusable(f"cannot write to {path}: {error}") from error
     return environment
-
-
-def _check_meta_pages(environment: lmdb.Environment) -> None:
-    """Raise ValueError unless LMDB's two meta pages belong to consecutive transactions.
-
-    LMDB uses the one with the higher ID, so a damaged ID could silently undo the last commit.
-    """
-    page_bytes = environment.stat()["psize"]
-    with (Path(environment.path()) / "data.mdb").open("rb") as file:
-        first, second = (_META_TXN_ID.unpack_from(file.read(page_bytes))[0] for _ in range(2))
-    if abs(first - second) != 1:
-        raise ValueError(f"its meta pages belong to the transactions {first} and {second}")
 
 
 def _replay_using_reserve(environment: lmdb.Environment, reserve: Path) -> None:

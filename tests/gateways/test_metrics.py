@@ -15,6 +15,7 @@ from kvorum.messages.client_codec import encode
 from kvorum.messages.local import LogStatus
 from kvorum.messages.peer import SYSTEM_REGION
 from kvorum.raftstore.trace import RaftCounters
+from kvorum.storage.verification import Verification
 from tests import ROOT
 from tests.kv.conftest import Node
 
@@ -63,7 +64,8 @@ def exported(tmp_path):
         raft.on_written(1 + 100_000_000, 0, took_ms * 1_000_000)
     node.server.on_frame(b"c", b"no request")
     status, counts = status_and_counters(node, raft)
-    counts |= dict(measure(tmp_path, 1_766_000_000)) | {"behind_2": 7}
+    counts |= dict(measure(tmp_path, 1_766_000_000)) | {"behind_2": 7, "repairs": 0}
+    counts |= dict(Verification({}, 1.0, float, print).counters())
     _, text = exposition(status, counts, "")
     return text.decode()
 

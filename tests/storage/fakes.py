@@ -4,11 +4,11 @@ from collections.abc import Mapping, Sequence
 from random import Random
 from typing import Any
 
+from kvorum.kv.state.stores import Keyspace
 from kvorum.messages.history import LATEST, Position, Row, position_of
 from kvorum.messages.peer import COMMAND, Entry, HardState, Membership, Snapshot
 from kvorum.storage.identity import Identity
 from kvorum.storage.log import LoadedLog, LogWrite
-from kvorum.storage.mvcc.keyspace import Keyspace
 from kvorum.storage.state import StateStore
 
 IDENTITY = Identity("test", 1)

@@ -15,6 +15,7 @@ from kvorum.messages.history import LATEST, CorruptRecord, position_of
 from kvorum.storage.damage import CRASH_REPORT, clear_mark, damage_behind, mark_damaged
 from kvorum.storage.directory import open_node
 from kvorum.storage.errors import LOG, STATE, Damaged
+from kvorum.storage.lmdb_env import open_environment
 from kvorum.storage.log import LogStore
 from kvorum.storage.state import StateStore
 from tests import ROOT
@@ -216,8 +217,11 @@ def test_entries_hidden_at_the_end_of_the_log_are_detected(directory):
     write_node(directory)
     hide_rows(directory / LOG / "data.mdb", bytes(15) + b"\x07" + bytes(7) + b"\x01")
 
-    with closing(open_node(directory, IDENTITY)) as node, pytest.raises(Damaged, match="7 were"):
-        LogStore(node.log).load(0)
+    with pytest.raises(Damaged, match="invalid header"):
+        open_node(directory, IDENTITY)
+    environment = open_environment(directory / LOG, IDENTITY)  # without checking the pages
+    with closing(environment), pytest.raises(Damaged, match="7 were"):
+        LogStore(environment).load(0)
 
 
 def test_a_damaged_meta_page_does_not_undo_the_last_log_write(directory):
@@ -227,6 +231,27 @@ def test_a_damaged_meta_page_does_not_undo_the_last_log_write(directory):
         os.pwrite(file.fileno(), pack("=Q", min(ids) + 64), ids.index(min(ids)) * PAGE_BYTES + 144)
 
     with pytest.raises(Damaged, match="the log is damaged: its meta pages"):
+        open_node(directory, IDENTITY)
+
+
+@pytest.mark.parametrize(
+    "offset", [0, 4, 10, 12, 14], ids=["page number", "high", "kind", "lower", "upper"]
+)
+@pytest.mark.parametrize("page", ["entries", "free list"])
+def test_a_damaged_page_header_in_the_log_is_found_before_a_write_uses_it(page, offset, directory):
+    """The rows may all be readable, but the next write would free or overwrite the wrong bytes."""
+    write_node(directory)
+    file = directory / LOG / "data.mdb"
+    data = bytearray(file.read_bytes())
+    _, free_root = max(
+        unpack_from("=144xQ", data, at) + unpack_from("=80xQ", data, at) for at in (0, PAGE_BYTES)
+    )
+    starts = [start for start, _ in pages_with(file, bytes(15) + b"\x07" + bytes(7) + b"\x01")]
+    for start in starts if page == "entries" else [free_root * PAGE_BYTES]:
+        data[start + offset] ^= 16
+    file.write_bytes(data)
+
+    with pytest.raises(Damaged, match="the log is damaged"):
         open_node(directory, IDENTITY)
 
 

@@ -6,7 +6,7 @@ from random import Random
 import pytest
 
 from kvorum.messages.history import CorruptRecord
-from kvorum.messages.peer import StateRequest
+from kvorum.messages.peer import StateChunk, StateRequest
 from kvorum.storage.repair import RETRY_S, StateDownload
 from kvorum.storage.snapshot import SnapshotReader, SnapshotWriter
 from kvorum.storage.state_writer import READER_IDLE_S_MAX
@@ -52,6 +52,7 @@ class Network:
                 self.down.add(request.target)
                 continue
             for chunk in chunks:
+                assert isinstance(chunk, StateChunk)
                 self.download.on_chunk(chunk, self.requests.append)
 
     def run(self, seconds=3 * READER_IDLE_S_MAX, copies=lambda: 1):

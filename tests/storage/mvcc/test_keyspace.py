@@ -49,7 +49,8 @@ def test_reading_a_queue_head_skips_tombstones(state, reverse):
     keyspace, chunks = state.keyspaces[0], 0
 
     for revision, job in enumerate(sorted(jobs, reverse=reverse), 2):
-        rows, rest = [], (b"", b"")
+        rows, rest, _ = keyspace.scan(b"", b"", reverse=reverse, limit=1)
+        chunks += 1
         while not rows:
             rows, rest, _ = keyspace.scan(*rest, reverse=reverse, limit=1)
             chunks += 1

@@ -5,7 +5,15 @@ from random import Random
 
 import pytest
 
-from kvorum.messages.history import LATEST, Position, Record, Row, position_of, split_position
+from kvorum.messages.history import (
+    LATEST,
+    KeyRange,
+    Position,
+    Record,
+    Row,
+    position_of,
+    split_position,
+)
 from kvorum.storage.mvcc import keyspace as keyspace_module
 from kvorum.storage.mvcc import memtable as memtable_module
 from kvorum.storage.mvcc import table as table_module
@@ -101,7 +109,8 @@ class Model:
         else:
             bounds = self.bounds()
             rows = [(each, 0, revision, 0, b"", 0) for each in now if is_in(each, *bounds)]
-            deleted, rest = [], bounds
+            deleted: list[Row] = []
+            rest: KeyRange | None = bounds
             while rest is not None:
                 chunk, rest, _ = keyspace.delete_chunk(revision, *rest)
                 deleted += chunk
@@ -129,7 +138,9 @@ class Model:
             self.frozen = None
         else:
             disk = DictDatabase(self.rows)
-            self.has_garbage = flush(lambda _: disk, self.layout, changes, {0: compacted}, bool)
+            self.has_garbage = flush(
+                lambda _: disk, self.layout, changes, {0: compacted}, lambda: None
+            )
             self.durable, self.is_written = (revision, compacted), True
             Verifier(1, self.layout).step(self.database, sys.maxsize)
 
@@ -154,7 +165,8 @@ class Model:
         expected = [row if values else (*row[:4], b"", row[5]) for row in expected]
         scanned = scan(keyspace, *bounds, before, reverse=reverse, values=values, limit=limit)
         assert scanned == (expected[::-1] if reverse else expected)
-        total, rest = 0, bounds
+        total = 0
+        rest: KeyRange | None = bounds
         while rest is not None:
             count, rest, _ = keyspace.count(*rest, before)
             total += count
@@ -170,7 +182,8 @@ class Model:
             if is_event and is_in(row[0], *bounds):
                 old = self.at(position_of(split_position(position)[0], 0)).get(row[0])
                 expected += [(row, old)] if row[3] or old else []
-        events, resume = [], since
+        events: list[tuple[Row, Row | None]] = []
+        resume: Position | None = since
         while resume is not None:
             rows, previous, resume, _ = self.keyspace.events(*bounds, resume, before, previous=True)
             events += zip(rows, previous, strict=True)

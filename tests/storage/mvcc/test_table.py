@@ -22,7 +22,8 @@ def long_key(random: Random) -> bytes:
 @pytest.mark.parametrize("seed", range(10))
 def test_long_keys_behave_like_a_sorted_dict(seed):
     random, stored = Random(seed), DictDatabase()
-    database, model = LongKeys(stored), {}
+    database = LongKeys(stored)
+    model: dict[bytes, bytes] = {}
     for _ in range(60):
         keys = [b"k" + long_key(random) for _ in range(5)]
         if random.random() < 0.6:
@@ -65,7 +66,8 @@ def verify_all(table: Table) -> None:
 def test_a_table_behaves_like_a_sorted_dict(seed, monkeypatch):
     monkeypatch.setattr(table_module, "SUMMARIES_PER_COUNT", 2)
     random, stored = Random(seed), DictDatabase()
-    table, model = new_table(stored), {}
+    table = new_table(stored)
+    model: dict[bytes, bytes] = {}
     table.create()
     for _ in range(40):
         keys = sorted({long_key(random) for _ in range(random.randrange(20))})

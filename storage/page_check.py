@@ -1,0 +1,105 @@
+"""Checks the parts of an LMDB file that reading its rows does not: page headers and free lists.
+
+Damage there is invisible until a later write frees or reuses the wrong page, and so destroys rows.
+"""
+
+import os
+import struct
+from collections.abc import Iterator
+from pathlib import Path
+from struct import Struct
+
+META_PAGES = 2
+
+_FORMAT = (0xBEEFC0DE, 1)  # the magic number and data version of LMDB 0.9
+_META = Struct("=16xII56xQ40xQQQ")  # the format, both roots, the last page and the transaction ID
+_PAGE = Struct("=Q2xHHH")  # the page's number, its kind, and the bounds of its free space
+_OVERFLOW_PAGE = Struct("=Q2xHI")  # ends with the number of pages that the value takes
+_NODE = Struct("=IHH")  # the value's size or the child page, the flags, and the key's size
+_DATABASE_ROOT = Struct("=40xQ")
+_NUMBER = Struct("=Q")
+_BRANCH, _LEAF, _OVERFLOW = 1, 2, 4
+_IN_OVERFLOW, _IS_DATABASE = 1, 2
+_NO_PAGE = 2**64 - 1
+
+
+def check_pages(file: Path, page_bytes: int) -> None:
+    """Raise ValueError unless all page headers are valid, and no page has two uses.
+
+    Nothing may write to the file meanwhile.
+    """
+    with file.open("rb") as stream:
+        first, second = (_META.unpack_from(stream.read(page_bytes)) for _ in range(META_PAGES))
+        if first[:2] != _FORMAT:
+            return  # LMDB has accepted the file, so it has a layout that this module does not know
+        # LMDB uses the meta page with the higher ID, so a damaged ID could undo the last commit.
+        if abs(first[-1] - second[-1]) != 1:
+            raise ValueError(
+                f"its meta pages are from the transactions {first[-1]} and {second[-1]}"
+            )
+        *_, free_root, main_root, last_page, _ = max(first, second, key=lambda meta: meta[-1])
+        walk = _Walk(stream.fileno(), page_bytes, last_page)
+        try:
+            walk.tree(main_root, is_free_list=False)
+            walk.tree(free_root, is_free_list=True)
+        except struct.error as error:
+            raise ValueError("a page or a row is cut off") from error
+
+
+class _Walk:
+    """Visits the B-trees of a file, and records which pages are accounted for."""
+
+    def __init__(self, descriptor: int, page_bytes: int, last_page: int) -> None:
+        self._descriptor = descriptor
+        self._page_bytes = page_bytes
+        self._is_claimed = bytearray([True] * META_PAGES) + bytes(last_page + 1 - META_PAGES)
+
+    def tree(self, root: int, *, is_free_list: bool) -> None:
+        for page, flags, size, start in self._rows(root):
+            if flags & _IN_OVERFLOW:
+                (number,) = _NUMBER.unpack_from(page, start)
+                value = self._overflow(number, size, is_needed=is_free_list)
+            else:
+                value = page[start : start + size]
+            if is_free_list:
+                (count,) = _NUMBER.unpack_from(value)
+                for number in struct.unpack_from(f"={count}Q", value, _NUMBER.size):
+                    self._claim(number)
+            elif flags & _IS_DATABASE:
+                self.tree(_DATABASE_ROOT.unpack_from(value)[0], is_free_list=False)
+
+    def _rows(self, number: int) -> Iterator[tuple[bytes, int, int, int]]:
+        """Yield the page, flags, value size and value offset of each row below a page."""
+        if number == _NO_PAGE:
+            return
+        self._claim(number)
+        page = self._read(number, self._page_bytes)
+        stored_number, kind, lower, upper = _PAGE.unpack_from(page)
+        offsets = struct.unpack_from(f"={(lower - _PAGE.size) // 2}H", page, _PAGE.size)
+        is_packed = lower % 2 == 0 and lower <= upper == min(offsets, default=self._page_bytes)
+        if stored_number != number or kind not in (_BRANCH, _LEAF) or not is_packed:
+            raise ValueError(f"page {number} has an invalid header")
+        for offset in offsets:
+            size, flags, key_bytes = _NODE.unpack_from(page, offset)
+            if kind == _BRANCH:
+                yield from self._rows(size | flags << 32)
+            else:
+                yield page, flags, size, offset + _NODE.size + key_bytes
+
+    def _overflow(self, number: int, size: int, *, is_needed: bool) -> bytes:
+        """Check the pages of a large value, and return the value if it is needed."""
+        self._claim(number)
+        stored_number, kind, pages = _OVERFLOW_PAGE.unpack(self._read(number, _PAGE.size))
+        if (stored_number, kind) != (number, _OVERFLOW) or size > pages * self._page_bytes:
+            raise ValueError(f"page {number} has an invalid header")
+        for following in range(number + 1, number + pages):
+            self._claim(following)
+        return self._read(number, _PAGE.size + size)[_PAGE.size :] if is_needed else b""
+
+    def _claim(self, number: int) -> None:
+        if number >= len(self._is_claimed) or self._is_claimed[number]:
+            raise ValueError(f"page {number} does not exist, or has two uses")
+        self._is_claimed[number] = True
+
+    def _read(self, number: int, size: int) -> bytes:
+        return os.pread(self._descriptor, size, number * self._page_bytes)
