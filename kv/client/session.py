@@ -61,6 +61,10 @@ RESEND_BYTES_PER_S = 524_288
 """The resend timeout grows with the bytes in flight at this rate. Large writes wait longest in a
 server's fair queue, and duplicates would only make that queue longer."""
 
+UPLOAD_BYTES_PER_S = 4_194_304
+"""A server may stay silent for one more second per this many bytes in flight. It cannot answer a
+probe that is queued behind a large write, and switching would only upload that write again."""
+
 SWITCH_DELAY_S = 0.02
 """Roughly how long to wait before trying the next server when the leader is unknown."""
 
@@ -260,7 +264,7 @@ class ServerSelector:
         self._resend_s *= 2
 
     def check_timeouts(self, now: float, bytes_in_flight: int) -> Action:
-        if now - self._message_at >= 2 * SILENCE_S:
+        if now - self._message_at >= 2 * SILENCE_S + bytes_in_flight // UPLOAD_BYTES_PER_S:
             return Action.SWITCH
         if now - self._result_at >= self._resend_s + bytes_in_flight // RESEND_BYTES_PER_S:
             return Action.RESEND

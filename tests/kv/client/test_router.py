@@ -9,7 +9,14 @@ from kvorum.kv.client.op import changes
 from kvorum.kv.client.outcomes import NEVER, Completion, Failed, Ok, Unknown
 from kvorum.kv.client.reads import ReadCall
 from kvorum.kv.client.router import Router
-from kvorum.kv.client.session import ACKNOWLEDGE_S, MEMBERS_S, SESSION_BITS, WATCH_LOST_S
+from kvorum.kv.client.session import (
+    ACKNOWLEDGE_S,
+    MEMBERS_S,
+    SESSION_BITS,
+    WATCH_LOST_S,
+    Action,
+    ServerSelector,
+)
 from kvorum.kv.commands import encode
 from kvorum.kv.commands.command import Key, Value
 from kvorum.kv.commands.get import Get
@@ -18,6 +25,7 @@ from kvorum.kv.state import sessions
 from kvorum.messages.client import (
     LINEARIZABLE,
     STALE,
+    VALUE_BYTES_LIMIT,
     WAIT,
     BatchResult,
     CancelRead,
@@ -511,6 +519,14 @@ def test_a_response_older_than_one_already_seen_is_retried_elsewhere():
     other_server, resent = client.turn(0.02)[-1]
     assert isinstance(resent, ReadRequest)
     assert other_server != server and resent.request_id != request.request_id
+
+
+def test_a_server_may_be_silent_for_as_long_as_a_large_upload_takes():
+    selector = ServerSelector(["a", "b"], Random(1), 0)
+
+    assert selector.check_timeouts(1, bytes_in_flight=0) is Action.SWITCH
+    assert selector.check_timeouts(1, VALUE_BYTES_LIMIT) is Action.FIND_LEADER
+    assert selector.check_timeouts(5, VALUE_BYTES_LIMIT) is Action.SWITCH
 
 
 def test_an_idle_session_is_replaced_before_it_expires():
