@@ -30,4 +30,4 @@ def test_a_late_renewal_does_not_revive_a_lease_that_the_application_saw_lost():
 
     schedule.on_renewed([lease], [True], time.monotonic())
 
-    assert lease.is_lost and not schedule
+    assert (lease.is_lost, bool(schedule)) == (True, False)

@@ -1,6 +1,7 @@
 """The largest keys and values pass through every part of a real cluster."""
 
 from random import Random
+from zlib import crc32
 
 import pytest
 
@@ -16,7 +17,9 @@ KEY = b"k" * KEY_BYTES_LIMIT
 
 @pytest.mark.parametrize("size", [5 * 2**20, VALUE_BYTES_LIMIT])
 def test_the_largest_value_is_replicated_watched_and_backed_up(make_cluster, tmp_path, size):
-    settings = {"value_bytes_max": size, "flush_ms": 100}
+    settings = {"value_bytes_max": size, "disk_stall_ms": 10_000}
+    # Heartbeats wait behind an entry, so the election timeout must exceed its transfer time.
+    settings |= {"election_timeout_ms_min": size // 2**13, "election_timeout_ms_max": size // 2**12}
     cluster = make_cluster(3, log_trailing_entries=0, log_behind_bytes_max=2**20, **settings)
     first, second = Random(1).randbytes(size), Random(2).randbytes(size)
     with Clerk(cluster.endpoints(), timeout=60) as clerk:
@@ -24,14 +27,15 @@ def test_the_largest_value_is_replicated_watched_and_backed_up(make_cluster, tmp
         cluster.caught_up()
         cluster.stop(3)
         clerk.put(KEY, first)
-        is_previous_returned = clerk.put(KEY, second, previous=True).value == first
-        assert is_previous_returned
+        previous = clerk.put(KEY, second, previous=True)
+        assert previous
+        assert crc32(previous.value) == crc32(first)
         with pytest.raises(TooLarge, match=f"the limit is {size} bytes"):
             clerk.put(KEY, second + b"!")
         with clerk.watch(KEY, after=revision + 1, previous=True) as watch:
             event = watch.poll(60)
-        is_event_complete = (event.previous.value, event.value) == (first, second)
-        assert is_event_complete
+        assert event and event.value and event.previous
+        assert (crc32(event.previous.value), crc32(event.value)) == (crc32(first), crc32(second))
     cluster.stop()  # flushes, so that the log is compacted
     cluster.start()
     cluster.caught_up()
@@ -46,5 +50,4 @@ def test_the_largest_value_is_replicated_watched_and_backed_up(make_cluster, tmp
 
     for endpoint in (*cluster.endpoints([3]), *restored.endpoints()):
         with Clerk(endpoint, timeout=60) as clerk:
-            is_intact = clerk.get(KEY, consistency="stale") == second
-        assert is_intact
+            assert crc32(clerk.get(KEY, consistency="stale")) == crc32(second)

@@ -13,6 +13,7 @@ from kvorum.kv.region.region import RegionSetup
 from kvorum.kv.server.admin import NodeInfo
 from kvorum.kv.server.flush import FlushLimits
 from kvorum.kv.server.server import Server
+from kvorum.kv.state.stores import Keyspace
 from kvorum.messages.client import (
     ClientRequest,
     OpenSession,
@@ -34,7 +35,6 @@ from kvorum.messages.peer import COMMAND, SYSTEM_REGION, Entry, Membership, Snap
 from kvorum.sim.invariants.model import Model
 from kvorum.sim.nodes.store import SimulatedStore, StateDisk
 from kvorum.storage.mvcc.database import DictDatabase
-from kvorum.storage.mvcc.keyspace import Keyspace
 from kvorum.storage.mvcc.keyspaces import Keyspaces
 from kvorum.storage.mvcc.tables import Layout
 

@@ -202,7 +202,7 @@ class Simulation:
         self.tokens: list[Token] = []
         self.loss = self.random.choice((0.0, 0.02, 0.2))
         self.delay_s = self.random.choice((0.0, 0.01, 0.5))
-        self._in_flight: list[tuple[float, Callable[[], None]]] = []
+        self._in_flight: list[tuple[float, Callable[[], object]]] = []
         self._acknowledged: dict[bytes, list[bytes]] = defaultdict(list)
 
     def write(self, clerk: int, timeout_s: float) -> None:
@@ -300,7 +300,7 @@ class Simulation:
         reply = decode_reply(frame)
         self._send(lambda: router.on_reply(endpoint_of(node), reply, self.now))
 
-    def _send(self, arrive: Callable[[], None]) -> None:
+    def _send(self, arrive: Callable[[], object]) -> None:
         if self.random.random() >= self.loss:
             delay_s = self.random.uniform(0, self.delay_s) if self.random.random() < 0.3 else 0.0
             self._in_flight.append((self.now + delay_s, arrive))

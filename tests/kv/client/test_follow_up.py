@@ -1,5 +1,7 @@
 """Results that exceed one response, which the client completes with follow-up reads."""
 
+from typing import Any
+
 import pytest
 
 from kvorum import Compacted, OutcomeUnknown, op
@@ -35,6 +37,7 @@ def test_deferred_reads_see_the_state_at_their_place_in_the_transaction(cluster)
     cluster.call(op.put("k", LARGE))
     in_jobs = op.in_space("jobs", op.txn(then=[op.put("k", LARGE + b"j"), op.get("k")]))
     inner = op.txn([op.missing("k")], [], [op.append("k", "1"), in_jobs, op.lookup("k")])
+    parts: list[op.Request[Any]]
     parts = [op.get("k"), inner, op.append("k", "2"), op.page(), op.get("k", revision=3)]
 
     first, nested, _, page, old, _ = cluster.call(op.txn(then=[*parts, op.delete("k")])).results

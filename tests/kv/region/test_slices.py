@@ -18,7 +18,7 @@ from kvorum.messages.local import Applied, Committed, FlushFailed, LogStatusRequ
 from kvorum.messages.meta import decode_meta
 from kvorum.messages.peer import SYSTEM_REGION
 from tests.kv.conftest import FOLLOWER, LEADER, Node, rows_of, values_of
-from tests.kv.direct import SLICED_LIMITS, DirectCluster
+from tests.kv.direct import SLICED_LIMITS, Call, DirectCluster
 
 KEYS = 12
 LONG = op.txn(then=[op.append("log", "x"), op.delete_prefix("k"), op.append("log", "y")])
@@ -128,6 +128,7 @@ def test_raft_is_not_told_that_a_paused_entry_is_applied(cluster):
     node, index = cluster.node, len(cluster.log)
     cluster.node.now_ms += APPLIED_REPORT_MS
     start(cluster, LONG)
+    reports = []
 
     while node.region.applier.has_work:
         assert node.machine.applied_index == index
@@ -279,7 +280,7 @@ def test_under_continuous_long_commands_only_dead_clients_lose_their_leases(
     cluster = DirectCluster()
     alive, dead = (cluster.call(op.grant(TTL_S)) for _ in range(2))
     cluster.turn_ms = 50
-    busy = {f"busy{number}": None for number in range(busy_clients)}
+    busy: dict[str, Call | None] = {f"busy{number}": None for number in range(busy_clients)}
     renewal, renewals = None, 0
 
     while renewals < 10:
