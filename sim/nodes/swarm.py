@@ -32,7 +32,7 @@ SHORT_IDLE_MS = 3_000
 """A session timeout short enough to be reached in a simulation. It must exceed the two seconds that
 a clerk may wait between retries."""
 
-QUOTAS = Quotas(100, 1, 0), Quotas(1_000, 2, 5)
+QUOTAS = Quotas(30, 1, 0), Quotas(150, 1, 4)
 
 CHUNK_BYTES_MIN = 500
 """The smallest snapshot chunk size in a node simulation.
