@@ -232,14 +232,14 @@ def test_oversized_input_is_refused(cluster):
                 clerk.send_bytes(bytes(64 << 20))
                 assert clerk.receive(timeout_s=0.2) is None
     with Clerk(cluster.endpoints(), timeout=30) as clerk:
-        with pytest.raises(TooLarge, match="500 bytes"):
-            clerk.put(bytes(501), b"")
+        with pytest.raises(TooLarge, match="16384 bytes"):
+            clerk.put(bytes(16_385), b"")
         with pytest.raises(TooLarge, match="1572864"):
             clerk.put(b"key", bytes(1_572_865))
         with pytest.raises(ValueError, match="empty"):
             clerk.put(b"", b"")
-        clerk.put(bytes(500), bytes(1 << 20))
-        assert clerk.get(bytes(500)) == bytes(1 << 20)
+        clerk.put(bytes(16_384), bytes(1 << 20))
+        assert clerk.get(bytes(16_384)) == bytes(1 << 20)
 
 
 def test_excess_writes_are_refused_with_bounded_memory(make_cluster):
