@@ -25,6 +25,7 @@ from typing import NamedTuple
 from ..client import Clerk, KvorumError, op
 from ..client.status import poll_once
 from ..cluster.testing import Cluster
+from ..messages.client import Status
 from ..storage.errors import LOG, STATE
 
 CONFIG = """
@@ -38,7 +39,7 @@ KINDS = ("bit", "header bit", "zeroed page", "truncation")
 
 PAGE_BYTES = os.sysconf("SC_PAGE_SIZE")
 HEADER_BYTES = 48  # LMDB's page header and the first few offsets of rows
-RECOVERY_S_MAX = 30.0
+RECOVERY_S_MAX, STATUS_TIMEOUT_S = 30.0, 2.0
 READ_TIMEOUT_S, POLL_S = 0.3, 0.01
 
 _LAST_PAGE = Struct("=136xQ")  # in an LMDB meta page
@@ -88,6 +89,8 @@ class Experiment:
         name = random.choice(cluster.names)
         for _ in range(3):
             self._write(random.sample(self._keys, 5))
+        while len({status.applied_index for status in self._statuses()}) > 1:
+            time.sleep(POLL_S)  # a lagging node's stale answer would count as a wrong one
         stop = random.choice((cluster.kill, cluster.stop_node, *[None] * (part == STATE)))
         if stop:
             stop(name)
@@ -95,28 +98,29 @@ class Experiment:
         logged, started = len(cluster.log(name)), time.monotonic()
         wrong_times, last_served, result = [], started, "NOT RECOVERED"
         passes = 1 if stop else 2  # a pass that is under way may be past the damage
-        with Clerk([self._endpoints[name]], timeout=READ_TIMEOUT_S) as reader:
-            while time.monotonic() < started + RECOVERY_S_MAX:
-                cluster.start(name)
-                events = cluster.log(name)[logged:]
-                _, has_started, since_start = events.rpartition(" starting ")
-                is_verified = since_start.count("state verified") >= (1 if has_started else passes)
+        while time.monotonic() < started + RECOVERY_S_MAX:
+            cluster.start(name)
+            events = cluster.log(name)[logged:]
+            _, has_started, since_start = events.rpartition(" starting ")
+            is_verified = since_start.count("state verified") >= (1 if has_started else passes)
+            # A client fails over to other nodes, so each round needs a new one.
+            with Clerk([self._endpoints[name]], timeout=READ_TIMEOUT_S) as reader:
                 is_right = self._read_all(reader)
-                if " starting " in cluster.log(name)[logged + len(events) :]:
-                    is_right = None  # the node restarted between the reads, so it may be behind
-                if is_right is None:
-                    time.sleep(POLL_S)
-                if is_right is False:
-                    print(f"{name} served a wrong answer after its {part} was damaged: {detail}")
-                    wrong_times.append(time.monotonic())
-                if is_right is not None and " repaired " not in cluster.log(name)[logged:]:
-                    last_served = time.monotonic()
-                if is_right and is_verified and self._is_whole():
-                    result = _summary(cluster.log(name)[logged:])
-                    break
-            else:
-                print(f"{name} did not recover after its {part} was damaged: {detail}")
-                print(*(cluster.log(each)[-10_000:] for each in cluster.names), sep="\n")
+            if " starting " in cluster.log(name)[logged + len(events) :]:
+                is_right = None  # the node restarted between the reads, so it may be behind
+            if is_right is None:
+                time.sleep(POLL_S)
+            if is_right is False:
+                print(f"{name} served a wrong answer after its {part} was damaged: {detail}")
+                wrong_times.append(time.monotonic())
+            if is_right is not None and " repaired " not in cluster.log(name)[logged:]:
+                last_served = time.monotonic()
+            if is_right and is_verified and self._is_whole():
+                result = _summary(cluster.log(name)[logged:])
+                break
+        else:
+            print(f"{name} did not recover after its {part} was damaged: {detail}")
+            print(*(cluster.log(each)[-10_000:] for each in cluster.names), sep="\n")
         wrong_s = max(0.0, last_served - wrong_times[0]) if wrong_times else None
         return Outcome(result, wrong_s, time.monotonic() - started)
 
@@ -146,10 +150,11 @@ class Experiment:
             return None
 
     def _is_whole(self) -> bool:
-        statuses = [each.status for each in poll_once(self._endpoints, READ_TIMEOUT_S).values()]
-        return sum(bool(each.leader and not each.reason) for each in statuses) == len(
-            self._endpoints
-        )
+        active = [status for status in self._statuses() if status.leader and not status.reason]
+        return len(active) == len(self._endpoints)
+
+    def _statuses(self) -> list[Status]:
+        return [report.status for report in poll_once(self._endpoints, STATUS_TIMEOUT_S).values()]
 
 
 def _summary(events: str) -> str:
