@@ -172,13 +172,13 @@ def test_a_busy_region_scrubs_less_often(machine):
 def test_only_recent_hashes_are_kept(machine):
     apply(machine, write(1, put(b"v")))
     expected = hash_of(machine)
-    for index in range(3, RECENT_MAX + 3):
+    for index in range(3, RECENT_MAX + 2):
         machine.apply(index, Entry(1, NOOP, b""))
 
     assert machine.hash_at(2) == expected
-    assert machine.hash_at(RECENT_MAX + 3) is None
-    machine.apply(RECENT_MAX + 3, Entry(1, NOOP, b""))
+    assert machine.hash_at(RECENT_MAX + 2) is None
+    machine.apply(RECENT_MAX + 2, Entry(1, NOOP, b""))
     assert machine.hash_at(2) is None
     restarted = StateMachine(machine.keyspaces, machine.applied, machine.meta())
-    assert restarted.hash_at(RECENT_MAX + 3) == hash_of(machine)
-    assert restarted.hash_at(RECENT_MAX + 2) is None
+    assert restarted.hash_at(RECENT_MAX + 2) == hash_of(machine)
+    assert restarted.hash_at(RECENT_MAX + 1) is None
