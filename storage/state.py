@@ -64,9 +64,9 @@ class LmdbDatabase:
         consumed, added = self._txn.cursor(self._database).putmulti(rows)
         assert consumed == added, "LMDB skipped a row"
 
-    def delete_many(self, keys: Iterable[bytes]) -> None:
-        for key in keys:
-            self._txn.delete(key, b"", self._database)
+    def delete_many(self, keys: Iterable[bytes]) -> list[bytes]:
+        values = map(self._txn.cursor(self._database).pop, keys)
+        return [value for value in values if value is not None]
 
 
 def databases_of(txn: "lmdb.Transaction[bytes]", slot: Slot) -> Databases:

@@ -44,8 +44,8 @@ class Database(Protocol):
     def put_many(self, rows: Iterable[RawRow], /) -> None:
         """Insert or replace rows. Only a write transaction supports this."""
 
-    def delete_many(self, keys: Iterable[bytes], /) -> None:
-        """Delete the keys that exist. Only a write transaction supports this."""
+    def delete_many(self, keys: Iterable[bytes], /) -> list[bytes]:
+        """Delete the keys that exist, and return their values. It needs a write transaction."""
 
 
 class DictDatabase:
@@ -64,9 +64,8 @@ class DictDatabase:
     def put_many(self, rows: Iterable[RawRow]) -> None:
         self.rows.update(rows)
 
-    def delete_many(self, keys: Iterable[bytes]) -> None:
-        for key in keys:
-            self.rows.pop(key, None)
+    def delete_many(self, keys: Iterable[bytes]) -> list[bytes]:
+        return [self.rows.pop(key) for key in keys if key in self.rows]
 
 
 class LongKeys:
@@ -109,15 +108,16 @@ class LongKeys:
             rows |= dict.fromkeys(links, b"") | {leaf: value}
         self._database.put_many(rows.items())
 
-    def delete_many(self, keys: Sequence[bytes]) -> None:
+    def delete_many(self, keys: Sequence[bytes]) -> list[bytes]:
         if _are_short(keys):
-            self._database.delete_many(keys)
-            return
+            return self._database.delete_many(keys)
+        values = []
         for key in keys:
             *links, leaf = _path(key)
-            self._database.delete_many([leaf])
+            values += self._database.delete_many([leaf])
             while links and self._is_empty(_namespace(links[-1])):
                 self._database.delete_many([links.pop()])
+        return values
 
     def _is_empty(self, namespace: bytes) -> bool:
         return (

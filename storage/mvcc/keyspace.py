@@ -24,6 +24,7 @@ from .gaps import GAP_KEYS_MIN, Gaps
 from .memtable import Memtable
 from .tables import Layout, Tables, decode_heads
 from .version import (
+    CREATE_REVISION,
     DELTA,
     DEPTH,
     EXPIRY,
@@ -180,8 +181,8 @@ class Keyspace:
             if is_same_revision:
                 self.memtable.mark_overwritten(head)
             if head[VERSION]:
-                _, created, _, number, _, old_expiry = head[ROW]
-                number, delta = number + (not is_same_revision), 0
+                created, old_expiry, delta = head[CREATE_REVISION], head[EXPIRY], 0
+                number = head[VERSION] + (not is_same_revision)
                 self.live_bytes -= value_length(head)
         if delta:
             self.live_bytes += len(key)

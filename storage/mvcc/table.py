@@ -1,13 +1,13 @@
 """An ordered table that can count any range of its rows quickly, and that detects damage.
 
-Every row starts with a CRC-32 of its key and body, which reveals an altered row. That cannot reveal
+Every row ends with a CRC-32 of its key and body, which reveals an altered row. That cannot reveal
 a missing or outdated one, so the rows are also divided into *segments* of consecutive keys. Each
 segment has a summary row with the number of its rows and the sum of their checksums. A scan reads
 whole segments and checks them against their summaries, and a count adds up the summaries.
 """
 
 from bisect import bisect_left, bisect_right
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from itertools import islice, repeat
 from operator import add, itemgetter, lt
 from struct import Struct
@@ -24,9 +24,10 @@ CACHED_SEGMENTS_MAX = 16
 VERIFIED_SEGMENTS_MAX = 100_000
 SUMMARIES_PER_COUNT = 2_000
 
-_CRC = Struct(">I")
+_CRC = Struct("<I")
+_CRC_RESIDUE = 0x2144DF1C  # the CRC-32 of any data that ends with its own little-endian CRC-32
 _TOTALS = Struct(">QQQ")
-_checksum_of, _body_of = itemgetter(slice(_CRC.size)), itemgetter(slice(_CRC.size, None))
+_checksum_of, _body_of = itemgetter(slice(-_CRC.size, None)), itemgetter(slice(-_CRC.size))
 _without_prefix = itemgetter(slice(1, None))
 
 
@@ -63,16 +64,15 @@ class Segment(NamedTuple):
 
 
 def seal(key: bytes, body: bytes) -> bytes:
-    """Return the value to store for a row: its checksum followed by its body."""
-    return _CRC.pack(crc32(body, crc32(key))) + body
+    """Return the value to store for a row: its body followed by its checksum."""
+    return body + _CRC.pack(crc32(body, crc32(key)))
 
 
 def unseal(key: bytes, value: bytes) -> bytes:
     """Return the body of a stored value, or raise CorruptRecord if its checksum is wrong."""
-    body = value[_CRC.size :]
-    if crc32(body, crc32(key)) != int.from_bytes(value[: _CRC.size]):
+    if crc32(value, crc32(key)) != _CRC_RESIDUE:
         raise CorruptRecord(f"the row {key[:80]!r} does not match its checksum")
-    return body
+    return _body_of(value)
 
 
 class Table:
@@ -172,7 +172,7 @@ class Table:
 
     def _verify(self, segment: Segment) -> int:
         keys, values = self._load(segment)
-        _unseal_all(keys, values)
+        _check_all(keys, values)
         if list(map(self._database.get, keys)) != values:  # `get_many` may skip branch pages
             raise CorruptRecord(f"a search does not find the rows at {segment.start[:80]!r}")
         if len(self._verified) >= VERIFIED_SEGMENTS_MAX:
@@ -240,8 +240,7 @@ class Table:
         `are_new` promises that none of the keys exists, which saves looking them up.
         """
         keys = self._stored(keys)
-        checksums = map(_CRC.pack, map(crc32, bodies, map(crc32, keys)))
-        values = list(map(add, checksums, bodies))
+        values = _seal_all(keys, bodies)
         replaced = {} if are_new else self._database.get_many(keys)
         segments, first = [], 0
         while first < len(keys):
@@ -256,6 +255,28 @@ class Table:
         self._database.put_many(keys, values)
         self._store_all(segments)
 
+    def append(self, keys: Sequence[bytes], bodies: Sequence[bytes]) -> None:
+        """Insert rows whose keys are in ascending order, and greater than all existing keys.
+
+        Unlike `put`, this never has to read rows in order to split a segment.
+        """
+        if not keys:
+            return
+        keys = self._stored(keys)
+        values = _seal_all(keys, bodies)
+        start, end, totals = self._segment_of(keys[0])
+        if end != self._end:
+            raise CorruptRecord(f"the table has rows after its newest one, {keys[0][:80]!r}")
+        self._database.put_many(keys, values)
+        if self._fits(extended := totals.plus(Totals.of(values))):
+            self._store_all([Segment(start, end, extended)])
+        elif totals.rows:
+            self._store_all(
+                [Segment(start, keys[0], totals), *self._cut(keys[0], end, keys, values)]
+            )
+        else:
+            self._store_all(list(self._cut(start, end, keys, values)))
+
     def delete(self, keys: Sequence[bytes]) -> None:
         """Delete those of the rows that exist."""
         keys = sorted(set(self._stored(keys)))
@@ -263,11 +284,10 @@ class Table:
         while first < len(keys):  # one segment at a time, because its values may be large
             start, end, totals = self._segment_of(keys[first])
             last = bisect_left(keys, end, first)
-            deleted = self._database.get_many(keys[first:last]) if totals.rows else {}
+            deleted = self._database.delete_many(keys[first:last]) if totals.rows else []
             first = last
             if deleted:
-                self._database.delete_many(list(deleted))
-                remaining = totals.plus(Totals.of(list(deleted.values())), -1)
+                remaining = totals.plus(Totals.of(deleted), -1)
                 self._store_all([self._merged_if_small(Segment(start, end, remaining))])
 
     def _store_all(self, segments: list[Segment]) -> None:
@@ -283,15 +303,21 @@ class Table:
                 values.append(seal(keys[-1], _TOTALS.pack(*totals) + start))
         self._database.put_many(keys, values)
 
-    def _split(self, segment: Segment) -> Iterator[Segment]:
-        """Yield the segment, or its parts if it has outgrown the size limit."""
-        start, end, totals = segment
-        if totals.rows <= 1 or (
-            totals.rows <= self._limit.rows and totals.size <= self._limit.size
-        ):
-            yield segment
-            return
-        keys, values = self._load(segment)  # new summaries must not conceal existing damage
+    def _fits(self, totals: Totals) -> bool:
+        rows, size, _ = totals
+        return rows <= 1 or (rows <= self._limit.rows and size <= self._limit.size)
+
+    def _split(self, segment: Segment) -> Iterable[Segment]:
+        """Return the segment, or its parts if it has outgrown the size limit."""
+        if self._fits(segment.totals):
+            return [segment]
+        # `_load` checks the rows, because new summaries must not conceal existing damage.
+        return self._cut(segment.start, segment.end, *self._load(segment))
+
+    def _cut(
+        self, start: bytes, end: bytes, keys: list[bytes], values: list[bytes]
+    ) -> Iterator[Segment]:
+        """Divide all rows of `[start, end)` into segments that have room to grow."""
         rows_max, bytes_max = max(1, self._limit.rows * 3 // 4), self._limit.size * 3 // 4
         first = size = 0
         for index, length in enumerate(map(len, values)):
@@ -319,8 +345,14 @@ def _shortest_boundary(below: bytes, key: bytes) -> bytes:
 
 
 def _unseal_all(keys: Sequence[bytes], values: Sequence[bytes]) -> list[bytes]:
-    bodies = list(map(_body_of, values))
-    checksums = map(crc32, bodies, map(crc32, keys))
-    if list(map(_CRC.pack, checksums)) != list(map(_checksum_of, values)):
-        return list(map(unseal, keys, values))  # raises, and names the row
-    return bodies
+    _check_all(keys, values)
+    return list(map(_body_of, values))
+
+
+def _check_all(keys: Sequence[bytes], values: Sequence[bytes]) -> None:
+    if set(map(crc32, values, map(crc32, keys))) - {_CRC_RESIDUE}:
+        list(map(unseal, keys, values))  # raises, and names the row
+
+
+def _seal_all(keys: Sequence[bytes], bodies: Sequence[bytes]) -> list[bytes]:
+    return list(map(add, bodies, map(_CRC.pack, map(crc32, bodies, map(crc32, keys)))))

@@ -242,11 +242,11 @@ class Tables:
                     blobs[position] = value if type(value) is bytes else bytes(value[0][:length])
                     size += length
                 if size >= BATCH_BYTES:
-                    self._blobs.put(list(blobs), list(blobs.values()), are_new=True)
+                    self._blobs.append(list(blobs), list(blobs.values()))
                     blobs, size = {}, 0
                     yield
-            self._blobs.put(list(blobs), list(blobs.values()), are_new=True)
-            self._versions.put(list(map(_POSITION, batch)), list(map(pack, batch)), are_new=True)
+            self._blobs.append(list(blobs), list(blobs.values()))
+            self._versions.append(list(map(_POSITION, batch)), list(map(pack, batch)))
             checkpoints = sorted(
                 [_checkpoint_key(v[KEY], v[POSITION]) for v in batch if not v[DEPTH]]
             )
