@@ -102,7 +102,7 @@ COMMANDS: dict[int, Spec] = {
 
 OPCODES = {spec.command: opcode for opcode, spec in COMMANDS.items()}
 
-TRANSACTION = OPCODES[Transaction]
+PUT, TRANSACTION = OPCODES[Put], OPCODES[Transaction]
 
 _new: Any = tuple.__new__  # three times as fast as calling a NamedTuple class
 

@@ -9,7 +9,7 @@ from collections.abc import Collection
 from types import GeneratorType
 from typing import Any, NamedTuple
 
-from ...messages.access import OPERATOR, USERS
+from ...messages.access import OPERATOR, USERS, WRITE
 from ...messages.client import (
     VALUE_BYTES_LIMIT,
     BatchResult,
@@ -41,7 +41,7 @@ from ...messages.payload import (
 )
 from ...messages.peer import COMMAND, MEMBERSHIP, NOOP, Entry, Membership, Snapshot
 from ..auth import Authorizer
-from ..commands import FEATURE_LEVEL, Cost, cost_of, decode
+from ..commands import FEATURE_LEVEL, PUT, Cost, cost_of, decode
 from ..commands.command import NAME_BYTES_MAX, Rejected, Sliced, complete
 from . import index
 from .hash import SCRUB_INTERVAL_MS, HashChain
@@ -425,10 +425,11 @@ class StateMachine:
     ) -> Sliced[None]:
         """Execute each write in its own transaction, until the entry's work `budget` runs out."""
         revision_before = self.revision
-        values: list[Any] = []
-        revisions: list[int] = []
+        count = self._apply_plain_puts(operations, user) if operations[0][0] == PUT else 0
+        values: list[Any] = [None] * count
+        revisions = list(range(revision_before + 1, self.revision + 1))
         space_bytes_max = self.settings.quotas.bytes_per_space
-        for operation in operations:
+        for operation in operations[count:]:
             txn = WriteTxn(self, self.auth.guard(user), self.sessions.clock_ms, user)
             try:
                 value = decode(operation).apply(txn)
@@ -457,6 +458,32 @@ class StateMachine:
             results = tuple(map(_result, revisions, values))
         batch = BatchResult(session.last_sequence + count, self.revision, results)
         self.sessions.record(session, batch)
+
+    def _apply_plain_puts(self, operations: tuple[Operation, ...], user: bytes | None) -> int:
+        """Apply the leading puts to one space that cannot be rejected, and return their number.
+
+        Such puts need no transaction, which would cost as much as the put itself. The simulation
+        checks that the result is the same as with one.
+        """
+        name, guard = operations[0][-1], self.auth.guard(user)
+        space = self.catalog.spaces.get(name or b"")
+        may_be_full = self.catalog.alarms or self.settings.quotas.bytes_per_space
+        if space is None or name == USERS or may_be_full:
+            return 0
+        put, value_bytes_max = self.keyspaces[space.database].put, space.value_bytes_max
+        for count, operation in enumerate(operations):
+            if operation[0] != PUT:
+                return count
+            _, key, value, its_space = operation
+            is_allowed = guard is None or guard.allows_key(WRITE, space.name, key)
+            if its_space != name or len(value) > value_bytes_max or not is_allowed:
+                return count
+            if old_expiry := put(self.revision + 1, key, value):
+                txn = WriteTxn(self, None, self.sessions.clock_ms)
+                txn.write_index(index.expiry_key(old_expiry, space.id, key), None)
+                txn.commit()
+            self.revision += 1
+        return len(operations)
 
     def _update_hash(
         self, revisions_before: tuple[int, int, int], elapsed_ms: int, steps: int

@@ -246,6 +246,9 @@ class ReferenceMachine(StateMachine):
         self._check_sessions()
         return responses
 
+    def _apply_plain_puts(self, *_: object) -> int:
+        return 0  # every put runs in a transaction, which checks the nodes' shortcut
+
     def _execute(
         self,
         session: Session,
