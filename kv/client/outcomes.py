@@ -1,5 +1,7 @@
 """The three ways a call can end: applied, not applied, or unknown."""
 
+from collections.abc import Callable
+from functools import partial
 from typing import Any, NamedTuple
 
 from ...messages.errors import ErrorCode
@@ -30,6 +32,10 @@ class Ok(NamedTuple):
 
     value: Any
     revision: int
+
+
+new_ok: Callable[[tuple[Any, int]], Ok] = partial(tuple.__new__, Ok)
+"""Converts (value, revision) to an `Ok`, in a third of the time that calling the class takes."""
 
 
 class Failed(NamedTuple):

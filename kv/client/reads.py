@@ -15,7 +15,7 @@ from ...messages.errors import ErrorCode
 from ...messages.peer import SYSTEM_REGION
 from ..commands import COMMANDS, OPCODES, Cost
 from ..commands.scan import Count, Scan
-from .outcomes import NEVER, Completion, Failed, Ok, Outcome, Token, rejected
+from .outcomes import NEVER, Completion, Failed, Ok, Outcome, Token, new_ok, rejected
 
 LOST_CHECK_S = 1.0
 """The shortest interval between scans for lost requests, since a scan visits every request."""
@@ -176,9 +176,10 @@ class ReadQueue:
         revision = response.revision
         for call, value in zip(calls, values, strict=True):
             if call.token is not None:
-                is_array = type(value) is tuple
-                outcome = _array_outcome(call, value, revision) if is_array else Ok(value, revision)
-                completed.append((call.token, outcome))
+                if type(value) is tuple:
+                    completed.append((call.token, _array_outcome(call, value, revision)))
+                else:
+                    completed.append((call.token, new_ok((value, revision))))
                 call.token = None
         self.pending -= len(completed)
         return completed

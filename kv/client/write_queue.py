@@ -17,7 +17,7 @@ from ...messages.errors import ErrorCode
 from ...messages.peer import SYSTEM_REGION
 from ..commands import COMMANDS, LARGE_RESULTS_MAX, TRANSACTION, Cost, cost_of, encode
 from ..commands.command import Noop, approximate_size
-from .outcomes import NEVER, Completion, Failed, Ok, Outcome, Token, Unknown, rejected
+from .outcomes import NEVER, Completion, Failed, Ok, Outcome, Token, Unknown, new_ok, rejected
 
 REQUEST_BYTES = 256 * 1024
 """The target size of a request. A larger write is sent alone."""
@@ -327,7 +327,8 @@ def _outcomes(executed: Sequence[BatchResult], first: int, last: int) -> list[Ou
             continue
         if not results:  # each write created one revision and has no other result
             offset = revision - last_sequence
-            outcomes += [Ok(each, each) for each in range(offset + sequence, offset + end + 1)]
+            revisions = range(offset + sequence, offset + end + 1)
+            outcomes += [new_ok((each, each)) for each in revisions]
             continue
         offset = last_sequence + 1 - len(results)
         if offset > sequence:

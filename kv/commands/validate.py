@@ -5,7 +5,7 @@ from typing import Any, NamedTuple
 from ...messages.client import KEY_BYTES_LIMIT, VALUE_BYTES_LIMIT, Operation
 from ...messages.client_codec import REQUEST_HEADER_BYTES, request_bytes_max
 from ...messages.codec import INTEGER_MAX, CodecError
-from . import COMMANDS, LARGE_RESULTS_MAX, TRANSACTION, Cost, Kind, cost_of
+from . import COMMANDS, LARGE_RESULTS_MAX, OPCODES, PUT, TRANSACTION, Cost, Kind, cost_of
 from .command import (
     NAME_BYTES_MAX,
     Bound,
@@ -17,7 +17,9 @@ from .command import (
     Value,
     approximate_size,
 )
+from .get import Get, Lookup
 from .leases import LeaseIds
+from .put import Put
 from .transaction import RELATIONS, UNCHANGED, VALUE, Compare
 
 LIST_LENGTH_MAX = 1_024
@@ -25,6 +27,9 @@ LIST_LENGTH_MAX = 1_024
 
 NESTING_MAX = 16
 """How deeply transactions may be nested."""
+
+_GETS = OPCODES[Get], OPCODES[Lookup]
+_GET_LENGTH, _PUT_LENGTH = 1 + len(Get._fields), 1 + len(Put._fields)
 
 
 class SizeLimits(NamedTuple):
@@ -78,6 +83,7 @@ class Validator:
             tuple[Command, ...]: _Rule(tuple, 0, LIST_LENGTH_MAX),
         }
         self._reads = reads
+        self._key_bytes_max, self._value_bytes_max = limits
         self._txn_bytes_max = request_bytes_max(limits.value_bytes_max) - REQUEST_HEADER_BYTES
         self._top_level: dict[int, tuple[_Rule, ...]] = {}
         self._nested: dict[int, tuple[_Rule, ...]] = {}
@@ -98,6 +104,29 @@ class Validator:
             UnknownOperation: A write has an unknown opcode.
             CodecError: An operation is malformed, or the request has too many expensive operations.
         """
+        is_plain = self._is_plain_get if self._reads else self._is_plain_put
+        for operation in operations:  # the general rules take five times as long
+            if not is_plain(operation):
+                return self._check_all(operations)
+        return None
+
+    def _is_plain_get(self, operation: Operation) -> bool:
+        if operation[0] not in _GETS or len(operation) != _GET_LENGTH:
+            return False
+        _, key, revision, offset, space = operation
+        is_current = type(revision) is type(offset) is int and not (revision or offset)
+        is_key = type(key) is bytes and 0 < len(key) <= self._key_bytes_max
+        return is_current and is_key and space is None
+
+    def _is_plain_put(self, operation: Operation) -> bool:
+        if operation[0] != PUT or len(operation) != _PUT_LENGTH:
+            return False
+        _, key, value, space = operation
+        is_key = type(key) is bytes and 0 < len(key) <= self._key_bytes_max
+        is_value = type(value) is bytes and len(value) <= self._value_bytes_max
+        return is_key and is_value and space is None
+
+    def _check_all(self, operations: tuple[Operation, ...]) -> int | None:
         for index, operation in enumerate(operations):
             if not self._fits(operation, self._top_level, index, 1):
                 return index

@@ -56,6 +56,8 @@ class ReadView:
         now_ms: The time against which the remaining time of leases is reported.
     """
 
+    _last_used: "tuple[bytes | None, SpaceReader] | None" = None
+
     def __init__(self, machine: "StateMachine", guard: Guard | None, now_ms: int) -> None:
         self.machine = machine
         self.guard = guard
@@ -76,7 +78,9 @@ class ReadView:
         return self.catalog.alarms
 
     def keys(self, space: bytes | None) -> "SpaceReader":
-        return SpaceReader(self, self._space(space))
+        if self._last_used is None or self._last_used[0] != space:
+            self._last_used = space, SpaceReader(self, self._space(space))
+        return self._last_used[1]
 
     def lease(self, lease: int) -> Lease | None:
         """Return a lease's state, or None if it does not exist."""
@@ -251,7 +255,7 @@ class WriteTxn(ReadView):
 class SpaceReader:
     """Implements `KeyReader` for one keyspace of a view."""
 
-    __slots__ = ("_guard", "_keyspace", "_space", "_view", "revision")
+    __slots__ = ("_current", "_guard", "_keyspace", "_space", "_view", "revision")
 
     def __init__(self, view: ReadView, space: Space) -> None:
         self._view = view
@@ -259,6 +263,8 @@ class SpaceReader:
         self._guard = view.guard
         self._keyspace: Keyspace = view.machine.keyspaces[space.database]
         self.revision = view.users_revision if space.name == USERS else view.revision
+        # The position that reads of the current state stop at. A transaction sees its own writes.
+        self._current = LATEST if type(view) is WriteTxn else position_of(self.revision + 1, 0)
 
     @property
     def offset(self) -> int:
@@ -271,7 +277,7 @@ class SpaceReader:
     def get(self, key: bytes) -> bytes | None:
         if self._guard is not None:
             self._guard.check_key(READ, self._space.name, key)
-        value = self._keyspace.get(key, self._current())
+        value = self._keyspace.get(key, self._current)
         if value:
             self._view.steps += len(value) // STEP_BYTES
         return value
@@ -312,16 +318,13 @@ class SpaceReader:
         since, before = self._checked_position(after, offset), position_of(self.revision + 1, 0)
         return self._keyspace.events(*keys, since, before, previous=previous)
 
-    def _current(self) -> Position:
-        return position_of(self.revision + 1, 0)
-
     def _position(self, revision: int, offset: int) -> Position:
         """Return the position to read before, or reject the command if it cannot be read."""
         view, space = self._view, self._space
         machine = view.machine
         if view.revision == machine.revision and view.users_revision == machine.users_revision:
             if not revision:
-                return self._current()
+                return self._current
         elif machine.catalog.spaces.get(space.name) is not space:  # while the read was paused
             raise Rejected(ErrorCode.SPACE_NOT_FOUND)
         revision, offset = (revision, offset) if revision else (self.revision, 0)
@@ -402,9 +405,6 @@ class SpaceWriter(SpaceReader):
         for row in expiring:
             self._reindex(row[0], row[5], 0)
         return Chunk(rows, rest, work + 4 * len(expiring))
-
-    def _current(self) -> Position:
-        return LATEST
 
     def _on_written(self) -> None:
         self._view.written[self._keyspace] = _USERS if self._space.name == USERS else _KEYS
