@@ -14,8 +14,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
 from itertools import count
-from multiprocessing.sharedctypes import Synchronized
-from typing import NamedTuple
+from typing import NamedTuple, Protocol
 
 import msgpack
 
@@ -41,7 +40,13 @@ PAUSE_S = 0.003
 WARM_UP_S, SETTLE_S = 1.5, 3.0
 WATCHES = 8_000
 
-Progress = Synchronized  # counts the attacker's answered requests
+
+class Progress(Protocol):
+    """Counts the attacker's answered requests, in shared memory."""
+
+    value: int
+
+
 Attack = Callable[[str, float, Progress], None]
 
 

@@ -57,9 +57,11 @@ def test_a_read_can_be_deferred_in_the_transaction_that_creates_its_space(cluste
 
 def test_a_transaction_returns_all_keys_that_it_deletes(cluster):
     keys = cluster.fill(10)
-    parts = [op.put("k000", "new"), op.sort(by="value", reverse=True), op.delete_prefix("k")]
+    txn = op.txn(
+        then=[op.put("k000", "new"), op.sort(by="value", reverse=True), op.delete_prefix("k")]
+    )
 
-    _, items, deleted = cluster.call(op.txn(then=parts)).results
+    _, items, deleted = cluster.call(txn).results
 
     assert ([item.key for item in items], deleted) == (keys[::-1], 10)
 

@@ -1,5 +1,7 @@
 """Quotas, fair shares and early authorization keep one user from harming the others."""
 
+from typing import Any
+
 import pytest
 
 from kvorum import QuotaExceeded
@@ -51,7 +53,7 @@ FULL = ErrorCode.SPACE_QUOTA_EXCEEDED
 class Tenants(Node):
     """A leader with the users ann and bob, who may use the keys that start with their initial."""
 
-    def __init__(self, **limits: int | Quotas) -> None:
+    def __init__(self, **limits: Any) -> None:  # noqa: ANN401 - any field of Limits
         roomy = LIMITS._replace(pending_bytes_max=2**24, client_requests_max=100, reads_max=100)
         info = NODE_INFO._replace(operator_digest=digest_of(SECRET))
         super().__init__(limits=roomy._replace(**limits), info=info)
