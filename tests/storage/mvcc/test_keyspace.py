@@ -81,7 +81,8 @@ def test_a_lagging_watch_decodes_only_its_part_of_a_flush(state):
 
     chunk = state.keyspaces[0].events(b"", b"", position_of(2_996, 0), LATEST)
 
-    assert [row[0] for row in chunk.rows[:10]] == keys[2_995:3_005]
+    assert chunk.rows
+    assert [row[0] for row in chunk.rows] == keys[2_995:][: len(chunk.rows)]
     assert chunk.work < 3 * LAYOUT.segment.rows
 
 
