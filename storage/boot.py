@@ -23,7 +23,7 @@ def load_region(log: LogStore, state: StateStore, region: int) -> RecoveredState
     If the node crashed while installing a snapshot, this finishes the installation.
 
     Raises:
-        Damaged: The log is damaged, or one of the two is older than the other allows.
+        Damaged: The log is damaged, or there is a gap between the log and the state.
     """
     loaded = log.load(region)
     snapshot = state.last_included

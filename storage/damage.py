@@ -25,7 +25,7 @@ _LOG_MODULES = {"log", "log_writer", "tail"}
 
 
 def mark_damaged(node: Path, damage: Damaged) -> None:
-    """Make the node in this directory repair the damaged part before it uses that part again."""
+    """Write a marker file that makes the node repair its log or state at the next start."""
     # If the disk refuses the marker, a restarted node finds the same damage again.
     with suppress(OSError), (node / damage.part / MARKER).open("w") as file:
         file.write(damage.detail + "\n")

@@ -117,7 +117,7 @@ class Disk:
         self._mapping.unmap(pages * self._page_bytes)
 
     def unmap_pages_if_due(self) -> None:
-        """Call `unmap_pages` unless this was done recently. Mapping the pages again takes time."""
+        """Release the memory-mapped pages, unless that was done recently. Remapping is slow."""
         if time.monotonic() >= self._unmap_at:
             self.unmap_pages()
             self._unmap_at = time.monotonic() + UNMAP_INTERVAL_S
@@ -318,7 +318,7 @@ def _check_identity(
 
 
 def _is_damage(error: Exception) -> bool:
-    """Return whether LMDB objects to a file's contents, rather than passing on a system error."""
+    """Return whether an LMDB error means a corrupt file rather than a failed system call."""
     return "MDB_" in str(error) and not isinstance(error, _NOT_DAMAGE)
 
 

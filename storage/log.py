@@ -330,17 +330,17 @@ def _checked_rows(
     database: "lmdb._Database | None",
     skipped: Container[bytes] = (),
 ) -> Iterator[tuple[bytes, bytes]]:
-    """Yield the key and body of every row, and raise ValueError if any is altered or missing.
+    """Yield the key and data of every row, and raise ValueError if any is altered or missing.
 
-    LMDB counts a database's rows apart from its pages. That reveals entries that a damaged page
-    hides at the end of the log, where they leave no gap.
+    The number of rows read is compared with LMDB's own count. Otherwise a damaged page could hide
+    the last log entries unnoticed, because their loss leaves no gap.
     """
     count = 0
     for key in txn.cursor(database).iternext(values=False):
         count += 1
         value = txn.get(key, None, database)  # a search uses branch pages that iteration skips
         if value is None:
-            raise ValueError(f"a search does not find the row {key[:24]!r}")
+            raise ValueError(f"the row {key[:24]!r} exists, but a lookup by key misses it")
         if key not in skipped:
             body = value[: -_CRC.size]
             if _CRC.pack(crc32(body, crc32(key))) != value[-_CRC.size :]:

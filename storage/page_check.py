@@ -24,9 +24,9 @@ _NO_PAGE = 2**64 - 1
 
 
 def check_pages(file: Path, page_bytes: int) -> None:
-    """Raise ValueError unless all page headers are valid, and no page has two uses.
+    """Raise ValueError if an LMDB file has an invalid page header, or references a page twice.
 
-    Nothing may write to the file meanwhile.
+    Nothing may write to the file during the check.
     """
     with file.open("rb") as stream:
         first, second = (_META.unpack_from(stream.read(page_bytes)) for _ in range(META_PAGES))
@@ -35,7 +35,7 @@ def check_pages(file: Path, page_bytes: int) -> None:
         # LMDB uses the meta page with the higher ID, so a damaged ID could undo the last commit.
         if abs(first[-1] - second[-1]) != 1:
             raise ValueError(
-                f"its meta pages are from the transactions {first[-1]} and {second[-1]}"
+                f"LMDB's meta pages have non-consecutive transaction IDs {first[-1]}, {second[-1]}"
             )
         *_, free_root, main_root, last_page, _ = max(first, second, key=lambda meta: meta[-1])
         walk = _Walk(stream.fileno(), page_bytes, last_page)
@@ -43,11 +43,11 @@ def check_pages(file: Path, page_bytes: int) -> None:
             walk.tree(main_root, is_free_list=False)
             walk.tree(free_root, is_free_list=True)
         except struct.error as error:
-            raise ValueError("a page or a row is cut off") from error
+            raise ValueError("an LMDB page or row is truncated") from error
 
 
 class _Walk:
-    """Visits the B-trees of a file, and records which pages are accounted for."""
+    """Traverses the B-trees of an LMDB file, and records which pages they reference."""
 
     def __init__(self, descriptor: int, page_bytes: int, last_page: int) -> None:
         self._descriptor = descriptor
@@ -69,7 +69,7 @@ class _Walk:
                 self.tree(_DATABASE_ROOT.unpack_from(value)[0], is_free_list=False)
 
     def _rows(self, number: int) -> Iterator[tuple[bytes, int, int, int]]:
-        """Yield the page, flags, value size and value offset of each row below a page."""
+        """Yield (page, flags, value size, value offset) for each row under a B-tree page."""
         if number == _NO_PAGE:
             return
         self._claim(number)
@@ -87,7 +87,7 @@ class _Walk:
                 yield page, flags, size, offset + _NODE.size + key_bytes
 
     def _overflow(self, number: int, size: int, *, is_needed: bool) -> bytes:
-        """Check the pages of a large value, and return the value if it is needed."""
+        """Check the overflow pages of a large value, and return the value if `is_needed`."""
         self._claim(number)
         stored_number, kind, pages = _OVERFLOW_PAGE.unpack(self._read(number, _PAGE.size))
         if (stored_number, kind) != (number, _OVERFLOW) or size > pages * self._page_bytes:
@@ -98,7 +98,7 @@ class _Walk:
 
     def _claim(self, number: int) -> None:
         if number >= len(self._is_claimed) or self._is_claimed[number]:
-            raise ValueError(f"page {number} does not exist, or has two uses")
+            raise ValueError(f"page {number} does not exist, or is referenced twice")
         self._is_claimed[number] = True
 
     def _read(self, number: int, size: int) -> bytes:

@@ -23,7 +23,7 @@ from .state_writer import READER_IDLE_S_MAX, Stager
 NEW_STATE, DAMAGED_STATE = f"{STATE}.new", f"{STATE}.damaged"
 
 RETRY_S = 0.3
-"""How long to wait for a chunk before asking again, or asking the next peer."""
+"""How long to wait for a snapshot chunk before asking again, or asking the next peer."""
 
 
 @contextmanager
@@ -91,7 +91,7 @@ class StateDownload:
         self._retry_at = self._give_up_at = 0.0
 
     def tick(self, send: Callable[[StateRequest], object]) -> None:
-        """Repeat an unanswered request, or turn to the next peer."""
+        """Repeat an unanswered snapshot request, or send it to the next peer."""
         now = self._clock()
         if self.is_done or now < self._retry_at:
             return
@@ -107,7 +107,7 @@ class StateDownload:
         send(self._request)
 
     def on_chunk(self, chunk: StateChunk, send: Callable[[StateRequest], object]) -> None:
-        """Store a chunk if it is the expected one, and request the next."""
+        """Store a snapshot chunk if it is the expected one, and request the next."""
         _, source, _, index, term, membership, offset, data, done = chunk
         snapshot = Snapshot(index, term, membership)
         if not (self.source or offset or self.is_done) and index >= self._index_min:

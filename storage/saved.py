@@ -85,7 +85,7 @@ def read_header(txn: "lmdb.Transaction[bytes]") -> StateHeader:
 
 
 def read_slot(txn: "lmdb.Transaction[bytes]") -> int:
-    """Return the active slot, without the cost of verifying the header's metadata."""
+    """Return which of the two database sets (slots) is active, without verifying the header."""
     return (txn.get(_SAVED) or b"\0")[0] & 1
 
 

@@ -140,7 +140,7 @@ class SnapshotReader:
     def expected_bytes(self, offset: int) -> int:
         """Estimate the snapshot's total size in bytes, or return 0 if no estimate is possible yet.
 
-        It assumes that the rest after `offset` compresses as well as the last chunk that was read.
+        The estimate assumes that the data after `offset` compresses as well as the last chunk read.
         """
         raw_bytes_read = self._boundaries[offset].sequence * self._block_bytes
         return offset + int(max(0, self._raw_bytes - raw_bytes_read) * self._compression_ratio)

@@ -25,7 +25,7 @@ from .saved import Slot, open_slots, read_header, read_slot, write_header
 LAYOUT = Layout()
 
 UNMAP_BYTES = 16_777_216
-"""Verification unmaps the pages that it has read whenever it has checked this much more."""
+"""Verification releases the memory-mapped pages that it has read after every this many bytes."""
 
 _FREED = b"freed"
 """A dummy key for `StateStore._reuse_freed_pages`."""
@@ -203,7 +203,7 @@ class StateStore:
         self.disk.unmap_pages()
 
     def new_verifier(self) -> Verifier:
-        """Start a pass over all stored rows. Advance it with `verify`."""
+        """Start checking all stored rows for damage. Call `verify` repeatedly to continue."""
         return Verifier(DATABASES, LAYOUT)
 
     def verify(self, verifier: Verifier, size: int) -> None:
@@ -276,9 +276,10 @@ class StateStore:
 
 
 def is_superseded(frozen: Snapshot, saved: Snapshot, *, installed: bool) -> bool:
-    """Return whether a flush at position `frozen` must be skipped, given the state on disk.
+    """Return whether to skip a flush because the state on disk is newer.
 
-    A flush at the same position only deletes compacted versions. It must not clear the `installed`
-    flag, which tells a restarting node that its state may be ahead of its log.
+    `frozen` is the log position of the flush, and `saved` that of the disk. If they are equal, the
+    flush is skipped only after a snapshot install. It would clear the `installed` flag, which tells
+    a restarting node that its state may be ahead of its log.
     """
     return saved.last_included_index + installed > frozen.last_included_index

@@ -7,17 +7,17 @@ from ..messages.client import CounterList
 from .mvcc.keyspaces import Verifier
 
 STEP_BYTES = 131_072
-"""One step checks about this much, which takes a millisecond or two."""
+"""One verification step checks about this many bytes, which takes a millisecond or two."""
 
 
 class Verifiable(Protocol):
     """The interface through which `Verification` checks a stored state."""
 
     def new_verifier(self) -> Verifier:
-        """Start a pass over all stored rows."""
+        """Start checking all stored rows for damage."""
 
     def verify(self, verifier: Verifier, size: int, /) -> None:
-        """Check about `size` more bytes, or raise `CorruptRecord`."""
+        """Check about `size` more bytes of stored rows, and raise `CorruptRecord` on damage."""
 
 
 class _Pass(NamedTuple):
@@ -53,7 +53,7 @@ class Verification:
 
     @property
     def has_work(self) -> bool:
-        """Whether a pass is due or in progress."""
+        """Whether a verification of some region's state is due or in progress."""
         return self._due_region() is not None
 
     def counters(self) -> CounterList:
@@ -61,11 +61,11 @@ class Verification:
         return ("verifications", self._completed), ("verified_bytes", self._checked_bytes)
 
     def restart(self, region: int, delay_s: float = 0.0) -> None:
-        """Abandon a region's current pass, and schedule a new one."""
+        """Abandon a region's current verification, and schedule a new one in `delay_s` seconds."""
         self._passes[region] = _Pass(self._states[region].new_verifier(), self._clock() + delay_s)
 
     def step(self) -> None:
-        """Check the next few rows, if a pass is due.
+        """Check the next few stored rows for damage, if a verification is due.
 
         Raises:
             CorruptRecord: Rows are missing, extra or altered.

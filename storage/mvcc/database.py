@@ -20,7 +20,7 @@ from typing import Protocol
 PART_BYTES = 480
 
 NAMESPACE = b"\xff"
-"""The first byte of every namespace. No caller may start a key with it."""
+"""The prefix of the rows that hold the later parts of long keys. No key may start with it."""
 
 _LINK = b"\0"
 _AFTER_ALL_PARTS = b"\xff" * (PART_BYTES + 1)
@@ -126,9 +126,10 @@ class LongKeys:
         )
 
     def _walk(self, namespace: bytes, prefix: bytes, start: bytes, end: bytes) -> Iterator[RawRow]:
-        """Yield the rows whose keys start with `prefix` and continue within `[start, end)`.
+        """Yield the rows below one trie node, whose keys all start with `prefix`.
 
-        An empty `end` means no upper bound.
+        `[start, end)` bounds the part of each key after the prefix. An empty `end` means no upper
+        bound.
         """
         low, high, skip = start[:PART_BYTES], end or _AFTER_ALL_PARTS, len(namespace)
         if len(high) > PART_BYTES:
@@ -150,7 +151,7 @@ def _are_short(keys: Sequence[bytes]) -> bool:
 
 
 def _path(key: bytes) -> list[bytes]:
-    """Return the stored keys of a key's links, followed by the stored key of its value."""
+    """Split a long key into its stored keys: one per trie level, the last holding the value."""
     path, namespace = [], b""
     last = (len(key) - 1) // PART_BYTES * PART_BYTES
     for start in range(0, last, PART_BYTES):

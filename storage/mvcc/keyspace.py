@@ -1,8 +1,10 @@
 """The keys of one space at current and past revisions: tables on disk, overlaid with memtables.
 
-Every read names a position and sees the changes before it. A transaction that is still being
-applied is therefore invisible to other readers. No method does more than a small, bounded amount of
-work, and none keeps a cursor, so a long operation can continue after a flush.
+Every change has a *position*: its revision and its index within that revision. A read sees only the
+changes before a given position, so it does not see a transaction that is still being applied.
+
+Each method does a bounded amount of work and keeps no cursor. A long operation calls it repeatedly,
+and can continue after a flush.
 """
 
 from bisect import bisect_left
@@ -41,16 +43,19 @@ from .version import (
 )
 
 CHUNK_BYTES = 524_288
-"""A chunk ends once its values reach this size."""
+"""One range read stops once the values that it returns reach this size."""
 
 BYTES_PER_WORK = 4_096
 """Loading this many bytes takes about as long as visiting one row."""
 
 RECENT_BATCHES_MAX = 20
-"""A past revision is counted from the current count if at most this many batches followed it."""
+"""The most batches of recent changes that a count or a watch examines in the memtables.
+
+With more changes than that, they fall back to a general method that works in bounded steps.
+"""
 
 NARROW_KEYS_MAX = 64
-"""In a range with at most this many keys, a watch finds the next change by following the keys."""
+"""A watch on at most this many keys checks each key's history instead of reading all changes."""
 
 _new: Any = tuple.__new__  # twice as fast as calling a NamedTuple class
 
@@ -70,7 +75,7 @@ class Keyspace:
 
     @property
     def last(self) -> Position:
-        """The position of the latest change, or b"" if there has been none."""
+        """The `Position` (revision and index) of the latest change, or b"" if there is none."""
         for memtable in (self.memtable, self.frozen):
             if memtable is not None and memtable.versions:
                 position: Position = memtable.versions[-1][POSITION]
@@ -98,7 +103,7 @@ class Keyspace:
             self.memtable, self.frozen = self.frozen, None
 
     def release(self, database: Database) -> None:
-        """Drop the frozen memtable, and switch to a view of the database that contains it."""
+        """Drop the flushed memtable, and read from `database`, which now contains its changes."""
         self._disk = Tables(database, self._layout, self._disk.verified)
         self.frozen, self._gaps = None, Gaps()
 
@@ -131,17 +136,20 @@ class Keyspace:
         return expiry
 
     def delete_chunk(self, revision: int, start: bytes, end: bytes) -> Chunk:
-        """Delete the first keys of a range, and return them with empty values."""
+        """Delete a bounded number of keys from the start of `[start, end)`.
+
+        The result lists the deleted keys without their values, and the range that remains.
+        """
         heads, rest, work = self._heads(start, end, LATEST, reverse=False)
         self._delete_all(revision, heads)
         return Chunk(_without_values(heads), rest, work + 2 * len(heads))
 
     def changes_in(self, revision: int) -> int:
-        """Return how many changes `revision` has made. No later revision may have made any."""
+        """Return how many changes `revision` has made. It must be the latest revision."""
         return self._index + 1 if revision == self._revision else 0
 
     def growth_in(self, revision: int) -> int:
-        """Return how much `revision`, which must be the latest, has added to `live_bytes`."""
+        """Return how many bytes of keys and values `revision` has added. It must be the latest."""
         return self.live_bytes - self._live_bytes_before if revision == self._revision else 0
 
     def undo(self, revision: int) -> int:
@@ -244,7 +252,7 @@ class Keyspace:
         return 0 if head is None else value_length(head)
 
     def _head(self, key: bytes, before: Position) -> Version | None:
-        """Return a key's last version before a position, or None if it did not exist then."""
+        """Return the key's version as of `before`, or None if the key did not exist then."""
         head = self.memtable.newest.get(key) or (self.frozen and self.frozen.newest.get(key))
         if not head:
             disk = self._disk
@@ -258,12 +266,15 @@ class Keyspace:
         return head if head[VERSION] else None
 
     def _rewind(self, head: Version, before: Position) -> Version | None:
-        """Like `_head`, given a version of the key at or after `before`."""
+        """Go back from the version `head` to the version of the same key as of `before`.
+
+        Return None if the key did not exist then.
+        """
         first = self._first_since(head, before)
         return None if first[DELTA] > 0 else self._version(first[PREVIOUS])
 
     def _first_since(self, head: Version, position: Position) -> Version:
-        """Return a key's first version at or after a position, given a later one."""
+        """Go back from the version `head` to the key's oldest version at or after `position`."""
         version = self._version(head[POSITION]) if type(head[VALUE]) is int else head
         may_skip = True
         while version[PREVIOUS] >= position:
@@ -274,7 +285,11 @@ class Keyspace:
         return version
 
     def _first_checkpoint(self, key: bytes, position: Position) -> Version:
-        """Return a key's first checkpoint at or after a position. There must be one."""
+        """Return the key's oldest checkpoint at or after `position`. There must be one.
+
+        Every n-th version of a key is a checkpoint, which can be found without following the
+        versions.
+        """
         is_on_disk = position <= self._disk.status.last
         checkpoint = self._disk.first_checkpoint(key, position) if is_on_disk else None
         for memtable in self._memtables:
@@ -290,12 +305,12 @@ class Keyspace:
         return version or self._disk.version(position)
 
     def _row(self, head: Version) -> Row:
-        """Load the value of one version or head."""
+        """Convert a version to a row, loading its value from disk if necessary."""
         version = self._disk.version(head[POSITION]) if type(head[VALUE]) is int else head
         return version[ROW] if type(version[VALUE]) is bytes else self._row_from_buffer(version)
 
     def _rows(self, versions: Sequence[Version]) -> list[Row]:
-        """Load the values of versions or heads."""
+        """Convert versions to rows, loading their values from disk if necessary."""
         unloaded = [version[POSITION] for version in versions if type(version[VALUE]) is int]
         if unloaded:
             loaded = iter(self._disk.versions(unloaded))
@@ -322,9 +337,11 @@ class Keyspace:
         values: bool = True,
         limit: int = 0,
     ) -> Chunk:
-        """Read the first keys of `[start, end)`, or with `reverse` the last, in the scan's order.
+        """Read a bounded number of keys from the start of `[start, end)`.
 
-        Without `values`, every value is empty. A `limit` other than 0 bounds the number of rows.
+        With `reverse`, read backwards from the end. With `values=False`, return empty values. A
+        nonzero `limit` is the maximum number of keys. The result includes the range that is still
+        unread.
         """
         heads, rest, work = self._heads(start, end, before, reverse=reverse)
         if reverse:
@@ -340,10 +357,10 @@ class Keyspace:
         return Chunk(self._rows(heads), rest, work + count + size // BYTES_PER_WORK)
 
     def count(self, start: bytes, end: bytes, before: Position) -> tuple[int, KeyRange | None, int]:
-        """Count the first keys of `[start, end)`.
+        """Count the keys in `[start, end)`, stopping early if that takes too much work.
 
         Returns:
-            The count, the part of the range that is still uncounted, and the work done.
+            The count, the range that is still uncounted, and roughly the number of rows visited.
         """
         if end and start >= end:
             return 0, None, 1
@@ -363,9 +380,10 @@ class Keyspace:
     def _heads(
         self, start: bytes, end: bytes, before: Position, *, reverse: bool
     ) -> tuple[list[Version], KeyRange | None, int]:
-        """Return the versions of the keys in one chunk, the unread range and the work done.
+        """Read a bounded number of keys from one end of `[start, end)`, as of `before`.
 
-        The versions are in ascending order, and their values may not be loaded.
+        Return their versions in key order, the range that is still unread, and the number of rows
+        visited. The values are not necessarily loaded.
         """
         is_latest = before > self.last
         part = self._gaps.skip(start, end, reverse=reverse) if is_latest else (start, end)
@@ -388,9 +406,9 @@ class Keyspace:
     def _newest(
         self, start: bytes, end: bytes, before: Position, *, reverse: bool
     ) -> tuple[list[Version], KeyRange]:
-        """Return the latest version of each key in one chunk, and the range that the chunk covers.
+        """Return the latest versions of a bounded number of keys, and the range that they cover.
 
-        Keys whose deletion is on disk are included only if they may have existed at `before`.
+        A key whose deletion has been flushed is included only if it may have existed at `before`.
         """
         disk = self._disk
         keys, bodies, part = disk.live.read(start, end, reverse=reverse)
@@ -410,7 +428,7 @@ class Keyspace:
     def _remember_gap(
         self, heads: list[Version], low: bytes, high: bytes, *, reverse: bool
     ) -> None:
-        """Record the deleted keys that a scan of `[low, high)` passed before its first key."""
+        """Record a range in which a scan found only deleted keys, so that later scans skip it."""
         if heads:
             low, high = (heads[-1][KEY] + b"\0", high) if reverse else (low, heads[0][KEY])
         self._gaps.add(low, high)
@@ -420,10 +438,11 @@ class Keyspace:
     def events(
         self, start: bytes, end: bytes, since: Position, before: Position, *, previous: bool = False
     ) -> EventChunk:
-        """Read the first changes to `[start, end)` whose positions are in `[since, before)`.
+        """Read a bounded number of watch events for the keys in `[start, end)`, oldest first.
 
-        Several changes to one key in one revision are a single event. With `previous`, the chunk
-        includes each key's row from before the revision.
+        `since` (inclusive) and `before` (exclusive) select the part of the history. Several changes
+        to a key in one revision form a single event. With `previous`, the result also has each
+        key's previous row.
         """
         self._loads = 0
         versions, resume = self._versions_from(since)
@@ -456,7 +475,7 @@ class Keyspace:
         )
 
     def changed_keys(self, since: Position) -> list[bytes] | None:
-        """Return the key of each change from `since` on, or None if that would take long."""
+        """Return the keys changed at or after `since`, or None if finding them would be slow."""
         if since <= self._disk.status.last:
             return None
         keys: list[bytes] = []
@@ -468,10 +487,10 @@ class Keyspace:
         return keys
 
     def recent_changes(self, since: Position, limit: int) -> tuple[list[Any], Position | None]:
-        """Describe up to `limit` unflushed changes from `since` on, equally on every replica.
+        """List up to `limit` unflushed changes from `since` on, as input for the state hash.
 
         Returns:
-            The descriptions, and the position of the next change, if there is one.
+            The changes, and the position of the next change, if there is one.
         """
         versions, first = self.memtable.versions, self.memtable.index_of(since)
         changes = [
@@ -481,7 +500,7 @@ class Keyspace:
         return changes, versions[first + limit][POSITION] if first + limit < len(versions) else None
 
     def _versions_from(self, since: Position) -> tuple[list[Version], Position | None]:
-        """Return a batch of consecutive versions, and the position at which to continue."""
+        """Return a batch of versions from `since` on, and where the next batch starts, if any."""
         if since <= self._disk.status.last:
             versions, resume = self._disk.versions_from(since)
             return versions, resume or self._first_unflushed()
@@ -500,9 +519,10 @@ class Keyspace:
         return deletion[PREVIOUS] < revision_start or bool(self._rewind(deletion, revision_start))
 
     def _skip_unrelated(self, start: bytes, end: bytes, since: Position) -> Position | None:
-        """Return a position at or after `since` before which `[start, end)` did not change.
+        """Skip ahead from `since` over changes that affect no key in `[start, end)`.
 
-        None means that the range has not changed at all.
+        Return the position at which to continue reading, or None if no later change affects the
+        range.
         """
         if end and start >= end:
             return None
@@ -532,7 +552,7 @@ def _without_values(versions: list[Version]) -> list[Row]:
 
 
 def _within_chunk_bytes(versions: list[Version]) -> tuple[int, int]:
-    """Return how many of the versions to put into one chunk, and the size of their values."""
+    """Return how many leading versions it takes to reach CHUNK_BYTES, and their values' size."""
     size = 0
     for count, length in enumerate(map(value_length, versions), 1):
         size += length

@@ -82,7 +82,7 @@ class Keyspaces:
             keyspace.thaw()
 
     def release(self, databases: Databases) -> None:
-        """Drop the frozen memtables, and switch to views of the databases that contain them."""
+        """Drop the flushed memtables, and read from `databases`, which now contain them."""
         self._databases = databases
         for database, keyspace in self._keyspaces.items():
             if database not in self._emptied:
@@ -140,7 +140,7 @@ class Verifier:
         self._database, self._cursor = 0, VerificationCursor()
 
     def step(self, databases: Databases, size: int) -> None:
-        """Check about `size` more bytes.
+        """Check about `size` more bytes of stored rows for damage.
 
         Raises:
             CorruptRecord: Rows are missing, extra or altered.

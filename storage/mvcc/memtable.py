@@ -1,4 +1,4 @@
-"""Holds the versions that were written since the last flush, in order and indexed by key."""
+"""Holds the versions of keys written since the last flush, in write order and indexed by key."""
 
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterator
@@ -45,9 +45,9 @@ class SortedKeys:
     def read(
         self, start: bytes, end: bytes, limit: int, *, reverse: bool
     ) -> tuple[list[bytes], KeyRange]:
-        """Return the first `limit` keys of `[start, end)`, or with `reverse` the last ones.
+        """Return the `limit` lowest keys in `[start, end)`, and the subrange that they cover.
 
-        The keys are in ascending order, and are followed by the part of the range that they cover.
+        With `reverse`, return the highest keys instead. The keys are always in ascending order.
         """
         keys: list[bytes] = []
         for run, first, last in self._slices(start, end):
@@ -114,7 +114,7 @@ class Memtable:
             self.checkpoints.setdefault(key, []).append(version[POSITION])
 
     def pop(self) -> Version:
-        """Remove and return the latest version. Its size still counts until the next flush."""
+        """Remove and return the latest version. `data_bytes` is not reduced."""
         version = self.versions.pop()
         key, previous = version[KEY], self.at(version[PREVIOUS])
         if previous is None:
@@ -128,21 +128,21 @@ class Memtable:
         return version
 
     def mark_overwritten(self, version: Version) -> None:
-        """Record that a version's revision has changed its key again."""
+        """Flag a version whose key was written again in the same revision, so watches skip it."""
         self.versions[self.index_of(version[POSITION])] = (*version[:IS_OVERWRITTEN], True)
 
     def index_of(self, position: Position) -> int:
-        """Return the index in `versions` of the first version at or after a position."""
+        """Return the index in `versions` of the first version written at or after `position`."""
         return bisect_left(self.versions, position, key=_POSITION)
 
     def at(self, position: Position) -> Version | None:
-        """Return the version at a position, or None if it is older than this memtable."""
+        """Return the version written at `position`, or None if it is older than this memtable."""
         if self.versions and position >= self.versions[0][POSITION]:
             return self.versions[self.index_of(position)]
         return None
 
     def growth(self, start: bytes, end: bytes) -> int:
-        """Return by how much these versions change the number of keys in `[start, end)`."""
+        """Return how many keys in `[start, end)` this memtable creates, minus those it deletes."""
         return self._created.count(start, end) - self._deleted.count(start, end)
 
     def parts(self, size: int) -> Iterator[list[bytes]]:

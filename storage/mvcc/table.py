@@ -18,7 +18,7 @@ from ...messages.history import CorruptRecord, KeyRange
 from .database import LongKeys
 
 SUMMARY = b"s"
-"""The prefix of summary rows. Their keys continue with the end of the segment."""
+"""The key prefix of summary rows, each of which holds the `Totals` of a run of rows."""
 
 CACHED_SEGMENTS_MAX = 16
 VERIFIED_SEGMENTS_MAX = 100_000
@@ -32,14 +32,17 @@ _without_prefix = itemgetter(slice(1, None))
 
 
 class SegmentLimit(NamedTuple):
-    """The most rows and bytes in a segment. A single row may be larger."""
+    """The most rows and bytes in a segment, a run of consecutive rows that is verified as a unit.
+
+    A segment with only one row may exceed the byte limit.
+    """
 
     rows: int = 256
     size: int = 1_048_576
 
 
 class Totals(NamedTuple):
-    """The number of some rows, the size of their values, and the sum of their checksums."""
+    """The row count, total value size and sum of checksums of a group of rows."""
 
     rows: int = 0
     size: int = 0
@@ -56,7 +59,7 @@ class Totals(NamedTuple):
 
 
 class Segment(NamedTuple):
-    """The summary of the rows whose stored keys are in `[start, end)`."""
+    """A run of consecutive rows: its key range `[start, end)`, and the totals that verify it."""
 
     start: bytes
     end: bytes
@@ -76,15 +79,16 @@ def unseal(key: bytes, value: bytes) -> bytes:
 
 
 class Table:
-    """The rows of a database whose keys start with one byte. Methods take keys without that byte.
+    """A sorted, checksummed table, stored in a shared database under a one-byte key prefix.
 
-    Any method raises CorruptRecord if it finds damage.
+    Methods take keys without the prefix, and raise CorruptRecord if they find damage. Consecutive
+    rows are grouped into *segments*, which are verified as a unit.
 
     Args:
         database: The transaction to read from and write to.
-        prefix: The byte.
+        prefix: The table's key prefix.
         limit: When to split a segment.
-        verified: The ends of the segments that were found complete. It may outlive the transaction.
+        verified: The end keys of the segments verified so far, shared between transactions.
     """
 
     def __init__(
@@ -99,10 +103,10 @@ class Table:
     # Reads
 
     def get(self, key: bytes, *, verify_absence: bool = True) -> bytes | None:
-        """Return a row's body, or None if it does not exist.
+        """Return the data stored under a key, or None if the key does not exist.
 
-        With `verify_absence`, the key's segment is checked before the first None is returned for
-        it, because damage may have hidden the row.
+        Damage can hide a row. With `verify_absence`, the neighbouring rows are therefore verified
+        before None is returned, unless they were verified earlier.
         """
         key = self._prefix + key
         value = self._database.get(key)
@@ -113,7 +117,7 @@ class Table:
         return None
 
     def get_many(self, keys: Sequence[bytes]) -> list[bytes]:
-        """Return the bodies of rows that must exist."""
+        """Return the data stored under each key. Raise CorruptRecord if a key is missing."""
         keys = self._stored(keys)
         values = self._database.get_many(keys)
         try:
@@ -124,7 +128,9 @@ class Table:
     def read(
         self, start: bytes, end: bytes, *, reverse: bool = False
     ) -> tuple[list[bytes], list[bytes], KeyRange]:
-        """Read the first segment of the non-empty range `[start, end)`, or with `reverse` the last.
+        """Read the rows of `[start, end)` that lie in its first segment (a bounded run of rows).
+
+        With `reverse`, use its last segment. The range must not be empty.
 
         Returns:
             The keys in ascending order, their bodies, and the part of the range that they cover.
@@ -132,7 +138,7 @@ class Table:
         low, high = self._bounds(start, end)
         segment = next(self._segments(high if reverse else low + b"\0"))
         if segment.start >= high if reverse else segment.start > low:
-            raise CorruptRecord(f"a summary of the rows after {low[:80]!r} is missing")
+            raise CorruptRecord(f"no checksum covers the rows after {low[:80]!r} is missing")
         low, high = max(low, segment.start), min(high, segment.end)
         keys, bodies = self._cached_rows(segment)
         first = bisect_left(keys, low[1:])
@@ -140,7 +146,7 @@ class Table:
         return keys[first:last], bodies[first:last], (low[1:], high[1:])
 
     def count(self, start: bytes, end: bytes) -> tuple[int, bytes]:
-        """Count the rows in `[start, end)`, or in a large first part of that range.
+        """Count the rows in `[start, end)`, stopping early if the range is very large.
 
         Returns:
             The count, and the end of the part that was counted.
@@ -158,11 +164,11 @@ class Table:
         return count, low[1:]
 
     def value_bytes(self) -> int:
-        """Return the size of all stored values, according to the summaries."""
+        """Return the total size of the stored values, without reading the rows."""
         return sum(segment.totals.size for segment in self._segments(self._prefix + b"\0"))
 
     def verify(self, start: bytes) -> tuple[int, bytes]:
-        """Check the segment that contains `start`, and that a search finds each of its rows.
+        """Check the segment (run of rows) that contains `start` for altered or missing rows.
 
         Returns:
             The number of bytes checked, and the start of the next segment, or b"" after the last.
@@ -174,7 +180,7 @@ class Table:
         keys, values = self._load(segment)
         _check_all(keys, values)
         if list(map(self._database.get, keys)) != values:  # `get_many` may skip branch pages
-            raise CorruptRecord(f"a search does not find the rows at {segment.start[:80]!r}")
+            raise CorruptRecord(f"lookups miss the stored rows at {segment.start[:80]!r}")
         if len(self._verified) >= VERIFIED_SEGMENTS_MAX:
             self._verified.clear()
         self._verified.add(segment.end)
@@ -192,34 +198,34 @@ class Table:
         return rows
 
     def _load(self, segment: Segment) -> tuple[list[bytes], list[bytes]]:
-        """Return the stored keys and values of a segment, after comparing them with its summary."""
+        """Read a segment's keys and values, and check them against its recorded totals."""
         start, end, totals = segment
         keys, values = self._database.first_rows(start, end, totals.rows + 1)
         if Totals.of(values) != totals or not all(map(lt, keys, keys[1:])):
-            raise CorruptRecord(f"the rows at {start[:80]!r} do not match their summary")
+            raise CorruptRecord(f"the rows at {start[:80]!r} have a wrong count or checksum")
         return keys, values
 
     def _segment_of(self, key: bytes) -> Segment:
         segment = next(self._segments(key + b"\0"))
         if segment.start > key:
-            raise CorruptRecord(f"the summary of the rows at {key[:80]!r} is missing")
+            raise CorruptRecord(f"no checksum covers the rows at {key[:80]!r}")
         return segment
 
     def _segments(self, end: bytes) -> Iterator[Segment]:
-        """Yield the segments in order, starting with the first that ends at or after `end`."""
+        """Yield the segments (runs of rows) in key order, skipping those that end before `end`."""
         summaries = SUMMARY + end, SUMMARY + self._end + b"\0"
         last_end = b""
         for key, value in self._database.between(*summaries):
             body = unseal(key, value)
             segment = Segment(body[_TOTALS.size :], key[1:], Totals(*_TOTALS.unpack_from(body)))
             if segment.end < end or last_end not in (b"", segment.start):
-                raise CorruptRecord(f"the summaries at {segment.start[:80]!r} are out of order")
+                raise CorruptRecord(f"range checksums are out of order at {segment.start[:80]!r}")
             yield segment
             last_end = segment.end
         if last_end == self._end:
             return
         if not self._database.is_empty():  # otherwise `create` has not been called yet
-            raise CorruptRecord(f"the last summary of table {self._prefix!r} is missing")
+            raise CorruptRecord(f"no checksum covers the last rows of table {self._prefix!r}")
         yield Segment(self._prefix, self._end, Totals())
 
     def _bounds(self, start: bytes, end: bytes) -> KeyRange:
@@ -231,7 +237,7 @@ class Table:
     # Writes
 
     def create(self) -> None:
-        """Write the summary of an empty table, so that losing all its rows is detected too."""
+        """Write the totals of an empty table, so that even the loss of all rows is detected."""
         self._store_all([Segment(self._prefix, self._end, Totals())])
 
     def put(self, keys: Sequence[bytes], bodies: Sequence[bytes], *, are_new: bool = False) -> None:
@@ -258,7 +264,7 @@ class Table:
     def append(self, keys: Sequence[bytes], bodies: Sequence[bytes]) -> None:
         """Insert rows whose keys are in ascending order, and greater than all existing keys.
 
-        Unlike `put`, this never has to read rows in order to split a segment.
+        This is faster than `put`, because it never reads existing rows.
         """
         if not keys:
             return
@@ -266,7 +272,7 @@ class Table:
         values = _seal_all(keys, bodies)
         start, end, totals = self._segment_of(keys[0])
         if end != self._end:
-            raise CorruptRecord(f"the table has rows after its newest one, {keys[0][:80]!r}")
+            raise CorruptRecord(f"cannot append {keys[0][:80]!r}: the table has later rows")
         self._database.put_many(keys, values)
         if self._fits(extended := totals.plus(Totals.of(values))):
             self._store_all([Segment(start, end, extended)])
@@ -278,7 +284,7 @@ class Table:
             self._store_all(list(self._cut(start, end, keys, values)))
 
     def delete(self, keys: Sequence[bytes]) -> None:
-        """Delete those of the rows that exist."""
+        """Delete the rows with these keys. Missing keys are ignored."""
         keys = sorted(set(self._stored(keys)))
         first = 0
         while first < len(keys):  # one segment at a time, because its values may be large
@@ -296,7 +302,7 @@ class Table:
         for segment in segments:
             if min(segment.totals) < 0:
                 raise CorruptRecord(
-                    f"the rows at {segment.start[:80]!r} do not match their summary"
+                    f"the rows at {segment.start[:80]!r} have a wrong count or checksum"
                 )
             for start, end, totals in self._split(segment):
                 keys.append(SUMMARY + end)
@@ -308,7 +314,6 @@ class Table:
         return rows <= 1 or (rows <= self._limit.rows and size <= self._limit.size)
 
     def _split(self, segment: Segment) -> Iterable[Segment]:
-        """Return the segment, or its parts if it has outgrown the size limit."""
         if self._fits(segment.totals):
             return [segment]
         # `_load` checks the rows, because new summaries must not conceal existing damage.
@@ -317,7 +322,7 @@ class Table:
     def _cut(
         self, start: bytes, end: bytes, keys: list[bytes], values: list[bytes]
     ) -> Iterator[Segment]:
-        """Divide all rows of `[start, end)` into segments that have room to grow."""
+        """Group the rows of `[start, end)` into segments (runs of rows) that are 3/4 full."""
         rows_max, bytes_max = max(1, self._limit.rows * 3 // 4), self._limit.size * 3 // 4
         first = size = 0
         for index, length in enumerate(map(len, values)):
@@ -329,7 +334,7 @@ class Table:
         yield Segment(start, end, Totals.of(values[first:]))
 
     def _merged_if_small(self, segment: Segment) -> Segment:
-        """Merge a nearly empty segment into the next one, so that summaries do not accumulate."""
+        """Merge a nearly empty run of rows with the next run, so that tiny runs do not pile up."""
         start, end, totals = segment
         is_small = totals.rows <= self._limit.rows // 8 and totals.size <= self._limit.size // 8
         if not is_small or end == self._end:

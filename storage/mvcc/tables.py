@@ -35,10 +35,10 @@ from .version import (
 )
 
 BATCH_BYTES = 16_777_216
-"""A flush encodes blobs in batches of about this size, which bounds its memory."""
+"""A flush writes large values in batches of about this size, which bounds its memory use."""
 
 COMPACTED_BATCHES = 16
-"""Compaction handles this many batches together, so that it visits each segment less often."""
+"""Compaction deletes this many batches of versions at once, which saves repeated disk lookups."""
 
 _STATUS_KEY = b"a"
 _HEAD = Struct(">QQQIq12sB")
@@ -48,7 +48,7 @@ _ARRAY_TAG = 0xDD
 
 
 class Layout(NamedTuple):
-    """The sizes of the pieces that storage works in. Simulations use tiny ones."""
+    """The size limits and batch sizes of the storage engine. Simulations use tiny ones."""
 
     segment: SegmentLimit = SegmentLimit()
     inline_bytes: int = 1_500  # a longer value goes into a blob
@@ -73,12 +73,12 @@ class VerificationCursor(NamedTuple):
 
 
 class Tables:
-    """One keyspace as a database transaction sees it.
+    """The on-disk tables of one keyspace, accessed through one database transaction.
 
     Args:
         database: The transaction.
         layout: The sizes to use.
-        verified: See `Table`.
+        verified: The end keys of the row ranges that earlier transactions have verified.
     """
 
     def __init__(
@@ -101,33 +101,40 @@ class Tables:
     # Reads
 
     def head(self, table: Table, key: bytes, *, verify_absence: bool = True) -> Version | None:
-        """Return a key's head from `live` or `deleted`, or None if that table has none."""
+        """Return the metadata of a key's latest version, or None if `table` lacks the key.
+
+        `table` is `self.live` for existing keys, or `self.deleted` for deleted ones.
+        """
         body = table.get(key, verify_absence=verify_absence)
         return None if body is None else (key, *_HEAD.unpack(body))
 
     def version(self, position: Position) -> Version:
-        """Return the version at a position."""
+        """Return the version written at `position`. Raise CorruptRecord if it is missing."""
         body = self._versions.get(position, verify_absence=False)
         if body is None:
-            raise CorruptRecord(f"the version at {split_position(position)} is missing")
+            raise CorruptRecord(f"no version at (revision, index) {split_position(position)}")
         version: Version = msgpack.unpackb(body, use_list=False)
         return version
 
     def versions(self, positions: Sequence[Position]) -> list[Version]:
-        """Return the versions at these positions."""
+        """Return the version that was written at each of these history positions."""
         return _decode_versions(self._versions.get_many(positions))
 
     def versions_from(self, position: Position) -> tuple[list[Version], Position]:
-        """Return a batch of consecutive versions, and the position that follows, or b""."""
+        """Return a batch of versions from `position` on, and where the next starts (or b"")."""
         _, bodies, (_, end) = self._versions.read(position, b"")
         return _decode_versions(bodies), end and end.ljust(len(position_of(0, 0)), b"\0")
 
     def blob(self, position: Position) -> bytes:
-        """Return the blob that the version at a position stores."""
+        """Return the large value that is stored separately for the version at `position`."""
         return self._blobs.get_many([position])[0]
 
     def first_checkpoint(self, key: bytes, position: Position) -> Position | None:
-        """Return the position of the key's first checkpoint at or after `position`, if any."""
+        """Return the position of the key's oldest checkpoint at or after `position`, if any.
+
+        Every n-th version of a key is a checkpoint, which can be found without following the
+        versions.
+        """
         start, end = _checkpoint_key(key, position), _checkpoint_key(key, b"\xff")
         while start < end:
             keys, _, (_, start) = self._checkpoints.read(start, end)
@@ -136,11 +143,11 @@ class Tables:
         return None
 
     def value_bytes(self) -> int:
-        """Return the size of the stored values of all tables, according to their summaries."""
+        """Return the total size of the values in all tables, without reading the rows."""
         return 0 if self._is_new else sum(table.value_bytes() for table in self._all)
 
     def verify(self, cursor: VerificationCursor) -> tuple[int, VerificationCursor | None]:
-        """Check one segment for missing, extra and altered rows.
+        """Check the run of rows (segment) at `cursor` for missing, extra and altered rows.
 
         Returns:
             The number of bytes checked, and the next cursor, or None after the last segment.
@@ -157,10 +164,10 @@ class Tables:
     # Writes
 
     def flush(self, memtable: Memtable, live_bytes: int, compacted: int) -> Iterator[None]:
-        """Write a memtable, and delete the versions that no read at `compacted` or later needs.
+        """Write a memtable to disk, and delete old versions up to the revision `compacted`.
 
-        The generator yields after each batch. If it leaves `status.compacted` below the position
-        of revision `compacted + 1`, there is more to delete.
+        The generator yields after each batch. One call deletes a limited number of versions, and
+        records in `status.compacted` how far it got.
         """
         for table in self._all if self._is_new else ():
             table.create()
@@ -185,7 +192,10 @@ class Tables:
             self.status, self._is_new = status, False
 
     def _compact(self, horizon: Position, limit: int) -> Generator[None, None, Position]:
-        """Delete the garbage left by about `limit` versions before `horizon`; return how far."""
+        """Compact about `limit` versions written before `horizon`, oldest first.
+
+        Return the position at which the next compaction must continue.
+        """
         position = self.status.compacted
         while position < horizon and position <= self.status.last:
             if limit <= 0:
@@ -201,7 +211,7 @@ class Tables:
         return horizon
 
     def _delete_garbage(self, compacted: list[Version]) -> list[Position]:
-        """Delete the versions that these have replaced, and those of these that are deletions.
+        """Delete the predecessor of each compacted version, and each compacted tombstone.
 
         Returns:
             The positions of the deleted versions.
@@ -254,7 +264,7 @@ class Tables:
             yield
 
     def _write_heads(self, newest: list[Version], garbage: set[Position]) -> None:
-        """Update the heads of some keys, given the latest version of each in key order."""
+        """Store each key's latest metadata in `live` or `deleted`. `newest` is sorted by key."""
         live = [version for version in newest if version[VERSION]]
         deleted = [version for version in newest if not version[VERSION]]
         self.live.put([version[KEY] for version in live], _encode_heads(live))
@@ -270,7 +280,7 @@ def _batches(versions: list[Version], size: int) -> Iterator[list[Version]]:
 
 
 def decode_heads(keys: list[bytes], bodies: list[bytes]) -> list[Version]:
-    """Decode the rows that `Table.read` returned for `live` or `deleted`."""
+    """Decode rows of the `live` or `deleted` table into versions that have only metadata."""
     return list(map(add, zip(keys, strict=True), _HEAD.iter_unpack(b"".join(bodies))))
 
 

@@ -22,7 +22,10 @@ VALUE = 4
 EXPIRY, POSITION = 5, 6
 
 DEPTH = 7
-"""The number of earlier versions, modulo the checkpoint interval. At 0, it is a *checkpoint*."""
+"""The field that counts a key's earlier versions, modulo the checkpoint interval.
+
+A version with depth 0 is a *checkpoint*, which historical reads can jump to directly.
+"""
 
 PREVIOUS = 8
 """The position of the key's previous version, which may be a deletion, or b"" if there is none."""

@@ -230,7 +230,7 @@ def test_a_damaged_meta_page_does_not_undo_the_last_log_write(directory):
         ids = [unpack_from("=144xQ", file.read(PAGE_BYTES))[0] for _ in range(2)]
         os.pwrite(file.fileno(), pack("=Q", min(ids) + 64), ids.index(min(ids)) * PAGE_BYTES + 144)
 
-    with pytest.raises(Damaged, match="the log is damaged: its meta pages"):
+    with pytest.raises(Damaged, match="the log is damaged: LMDB's meta pages"):
         open_node(directory, IDENTITY)
 
 
