@@ -86,7 +86,7 @@ class KVServerActor(Actor):
         }
 
     def receiver(self, socket: Socket) -> Drain:
-        """Return the function that receives from a socket. Clients' requests pass the inbox."""
+        """Return the function that receives from a socket. The client port uses `Inbox`."""
         return self._inbox.receive if socket is self._router else super().receiver(socket)
 
     def tick(self) -> None:

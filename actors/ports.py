@@ -49,7 +49,7 @@ class StandbyPort:
         self._reason_ticks = 0
 
     def explain(self, reason: str) -> None:
-        """Say why the node is waiting, once per tick. A reason that persists is logged once."""
+        """Record why the node is waiting. Call this every tick; a lasting reason is logged once."""
         self._reason_ticks = self._reason_ticks + 1 if reason == self._latest_reason else 0
         self._latest_reason = reason
         if self._reason_ticks >= REASON_TICKS and reason != self.reason:

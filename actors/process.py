@@ -1,4 +1,4 @@
-"""Holds what outlasts the phases of a node's process: bootstrapping, serving and repairing."""
+"""The state that a node's process keeps while it moves between bootstrap, serving and repair."""
 
 import os
 import queue
@@ -28,7 +28,7 @@ CLEAN, FAILED, REFUSED = 0, 1, 2
 """Exit codes: stopped on request; an actor or the disk failed; an operator must intervene."""
 
 FINISHED = -1
-"""Returned instead of an exit code when a phase has ended and the process goes on to the next."""
+"""Returned instead of an exit code when bootstrap or repair is done and the process continues."""
 
 CORRUPTION_ERRORS = (CorruptRecord, ReadFailed, StateMismatch)
 

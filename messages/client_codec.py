@@ -51,12 +51,12 @@ REQUEST_OVERHEAD_BYTES = 512 * 1024
 """A request may exceed the largest value by this much, for its keys and other operations."""
 
 REQUEST_BYTES_MAX = VALUE_BYTES_LIMIT + REQUEST_OVERHEAD_BYTES
-"""The size limit for a request under any setting. It fits into one log entry."""
+"""The size limit for a request at the highest `value_bytes_max`. It fits into one log entry."""
 
 REQUEST_BYTES_MIN = 2 * 1024 * 1024
 
 REQUEST_HEADER_BYTES = 1_024
-"""More than a request needs besides its operations."""
+"""An upper bound on the size of a request without its operations."""
 
 REPLY_BYTES_MAX = 2 * VALUE_BYTES_LIMIT + 8 * 1024 * 1024
 """The size limit for a response. A watch event can carry both a new and a previous value."""

@@ -5,7 +5,7 @@ from struct import Struct
 from typing import Any, NamedTuple
 
 Position = bytes
-"""Identifies one change: its revision, and its index among that revision's changes to the space.
+"""The place of one change in the history of a space: (revision, index in that revision), packed.
 
 Positions sort in the order in which the changes were made. A read *before* a position sees exactly
 the changes with lower positions.
@@ -16,10 +16,10 @@ _POSITION = Struct(">QI")
 OFFSET_MAX = 2**32 - 1
 
 position_of: Callable[[int, int], Position] = _POSITION.pack
-"""Returns the position of a revision's change with the given index."""
+"""Packs a revision, and the index of a change within that revision, into a `Position`."""
 
 split_position: Callable[[Position], tuple[Any, ...]] = _POSITION.unpack
-"""Returns the revision and the index of a position."""
+"""Unpacks a `Position` into a revision and the index of a change within that revision."""
 
 LATEST: Position = b"\xff" * _POSITION.size
 """A read before this position sees all changes, including those of an uncommitted transaction."""
@@ -52,10 +52,10 @@ class Record(NamedTuple):
 
 
 class Chunk(NamedTuple):
-    """The part of a key range that storage can read with a small, bounded amount of work.
+    """The result of one storage read: as many keys of a range as a bounded amount of work allows.
 
-    Chunks end at different keys on different replicas, so a write's result must not depend on where
-    they end.
+    Replicas may split the same range at different keys, so the result of a write must not depend on
+    where a chunk ends.
     """
 
     rows: list[Row]  # may be empty even though the range continues
@@ -64,7 +64,7 @@ class Chunk(NamedTuple):
 
 
 class EventChunk(NamedTuple):
-    """The part of a range's history that storage can read with a small, bounded amount of work."""
+    """The result of one history read: as many changes as a bounded amount of work allows."""
 
     rows: list[Row]  # the key after each change
     previous: list[Row | None]  # the key before each change; empty unless it was requested

@@ -16,7 +16,7 @@ SPACES_MAX = 64
 """Each space needs two LMDB databases, and every LMDB transaction pays for all open databases."""
 
 INDEX_DATABASE = SPACES_MAX
-"""The database after those of the spaces holds the leases, their keys, and the keys with a TTL."""
+"""The number of the database that lists the leases, their keys, and the keys with a TTL."""
 
 DATABASES = SPACES_MAX + 1
 

@@ -47,7 +47,7 @@ _TAGS = {request_type: tag for tag, request_type in _TYPES.items()}
 
 
 class Quotas(NamedTuple):
-    """The quotas that decide the results of writes. 0 disables a quota.
+    """The quotas that are enforced when a write is applied. 0 disables a quota.
 
     Clients that have not logged in count as one user. The operator has no per-user quotas.
     """

@@ -264,10 +264,11 @@ class StateHashReply(NamedTuple):
 
 
 class StateRequest(NamedTuple):
-    """Asks any replica for a chunk of its stored state, to replace the sender's damaged one.
+    """Asks a replica for a chunk of a snapshot, to replace the sender's damaged state.
 
-    At offset 0, any snapshot at or after `log_index` will do. Later requests name the index of the
-    snapshot that is being transferred. A replica that has no such snapshot does not reply.
+    The first request (offset 0) accepts any snapshot at or after `log_index`. Later requests name
+    the index of the snapshot that is being transferred. A replica that has no such snapshot does
+    not reply.
     """
 
     group: int
@@ -278,7 +279,7 @@ class StateRequest(NamedTuple):
 
 
 class StateChunk(NamedTuple):
-    """The reply to a StateRequest. Unlike an InstallSnapshot, it says nothing about who leads."""
+    """A snapshot chunk in reply to a StateRequest. Its sender need not be the leader."""
 
     group: int
     source: int

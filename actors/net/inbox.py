@@ -1,4 +1,4 @@
-"""Receives clients' requests fairly, and expels a connection that harms the others.
+"""Receives clients' requests fairly, and disconnects (expels) a client that harms the others.
 
 libzmq reads everything that a client sends, and has no call that closes one connection of a ROUTER.
 An abusive connection is therefore cut off at its TCP socket (decision 0054).
@@ -21,27 +21,29 @@ from .listener import Listener
 from .sockets import get_option, receive_frame
 
 TURN_S = 0.001
-"""After this long, a turn stops receiving as soon as a connection has had a second request handled.
+"""The time budget for receiving requests in one event loop iteration.
 
-libzmq serves connections round-robin, so every other connection has been served by then.
+Once it is spent, receiving stops as soon as any connection has been served twice. libzmq serves
+connections round-robin, so all others have been served once by then.
 """
 
 MALFORMED_BYTES_MAX = 1_048_576
-"""A connection is expelled once it has sent this many malformed bytes, plus 1 KiB per frame."""
+"""A connection is cut off after this many malformed bytes. Each frame counts as 1 KiB extra."""
 
 BACKLOG_REQUESTS_MAX = 4
-"""A connection is expelled if its unhandled bytes exceed this many requests of the largest size."""
+"""A connection is cut off if its unhandled bytes exceed this many requests of the largest size."""
 
 INSPECTION_GROWTH_BYTES = 33_554_432
 """The connections' backlogs are measured each time the heap grows by this much."""
 
 DISCARDED_PARTS_MAX = 500_000
-"""libzmq delivers nothing else before a multipart message ends. Beyond this many parts,
-disconnecting all clients delays them less than discarding the rest."""
+"""The most frames of one multipart message to discard before disconnecting all clients instead.
+
+libzmq delivers nothing else until the message ends, so reconnecting delays the other clients less.
+"""
 
 HOLD_S = 3.0
-"""An expelled connection stays open but unread for this long, or its client would reconnect at
-once."""
+"""An abusive connection stays open but unread for this long, to delay its client's reconnect."""
 
 HELD_MAX = 64
 
@@ -52,7 +54,7 @@ FRAMING_BYTES, CURVE_FRAMING_BYTES = 9, 42
 """The most bytes that the wire protocol adds to a frame, without and with encryption."""
 
 UNREAD_BYTES_MAX = 8_388_608
-"""More than the kernel buffers for one connection."""
+"""An upper bound on the bytes that the kernel buffers for one connection."""
 
 _BYTES_RECEIVED = struct.Struct("128xQ")  # tcp_info.tcpi_bytes_received
 _NOBLOCK, _READABLE, _EVENTS = int(zmq.NOBLOCK), int(zmq.POLLIN), int(zmq.EVENTS)
@@ -87,9 +89,9 @@ class Inbox:
         self._turn = 0
 
     def receive(self) -> Iterator[list[bytes]]:
-        """Yield one turn's requests as [routing ID, frame], without blocking.
+        """Yield the requests for one event loop iteration as [routing ID, frame], without blocking.
 
-        The time that the caller spends on a request counts towards `TURN_S`.
+        The time that the caller spends on a request counts towards the time budget, `TURN_S`.
         """
         router, size, deadline = self._listener.router, 0, time.monotonic() + TURN_S
         turn = self._turn = self._turn + 1
@@ -117,7 +119,7 @@ class Inbox:
             return
 
     def on_malformed(self, client: bytes, size: int) -> None:
-        """Count a malformed frame of `size` bytes against its connection."""
+        """Record a malformed frame, and cut off the client if it has sent too many such bytes."""
         connection = self._connections[client]
         connection.malformed_bytes += MESSAGE_BYTES + size
         if connection.malformed_bytes < MALFORMED_BYTES_MAX or connection.is_expelled:
@@ -128,7 +130,7 @@ class Inbox:
             self._cut_off(connection.descriptor, connection.payload_bytes)
 
     def tick(self, now_s: float) -> None:
-        """Expel the connections that are filling the heap, and close those expelled earlier."""
+        """Cut off the connections that are filling the heap, and close those cut off earlier."""
         if self._held and self._held[0][0] <= now_s:
             while self._held and self._held[0][0] <= now_s:
                 self._held.popleft()[1].close()
@@ -146,7 +148,7 @@ class Inbox:
         self._closed.clear()
 
     def close(self) -> None:
-        """Close the expelled connections."""
+        """Close the sockets of the abusive connections that were cut off but kept open."""
         while self._held:
             self._held.popleft()[1].close()
 
@@ -170,9 +172,10 @@ class Inbox:
         self._listener.disconnect_all()
 
     def _expel_backlogged(self) -> None:
-        """Compare what the kernel has received on each socket with what has been handled.
+        """Cut off each connection that has sent far more bytes than the node has handled.
 
-        Only the kernel knows about a multipart message that never ends.
+        The byte counts come from the kernel, because libzmq does not report an unfinished multipart
+        message.
         """
         listener = self._listener
         framing = CURVE_FRAMING_BYTES if listener.is_encrypted else FRAMING_BYTES

@@ -39,7 +39,7 @@ PARTIAL_OPCODES = frozenset({TRANSACTION, _SCAN, _CHANGES, _TIME_TO_LIVE})
 
 
 class FollowedCall(NamedTuple):
-    """Stands in for a caller's token until the result of the call is known to be complete."""
+    """A call whose result may arrive incomplete, and the state of the reads that complete it."""
 
     token: Token
     operation: Operation

@@ -576,7 +576,7 @@ def _watch_response(raw: tuple[Any, ...], codec: Codec[Any]) -> WatchResponse[An
 
 
 def make_events(rows: Iterable[Row], previous: Sequence[Row | None]) -> list[Event]:
-    """Build events from the keys after each change and, if known, before it."""
+    """Build watch events from each key's row after the change and, if known, its previous row."""
     new: Any = tuple.__new__  # twice as fast as calling the class
     befores = [row and _item(row[0], row[1:], BYTES) for row in previous] or repeat(None)
     return [

@@ -21,7 +21,7 @@ LOST_CHECK_S = 1.0
 """The shortest interval between scans for lost requests, since a scan visits every request."""
 
 REQUEST_KEY_BYTES = 1_048_576
-"""A request ends once its keys reach this size."""
+"""No more reads are added to a request once its keys total this many bytes."""
 
 _HEAVY_OPCODES = {opcode for opcode, spec in COMMANDS.items() if spec.cost is Cost.HEAVY}
 _RANGE_OPCODES = OPCODES[Scan], OPCODES[Count]

@@ -203,7 +203,7 @@ class Router:
         return completed
 
     def _follow_up(self, call: FollowedCall, outcome: Outcome) -> Outcome | None:
-        """Return the outcome of a call, or submit the next read that it needs and return None."""
+        """Return a call's complete outcome, or request its next missing part and return None."""
         if not isinstance(outcome, Ok):
             # If the results of a transaction cannot be fetched, it has still been applied.
             return Unknown(outcome.code) if call.reads and is_write(call.operation) else outcome

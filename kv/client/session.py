@@ -62,8 +62,11 @@ RESEND_BYTES_PER_S = 524_288
 server's fair queue, and duplicates would only make that queue longer."""
 
 UPLOAD_BYTES_PER_S = 4_194_304
-"""A server may stay silent for one more second per this many bytes in flight. It cannot answer a
-probe that is queued behind a large write, and switching would only upload that write again."""
+"""The assumed upload speed, which extends how long the client waits for a silent server.
+
+A server cannot answer a probe that is queued behind a large write, and switching to another server
+would only upload that write again.
+"""
 
 SWITCH_DELAY_S = 0.02
 """Roughly how long to wait before trying the next server when the leader is unknown."""

@@ -18,7 +18,10 @@ from ...messages.meta import Alarm, MemberAddress, Space
 T = TypeVar("T")
 
 Sliced = Generator[int, None, T]
-"""A computation that can pause. It yields the work done since it last paused, and returns a T."""
+"""A computation that can pause, so that the node can serve other requests in between.
+
+It yields its cost since the last pause (roughly the number of keys visited), and returns a T.
+"""
 
 Key = NewType("Key", bytes)
 """A key of 1 to `key_bytes_max` bytes."""
@@ -44,7 +47,7 @@ STEP_BYTES = 16_384
 """Work is measured in steps. Visiting a key is one step, and so is reading this many bytes."""
 
 HISTORY_STEPS = 50
-"""The cost of reading a key at a past revision, which may follow dozens of its versions."""
+"""Reading a key at a past revision costs as much as visiting this many current keys."""
 
 REWRITTEN_BYTES_PER_STEP = 256
 """Changing a key's expiry writes its value again, which a tiny request must not get for free."""
@@ -54,7 +57,7 @@ DEADLINE_MS_MAX = 2**62
 _ROW_FIELDS = 6
 
 Attachment = tuple[int, bytes]
-"""The ID of a space, and a key in that space."""
+"""Identifies a key that has a lease or a TTL: (space ID, key)."""
 
 
 class KeyReader(Protocol):
@@ -92,13 +95,23 @@ class KeyReader(Protocol):
         values: bool = True,
         limit: int = 0,
     ) -> Chunk:
-        """Read the first keys of a range, but at most `limit` unless that is 0."""
+        """Read a bounded number of keys from the start of a range, or its end with `reverse`.
+
+        A nonzero `limit` is the maximum number of keys. The result includes the range that is still
+        unread.
+        """
 
     def count(self, keys: KeyRange, revision: int, offset: int) -> tuple[int, KeyRange | None, int]:
-        """Count the first keys of a range. Return the count, the remaining range and the work."""
+        """Count the keys in a range, stopping early if that takes too much work.
+
+        Return the count, the range that is still uncounted, and roughly the number of rows visited.
+        """
 
     def events(self, keys: KeyRange, after: int, offset: int, *, previous: bool) -> EventChunk:
-        """Read the first committed changes to a range after a revision and an offset."""
+        """Read a bounded number of committed changes to a range, oldest first.
+
+        Start after revision `after`, and skip the first `offset` changes of the next revision.
+        """
 
 
 class Keys(KeyReader, Protocol):
@@ -128,7 +141,10 @@ class Keys(KeyReader, Protocol):
         """Delete a key, and return whether it existed."""
 
     def delete_chunk(self, keys: KeyRange) -> Chunk:
-        """Delete the first keys of a range, and return them with empty values."""
+        """Delete a bounded number of keys from the start of a range.
+
+        The result lists the deleted keys without their values, and the range that remains.
+        """
 
 
 class Leases(Protocol):
@@ -179,9 +195,10 @@ class View(Protocol):
     """What a read command can see."""
 
     steps: int
-    """The work done so far, which decides how many of a session's writes fit into one log entry.
+    """The cost of the command so far, roughly in keys visited.
 
-    It must be equal on all replicas, unlike the work that a sliced command yields.
+    It decides how many of a session's writes fit into one log entry, so it must be equal on all
+    replicas. The costs that a command yields when it pauses may differ between replicas.
     """
 
     @property
@@ -213,7 +230,7 @@ class View(Protocol):
         """Return a lease's granted and remaining time in ms, or None if it does not exist."""
 
     def lease_keys(self, lease: int, start: Attachment, limit: int) -> Sliced[list[Attachment]]:
-        """Return the first `limit` keys of a lease from `start` on, in ascending order."""
+        """Return up to `limit` keys attached to a lease, in ascending order from `start`."""
 
 
 class Txn(View, Protocol):
@@ -226,7 +243,7 @@ class Txn(View, Protocol):
         """Return the lease operations."""
 
     def authorize(self, command: "Command") -> None:
-        """Reject the command unless the user may run every part of it, whichever parts will run."""
+        """Reject the command unless the user may run all of it, including branches not taken."""
 
     def admin(self) -> Admin:
         """Return the administrative operations, or reject the command for an ordinary user."""
@@ -238,7 +255,7 @@ class Command(Protocol):
     def __iter__(self) -> Iterator[Any]: ...
 
     def apply(self, context: Any, /) -> Any:  # noqa: ANN401 - a View or a Txn; results vary
-        """Execute the command, or return a `Sliced` generator that does.
+        """Execute the command. A long command returns a generator that executes it in steps.
 
         If the result of a write is None, the client receives the new revision.
         """
@@ -271,13 +288,13 @@ class Rejected(Exception):  # noqa: N818 - an expected outcome, not a fault
 
 
 def execute(command: Command, context: View) -> Sliced[Any]:
-    """Run a command, whether or not it is sliced, and return its result."""
+    """Run a command and return its result, pausing wherever the command pauses."""
     result = command.apply(context)
     return (yield from result) if type(result) is GeneratorType else result
 
 
 def complete(computation: Sliced[T]) -> T:
-    """Run a sliced computation to its end without pausing."""
+    """Run a pausable computation to its end, and return its result."""
     try:
         while True:
             next(computation)

@@ -8,7 +8,7 @@ PAGE_LEASES = 1_000
 """The most lease IDs that one ListLeases returns."""
 
 PAGE_KEYS, PAGE_BYTES = 1_000, 131_072
-"""One TimeToLive returns keys until it reaches either limit."""
+"""A TimeToLive response lists a lease's keys until it reaches this many keys or bytes."""
 
 LeaseIds = tuple[int, ...]
 

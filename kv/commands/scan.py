@@ -37,11 +37,12 @@ class Scan(NamedTuple):
     """Return one page of `[start, end)` as (revision, next key, rows, offset).
 
     The next key is where the following page starts; it is empty after the last page. That page must
-    be read at the returned revision and offset. The revision filters are inclusive, and 0 disables
-    them.
+    be read at the returned revision and offset. Inside a transaction, the offset is the number of
+    its own writes that the scan saw. The revision filters are inclusive, and 0 disables them.
 
     With a sort option, the page has the first `limit` rows of the whole range in that order. If
-    those are too large, it has no rows and a next key, and the client has to sort the range itself.
+    those are too large, the server returns no rows but a next key, and the client sorts the range
+    itself.
     """
 
     start: Bound
@@ -118,9 +119,9 @@ class Scan(NamedTuple):
         return b"", rows
 
     def _select(self, view: View, keys: KeyReader) -> Sliced[list[Row] | None]:
-        """Return the first rows in the requested order, or None if there are too many to hold.
+        """Return the first `limit` rows in sort order, or None if they need too much memory.
 
-        Their values are loaded only if the order depends on them.
+        Values are loaded only when sorting by value.
         """
         by_value, matches = bool(self.options & SORT_OPTIONS["value"]), self._filter()
         selected: list[Row] = []

@@ -12,15 +12,16 @@ from .put import Append, Put, PutWithOptions
 from .scan import Scan
 
 RESULT_BYTES_MAX = 262_144
-"""Results stay in the session until they are acknowledged, so reads beyond this size are deferred.
+"""Once a transaction's results reach this size, it omits the results of further large reads.
 
-The transaction then reports where in the history the read took place, and the client repeats it.
+The session has to store results until they are acknowledged. For each omitted read, the transaction
+reports a point in the history, at which the client then repeats the read.
 """
 
 SMALL_RESULT_BYTES = 64
 
 REVISIONS_PER_STEP = 10
-"""An UNCHANGED compare may have to examine every later change."""
+"""An UNCHANGED compare costs as much as visiting one key per this many revisions that it checks."""
 
 VALUE, VERSION, CREATE_REVISION, MOD_REVISION, LEASE, UNCHANGED = range(6)
 """Compare targets. UNCHANGED holds if no key in the range changed after revision `operand`."""
@@ -114,8 +115,9 @@ class Transaction(NamedTuple):
     All writes share one revision. As in etcd, every compare is evaluated before the first command
     runs, including the compares of nested transactions.
 
-    If reads were deferred, their results are None, and a third element lists (index, revision,
-    offset) for each. Repeating the read with that revision and offset yields its result.
+    A read whose result is too large returns None. A third element then lists each such read as
+    (index, revision, number of earlier writes in this transaction), so that the client can repeat
+    it.
     """
 
     compares: tuple[Compare, ...]
@@ -149,7 +151,10 @@ class _Branch(NamedTuple):
     commands: list[Any]  # a nested transaction is represented by its own branch
 
     def run(self, txn: Txn, size: int) -> Sliced[tuple[tuple[Any, ...], int]]:
-        """Run the commands, given the size of all earlier results. Return the result and size."""
+        """Run the branch's commands, and return its result and the updated `size`.
+
+        `size` is the total size in bytes of the transaction's results so far.
+        """
         results: list[Any] = []
         deferred: list[tuple[int, int, int]] = []
         for command in self.commands:
@@ -178,7 +183,10 @@ class _Branch(NamedTuple):
 
 
 def _position_of_read(command: Command, txn: Txn) -> tuple[int, int] | None:
-    """Return the revision and offset at which a read can be repeated, or None if it cannot."""
+    """Return the point in the history at which a client can repeat a read, or None if it cannot.
+
+    The point is a revision, and how many changes of the next revision the read saw.
+    """
     if not isinstance(command, Get | Lookup | Scan):
         return None
     keys = txn.keys(command.space)

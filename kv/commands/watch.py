@@ -10,10 +10,10 @@ from ...messages.history import Row, split_position
 from .command import Bound, SpaceName, View
 
 PAGE_EVENTS, PAGE_BYTES = 1_000, 524_288
-"""A response ends soon after it reaches either limit."""
+"""A watch response ends soon after it reaches this many events or bytes."""
 
 PAGE_STEPS = 5_000
-"""A response also ends after this much work, even if no change was in the range."""
+"""A watch response also ends after visiting about this many rows, even if it has no events."""
 
 PREVIOUS, NO_PUTS, NO_DELETES = 1, 2, 4
 """The option bits: include each key's previous row, omit puts, omit deletes."""
@@ -28,8 +28,9 @@ class Changes(NamedTuple):
     """Read the changes to the keys in `[start, end)` that happened after revision `after`.
 
     Returns (revision, rows, previous rows, offset). The rows include every change up to the
-    returned revision, in the order of the operations. A response ends between two revisions unless
-    one revision fills it. It then has a nonzero offset, and the client continues from there.
+    returned revision, in the order of the operations. If a revision is too large for one response,
+    `offset` says how many of its changes have been covered, and the client passes that to the next
+    request.
     """
 
     start: Bound

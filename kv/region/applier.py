@@ -1,4 +1,4 @@
-"""Applies committed log entries a slice per turn, so that long commands do not block the node."""
+"""Applies committed log entries a little per event loop iteration, so the node stays responsive."""
 
 from collections import deque
 from collections.abc import Callable, Iterable
@@ -13,19 +13,19 @@ APPLIED_REPORT_BYTES, APPLIED_REPORT_MS = 1_048_576, 10
 limits measured in megabytes, so a message per entry would be wasted."""
 
 OPERATION_STEPS = 3
-"""The work of applying a plain put."""
+"""The cost of applying a plain put, in steps. One step is the cost of visiting one key."""
 
 GRACE_MS_MIN = 1_000
-"""A grace period for leases lasts at least this long, so that delayed clients can catch up."""
+"""After a leader has delayed writes, it postpones lease expiry for at least this long."""
 
 
 class Applier:
-    """The committed entries of one region that have not been applied yet.
+    """Queues the committed entries of one region, and applies them in bounded portions.
 
     Args:
         region: The region's ID.
         machine: The state machine.
-        slice_steps: The work to do per turn.
+        slice_steps: The budget for one event loop iteration, roughly in keys visited.
         on_applied: Called after each entry with its index, the entry, its responses, and the bytes
             that it added to the history.
     """
@@ -61,16 +61,19 @@ class Applier:
 
     @property
     def is_mid_entry(self) -> bool:
-        """Whether an entry is partly applied. The state must not be flushed then."""
+        """Whether an entry is partly applied, in which case the state must not be flushed."""
         return self._slices is not None
 
     def add(self, first_index: int, entries: Iterable[Entry]) -> None:
-        """Queue committed entries, and apply as much as this turn allows."""
+        """Queue committed entries, and apply as many as this event loop iteration has time for."""
         self._entries += enumerate(entries, first_index)
         self._run()
 
     def turn(self, now_ms: int) -> list[Applied]:
-        """Continue applying, end the turn, and return a progress report for Raft if one is due."""
+        """Apply more of the queued entries. Call this once per event loop iteration.
+
+        Return a message that tells Raft the applied index, if one is due.
+        """
         if self._entries:
             self._run()
         self._steps_left = self._slice_steps
@@ -107,10 +110,10 @@ class Applier:
 class LeaseGrace:
     """Decides how long a leader postpones the expiry of leases after it has delayed writes.
 
-    A renewal waits like any other write while a long command is applied or a flush frees memory. It
-    may wait once before it is logged, and once more for its response, before the client sends the
-    next. The grace period is therefore twice the longest recent delay. It does not add up, so the
-    leases of dead clients expire even if long commands keep coming.
+    A long command or a flush delays all writes, including lease renewals. A client can be delayed
+    twice between two renewals: before its renewal is logged, and before it gets the response. The
+    grace period is therefore twice the longest recent delay. Grace periods do not accumulate, so
+    the leases of dead clients expire even if long commands keep coming.
 
     Attributes:
         ms: The current grace period.
@@ -123,7 +126,7 @@ class LeaseGrace:
         self._was_blocked = False
 
     def update(self, now_ms: int, *, is_blocked: bool) -> None:
-        """Record whether writes have to wait in this turn."""
+        """Update the grace period, given whether writes are currently blocked."""
         if self._was_blocked and not is_blocked and self._unblocked_at_ms is not None:
             grace_ms = 2 * (now_ms - self._unblocked_at_ms)
             # A shorter delay must not shorten the period that a longer one is still owed.

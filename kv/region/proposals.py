@@ -75,7 +75,7 @@ class Proposals:
 
     Args:
         budget: The node-wide limit on their memory.
-        client_requests_max: The limit on their number per account.
+        client_requests_max: The limit on their number per user, or per anonymous connection.
     """
 
     def __init__(self, budget: WriteBudget, client_requests_max: int) -> None:

@@ -38,13 +38,16 @@ HEAVY_COST = 100
 """In the fair queue, a range read costs as much as this many single-key reads."""
 
 POSTPONED_PER_CLIENT_MAX = 8_192
-"""The most requests of one account that may wait for a later event loop iteration."""
+"""The most postponed read requests per user, or per connection without authentication."""
 
 REQUEST_STEPS_MAX = 20_000
-"""The work limit for a request with several reads. On TOO_LARGE, the client splits the request."""
+"""A request with several reads fails with TOO_LARGE after visiting about this many keys.
+
+The client then splits the request.
+"""
 
 PAUSED_MAX, PAUSED_PER_CLIENT_MAX = 256, 32
-"""The most long reads in progress. Each holds a partial result, and further ones are OVERLOADED."""
+"""The most long reads in progress, in total and per client. Further ones fail with OVERLOADED."""
 
 LARGE_BYTES = 65_536
 """Responses of at least this size are charged to the response budget."""
@@ -53,15 +56,21 @@ PART_BYTES_MAX = 2_097_152
 """Results are split over several messages of at most this size, unless one value is larger."""
 
 SHARED_MS, SHARED_SLICES = 1_000, 5
-"""For SHARED_MS after requests from two connections, reads get only 1/SHARED_SLICES of the usual
-work per turn. A request takes several turns, and would otherwise wait for a full slice in each."""
+"""While clients compete, reads get only 1/SHARED_SLICES of their budget per event loop iteration.
+
+Clients compete for SHARED_MS after requests from two connections. Shorter iterations reduce
+latency, because every request needs several of them.
+"""
 
 REST_MS_MAX = 50
-"""After a request that took a whole turn by itself, the postponed reads rest for as long as that
-turn took, up to this limit. Other clients' requests can then finish without further long turns."""
+"""The longest time for which postponed reads are held back after an expensive request.
+
+If one request uses up a whole event loop iteration, they are held back for as long as it took.
+Other clients' requests can finish quickly in the meantime.
+"""
 
 LOOKUP_STEPS = 20
-"""The fixed work of checking one watched range for events."""
+"""Checking one watched range for events costs as much as visiting this many keys."""
 
 _OK = ErrorCode.OK
 
@@ -222,7 +231,7 @@ class Reads:
         return view.steps
 
     def _continue_paused(self) -> None:
-        """Run the next slice of some long reads. Accounts take turns, and so do their reads."""
+        """Continue the paused reads, taking turns between users and between a user's reads."""
         steps = 0
         while self._paused and steps < self._slice_steps:
             account = next(iter(self._paused))
@@ -233,7 +242,7 @@ class Reads:
             steps += self._advance(read)
 
     def _advance(self, read: PausedRead) -> int:
-        """Run one slice of a long read, respond if it has finished, and return the work done."""
+        """Run a long read until it pauses, respond if it has finished, and return the cost."""
         client, request_id, slices = read
         steps = 1
         try:
@@ -396,9 +405,10 @@ class ReadQueue:
     ) -> bool:
         """Run the reads whose read index has been applied, by passing them to `execute`.
 
-        `execute` returns the work that a read did, roughly in keys visited. If the reads exceed the
-        work limit of one event loop iteration, each account gets an equal share of it. With
-        `is_resting`, only accounts that have no postponed reads are served.
+        `execute` returns the cost of a read, roughly in keys visited. If the reads cost more than
+        `steps_max`, each user gets an equal share, and the remaining reads are postponed. With
+        `is_resting`, users who already have postponed reads are not served. Without authentication,
+        each connection counts as a user.
 
         Returns:
             Whether a single request exceeded the work limit.

@@ -137,10 +137,10 @@ class Admission:
             region.submit(pending, SessionOpen(request.session, request.before_ms, user))
 
     def account_of(self, client: bytes) -> bytes:
-        """Return the key under which a connection gets its share of the node's time and memory.
+        """Return the ID under which a connection's use of the node's time and memory is counted.
 
-        With authentication enabled, all connections of a user have the same key. Otherwise the key
-        is the connection's ID.
+        With authentication enabled, all connections of a user share one ID. Otherwise each
+        connection has its own.
         """
         login = self._logins.get(client)
         return (login and self._user_account(login[0])) or client

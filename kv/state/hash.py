@@ -1,8 +1,8 @@
 """A running hash of the state, which replicas compare to detect divergence.
 
-Each entry adds its changes to the hash, at about 0.2 us per put. That alone would miss a stored
-value that a bug has changed together with its checksum. So all replicas also *scrub*: at the same
-entries, they add some of the stored keys, and start over after the last key.
+Each log entry adds its changes to the hash, at about 0.2 us per put. That alone would miss a stored
+value that a bug has changed together with its checksum. All replicas therefore also *scrub*: at the
+same log entries, they hash the next few stored keys, cycling through the whole store.
 """
 
 from bisect import bisect_right

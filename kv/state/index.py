@@ -40,7 +40,7 @@ class DeadlineBounds:
             self.earliest_ms = deadline_ms
 
     def take_due(self, index: Keyspace, now_ms: int, limit: int) -> Sliced[list[bytes]]:
-        """Return the keys of up to `limit` rows whose deadline has passed, earliest first."""
+        """Return the index keys of up to `limit` keys whose TTL has expired, earliest first."""
         if self.earliest_ms is None or self.earliest_ms >= now_ms:
             return []
         start = _NUMBER.pack(b"t", self.earliest_ms)  # skips the rows that were deleted earlier
@@ -52,37 +52,38 @@ class DeadlineBounds:
 
 
 def lease_key(lease: int) -> bytes:
-    """Return the key of a lease's own row."""
+    """Return the index key under which a lease's TTL, last renewal and owner are stored."""
     return _NUMBER.pack(b"l", lease)
 
 
 def expiry_key(expiry: int, space_id: int, key: bytes) -> bytes:
-    """Return the key of the row that lists a key under its lease or deadline (`Record.expiry`)."""
+    """Return the index key that records a key's lease (`expiry` > 0) or deadline (`expiry` < 0)."""
     return _ENTRY.pack(b"a" if expiry > 0 else b"t", abs(expiry), space_id) + key
 
 
 def attachments(lease: int, start: Attachment = (0, b"")) -> KeyRange:
-    """Return the range of the rows that list a lease's keys, from `start` on."""
+    """Return the range of index keys that lists a lease's attached keys, from `start` on."""
     return _ENTRY.pack(b"a", lease, start[0]) + start[1], _NUMBER.pack(b"a", lease + 1)
 
 
 def number_in(row_key: bytes) -> int:
-    """Return the lease ID or the deadline with which a row's key starts."""
+    """Return the lease ID or the deadline that is encoded in an index key."""
     number: int = _NUMBER.unpack_from(row_key)[1]
     return number
 
 
 def attachment_in(row_key: bytes) -> Attachment:
-    """Return the space ID and the key that an attachment row or a deadline row lists."""
+    """Return the (space ID, key) that is encoded in the index key of a leased or expiring key."""
     return _ENTRY.unpack_from(row_key)[2], row_key[_ENTRY.size :]
 
 
 def first_keys(
     index: Keyspace, keys: KeyRange, limit: int, before: Callable[[], Position]
 ) -> Sliced[list[bytes]]:
-    """Return the first `limit` keys in a range of the index.
+    """Return the first `limit` keys in a range of the index database.
 
-    `before` is called for each chunk, because the index keeps no history for a paused reader.
+    `before` returns the point in the history to read at. It is called again after each pause,
+    because the index keeps no old versions.
     """
     rows: list[Row] = []
     rest: KeyRange | None = keys

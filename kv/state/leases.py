@@ -20,7 +20,10 @@ from .index import LEASES, number_in
 from .stores import Keyspace
 
 UNSAVED_RENEWALS_MAX = 20_000
-"""Beyond this many, the oldest renewals are written to their rows. Each flush writes the others."""
+"""The most renewals that are saved with the state's metadata rather than in the index database.
+
+Beyond this number, the oldest renewals are moved to the index database.
+"""
 
 ALLOCATED_ID_MAX = 2**62
 """Allocated IDs continue above any ID that a client chose below this value."""
@@ -30,7 +33,7 @@ Lease = tuple[int, int, bytes | None]
 
 
 def encode_lease(lease: Lease) -> bytes:
-    """Return the value of a lease's row."""
+    """Serialize a lease for the index database."""
     value: bytes = msgpack.packb(lease)
     return value
 
@@ -101,7 +104,10 @@ class LeaseTable:
             self._heap = sorted((due, lease) for lease, due in self._scheduled.items())
 
     def take_unsaved(self, limit: int) -> dict[int, Lease]:
-        """Return up to `limit` leases whose rows the caller must update, if there are too many."""
+        """Return up to `limit` renewed leases, which the caller must write to the index database.
+
+        The result is empty unless more than UNSAVED_RENEWALS_MAX renewals are unwritten.
+        """
         if len(self._unsaved) <= UNSAVED_RENEWALS_MAX:
             return {}
         oldest = {lease: self._leases[lease] for lease in islice(self._unsaved, limit)}
@@ -133,5 +139,5 @@ class LeaseTable:
         return None
 
     def dump(self) -> tuple[Any, ...]:
-        """Return the state that is not in the leases' rows, identical on every replica."""
+        """Return the lease state that the index database lacks. It is equal on all replicas."""
         return self._all_renewed_ms, self.last_id, self._unsaved

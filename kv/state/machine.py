@@ -1,8 +1,8 @@
 """The apply loop: executes committed log entries, with the same result on every replica.
 
-An entry is applied in slices, between which the node can serve reads. Each of its operations
-becomes visible at once, when it commits. The state may be flushed only between two entries, so a
-node that crashes in the middle of one applies it again from the start.
+Applying an entry can pause, so that the node can serve reads. Each operation in the entry becomes
+visible atomically when it commits. The state is flushed only between two entries, so a node that
+crashes in the middle of an entry applies it again from the start.
 """
 
 from collections.abc import Collection
@@ -63,13 +63,13 @@ SESSION_STEPS_MAX = 20_000
 """One session's share of the work in one entry. The operation that exceeds it still completes."""
 
 EXPIRED_KEYS_MAX = 1_000
-"""One log entry expires leases until it has deleted this many keys, and as many keys with a TTL.
+"""The most keys whose TTL one log entry expires. A separate, equal budget applies to leases.
 
-If more are due, the leader immediately proposes another entry.
+If more keys are due, the leader immediately proposes another entry.
 """
 
 EXPIRY_STEPS = 10
-"""The work of a transaction that expires one key or lease."""
+"""Expiring one key or lease costs as much as visiting this many keys."""
 
 USERS_HISTORY = 1_000
 """How many past revisions of the users space stay readable."""
@@ -78,16 +78,17 @@ _INDEX_NAME = b"\xff" * (NAME_BYTES_MAX + 1)
 """The index database's name in the state hash. It is too long to clash with a keyspace's name."""
 
 ENTRY_STEPS_MAX = 100_000
-"""The work after which an entry runs only light operations, for as much work again.
+"""The budget of one log entry, roughly in keys visited.
 
-Clients resend the operations that did not fit.
+Once it is spent, heavy operations are skipped, and light ones get a second budget of the same size.
+Clients resend the skipped operations.
 """
 
 _KEYS, _USERS, _INDEX = Revisions  # looking up an enum member would slow down a put
 
 
 class LeaderSettings(NamedTuple):
-    """The limits that each entry carries, so that differently configured replicas still agree."""
+    """The leader's limits. Each log entry carries them, so all replicas apply the same ones."""
 
     value_bytes_max: int = VALUE_BYTES_LIMIT
     quotas: Quotas = NO_QUOTAS
@@ -158,7 +159,7 @@ class StateMachine:
         spaces = {space.name: space for space in (DEFAULT_SPACE, *meta.spaces)}
         self.catalog = Catalog(spaces, meta.last_space_id, meta.members, meta.alarms)
         if self._last_positions() != meta.last_positions:
-            raise CorruptRecord("a database is older or newer than the state's header")
+            raise CorruptRecord("the stored keys and the state's metadata are at different revisions")
         self.leases = LeaseTable(self.keyspaces[INDEX_DATABASE], meta.leases)
         self.deadlines = index.DeadlineBounds(meta.earliest_deadline_ms)
         self.sessions = Sessions.load(meta.sessions, session_idle_ms)
@@ -460,10 +461,10 @@ class StateMachine:
         self.sessions.record(session, batch)
 
     def _apply_plain_puts(self, operations: tuple[Operation, ...], user: bytes | None) -> int:
-        """Apply the leading puts to one space that cannot be rejected, and return their number.
+        """Apply the leading puts in `operations` on a fast path, and return their number.
 
-        Such puts need no transaction, which would cost as much as the put itself. The simulation
-        checks that the result is the same as with one.
+        The fast path skips the transaction, which would cost as much as the put itself. It stops at
+        the first operation that is not a put, uses another space, or might be rejected.
         """
         name, guard = operations[0][-1], self.auth.guard(user)
         space = self.catalog.spaces.get(name or b"")
@@ -531,7 +532,7 @@ class EntryBudget:
         self._by_session[session_id] = self._by_session.get(session_id, 0) + steps
 
     def is_exhausted(self, session_id: int, operation: Operation) -> bool:
-        """Return whether a session's operation has to be left to a later entry."""
+        """Return whether the log entry's work budget is too depleted to run this operation."""
         if self._by_session.get(session_id, 0) >= SESSION_STEPS_MAX:
             return True
         # If long commands used up the share of light ones, they could starve lease renewals.

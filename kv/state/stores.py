@@ -1,7 +1,8 @@
 """The storage interface of the state machine, implemented by storage/mvcc/.
 
-Ranges are `[start, end)`, and an empty end is unbounded. A read sees the changes whose positions
-are below `before`. Every method does a small, bounded amount of work.
+Ranges are `[start, end)`, and an empty end is unbounded. Every change has a *position*: its
+revision and its index within that revision. A read sees the changes whose positions are below
+`before`. Every method does a small, bounded amount of work.
 """
 
 from typing import Any, Protocol
@@ -17,7 +18,7 @@ class Keyspace(Protocol):
 
     @property
     def last(self) -> Position:
-        """The position of the latest change, or b"" if there has been none."""
+        """The `Position` (revision and index) of the latest change, or b"" if there is none."""
 
     def get(self, key: bytes, before: Position = LATEST) -> bytes | None:
         """Return the key's value, or None if the key does not exist."""
@@ -38,21 +39,34 @@ class Keyspace(Protocol):
         values: bool = True,
         limit: int = 0,
     ) -> Chunk:
-        """Read the first keys of a range, but at most `limit` unless that is 0."""
+        """Read a bounded number of keys from the start of a range, or its end with `reverse`.
+
+        A nonzero `limit` is the maximum number of keys. The result includes the range that is still
+        unread.
+        """
 
     def count(self, start: bytes, end: bytes, before: Position) -> tuple[int, KeyRange | None, int]:
-        """Count the first keys of a range. Return the count, the remaining range and the work."""
+        """Count the keys in a range, stopping early if that takes too much work.
+
+        Return the count, the range that is still uncounted, and roughly the number of rows visited.
+        """
 
     def events(
         self, start: bytes, end: bytes, since: Position, before: Position, *, previous: bool = False
     ) -> EventChunk:
-        """Read the first changes to a range whose positions are in `[since, before)`."""
+        """Read a bounded number of watch events for the keys in `[start, end)`, oldest first.
+
+        `since` (inclusive) and `before` (exclusive) select the part of the history.
+        """
 
     def changed_keys(self, since: Position) -> list[bytes] | None:
-        """Return the key of each change from `since` on, or None if that would take long."""
+        """Return the keys changed at or after `since`, or None if finding them would be slow."""
 
     def recent_changes(self, since: Position, limit: int) -> tuple[list[Any], Position | None]:
-        """Describe up to `limit` unflushed changes, and return the position of the next, if any."""
+        """List up to `limit` unflushed changes from `since` on, as input for the state hash.
+
+        Also return the position of the next change, or None if there are no more.
+        """
 
     def put(self, revision: int, key: bytes, value: bytes, expiry: int = 0) -> int:
         """Set the key's value and expiry, and return its previous expiry."""
@@ -64,13 +78,16 @@ class Keyspace(Protocol):
         """Delete a key and return its expiry, or return None if it does not exist."""
 
     def delete_chunk(self, revision: int, start: bytes, end: bytes) -> Chunk:
-        """Delete the first keys of a range, and return them with empty values."""
+        """Delete a bounded number of keys from the start of `[start, end)`.
+
+        The result lists the deleted keys without their values, and the range that remains.
+        """
 
     def changes_in(self, revision: int) -> int:
         """Return how many changes the uncommitted `revision` has made."""
 
     def growth_in(self, revision: int) -> int:
-        """Return how much the uncommitted `revision` has added to `live_bytes`."""
+        """Return how many bytes of keys and values the uncommitted `revision` has added."""
 
     def undo(self, revision: int) -> int:
         """Undo a batch of the changes of an uncommitted revision, and return how many remain."""

@@ -28,7 +28,8 @@ ALARMS_MAX = 1_024
 class Revisions(Enum):
     """The independent revision counters of a region.
 
-    Changes to users, roles and leases have their own, so that they consume no key revision.
+    Users, roles and leases are counted separately, so changing them does not advance the keys'
+    revision.
     """
 
     KEYS = auto()

@@ -2,7 +2,7 @@
 
 Both check the user's permissions where a command touches data. A transaction writes the next
 revision in place, and a view reads the last committed one. A view therefore never sees a part of a
-transaction, even one that is paused between two slices.
+transaction, even while that transaction is paused.
 """
 
 from collections.abc import Callable, Mapping
@@ -42,13 +42,13 @@ if TYPE_CHECKING:
     from .machine import StateMachine
 
 UNDO_STEPS = 1_000
-"""The work of undoing one batch of changes."""
+"""Undoing one batch of changes costs as much as visiting this many keys."""
 
 _KEYS, _USERS = Revisions.KEYS, Revisions.USERS  # looking up an enum member would slow down a put
 
 
 class ReadView:
-    """One user's read-only view of the state machine, at the revision that was current.
+    """One user's read-only view of the state machine, fixed at the revision of its creation.
 
     Args:
         machine: The state to read.
@@ -101,7 +101,7 @@ class ReadView:
         return attachments
 
     def may_revoke(self, lease: int, user: bytes) -> bool:
-        """Return False if another user's lease starts with a key that `user` may not write.
+        """Return False if `user` neither owns the lease nor may write its first attached key.
 
         This is a quick test for obviously forbidden requests. Revoking checks all keys.
         """
@@ -206,7 +206,7 @@ class WriteTxn(ReadView):
         self.catalog = catalog
 
     def on_space_changed(self, space: Space) -> None:
-        """Record that a space was created or dropped, which takes a revision like a write does."""
+        """Record that a space was created or dropped, so that the commit advances the revision."""
         self.written[self.machine.keyspaces[space.database]] = Revisions.of(space)
 
     def clear_on_commit(self, database: int) -> None:
@@ -319,7 +319,10 @@ class SpaceReader:
         return self._keyspace.events(*keys, since, before, previous=previous)
 
     def _position(self, revision: int, offset: int) -> Position:
-        """Return the position to read before, or reject the command if it cannot be read."""
+        """Return the storage position for a read at `revision` plus `offset` later changes.
+
+        Reject the command if that part of the history cannot be read.
+        """
         view, space = self._view, self._space
         machine = view.machine
         if view.revision == machine.revision and view.users_revision == machine.users_revision:
@@ -410,7 +413,7 @@ class SpaceWriter(SpaceReader):
         self._view.written[self._keyspace] = _USERS if self._space.name == USERS else _KEYS
 
     def _reindex(self, key: bytes, old_expiry: int, expiry: int) -> None:
-        """Move a key from one lease or deadline to another in the index. 0 stands for neither."""
+        """Update the index after a key's lease or deadline has changed. An expiry of 0 is none."""
         txn = self._view
         if old_expiry:
             txn.write_index(index.expiry_key(old_expiry, self._space.id, key), None)
@@ -508,8 +511,9 @@ class LeaseWriter:
     def check_may_attach(self, lease: int) -> None:
         """Reject the command unless the lease exists and the user may attach a key to it.
 
-        As in etcd, a user cannot join a lease that holds other users' keys. For speed, permission
-        to write the lease's first key is accepted as enough.
+        As in etcd, a user cannot attach keys to a lease that holds keys which the user may not
+        write. For speed, only the lease's first key is checked. The owner and administrators are
+        exempt.
         """
         txn = self._txn
         state = txn.lease(lease)
