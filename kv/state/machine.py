@@ -159,7 +159,9 @@ class StateMachine:
         spaces = {space.name: space for space in (DEFAULT_SPACE, *meta.spaces)}
         self.catalog = Catalog(spaces, meta.last_space_id, meta.members, meta.alarms)
         if self._last_positions() != meta.last_positions:
-            raise CorruptRecord("the stored keys and the state's metadata are at different revisions")
+            raise CorruptRecord(
+                "the stored keys and the state's metadata are at different revisions"
+            )
         self.leases = LeaseTable(self.keyspaces[INDEX_DATABASE], meta.leases)
         self.deadlines = index.DeadlineBounds(meta.earliest_deadline_ms)
         self.sessions = Sessions.load(meta.sessions, session_idle_ms)
