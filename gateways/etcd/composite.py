@@ -16,7 +16,7 @@ from .spool import Chunk
 M = TypeVar("M", bound=Message)
 
 PIECE_BYTES = 131_072
-"""How much of a spooled chunk is loaded at a time while a response is being sent."""
+"""The most bytes of a buffered response that are loaded into memory at a time for sending."""
 
 _LENGTH_DELIMITED = 2
 _CACHED_VARINTS = 16_384
@@ -38,7 +38,7 @@ VARINTS = _Varints()
 
 
 class Composite(Generic[M]):
-    """A serialized protobuf message, of which one field is kept in separate parts.
+    """A serialized protobuf message whose one large field is kept as a list of separate parts.
 
     Args:
         message_type: The type of the message.
@@ -71,7 +71,7 @@ class Composite(Generic[M]):
         return self.size
 
     def pieces(self) -> Iterator[bytes]:
-        """Yield the serialized message in pieces, loading spooled parts only when they are due."""
+        """Yield the serialized message in pieces, reading parts from disk only when needed."""
         yield self.head
         for part in self.parts:
             if isinstance(part, bytes):
@@ -99,7 +99,7 @@ def parsed(response: M | Composite[M]) -> M:
 
 
 def field_tag(message_type: type[Message], field: str) -> bytes:
-    """Return the tag that precedes each entry of a field whose type is a message."""
+    """Return the protobuf tag bytes that precede each entry of a message-typed field."""
     number: int = message_type.DESCRIPTOR.fields_by_name[field].number
     return VARINTS[number << 3 | _LENGTH_DELIMITED]
 

@@ -14,10 +14,10 @@ from tempfile import TemporaryFile
 from .calls import CallFailed, StatusCode
 
 MEMORY_BYTES_MAX = 33_554_432
-"""Once the chunks in memory reach this size, further ones are written to temporary files."""
+"""Once buffered responses use this much memory, further data goes to temporary files."""
 
 FILE_BYTES, FILES_MAX = 67_108_864, 64
-"""The size of a temporary file, and the number of files at which new large responses must wait."""
+"""The size of one temporary file, and how many may exist before new large responses must wait."""
 
 WRITERS_MAX = 16
 """The most large responses that are assembled at a time. Further ones wait for their turn."""
@@ -26,7 +26,7 @@ FULL_POLL_S = 0.05
 
 
 class MemoryChunk:
-    """Spooled data that is kept in memory."""
+    """A part of a buffered response that is kept in memory."""
 
     __slots__ = ("_data", "_spool")
 
@@ -45,7 +45,7 @@ class MemoryChunk:
 
 
 class SpoolFile:
-    """An append-only temporary file. It is deleted once no chunk refers to it."""
+    """An append-only temporary file. It is deleted once no `FileChunk` refers to it."""
 
     def __init__(self, directory: Path | None) -> None:
         self.file = TemporaryFile(dir=directory)  # noqa: SIM115 - closed by the finalizer
@@ -54,7 +54,7 @@ class SpoolFile:
 
 
 class FileChunk:
-    """Spooled data that is kept in a temporary file."""
+    """A part of a buffered response that is kept in a temporary file."""
 
     __slots__ = ("_file", "_offset", "_size")
 
@@ -74,11 +74,11 @@ class FileChunk:
 
 
 Chunk = MemoryChunk | FileChunk
-"""Spooled data. Slicing it returns bytes, and dropping the last reference releases its space."""
+"""A part of a buffered response. Slicing it returns bytes; dropping it frees its space."""
 
 
 class Spool:
-    """Stores the chunks of large responses within a fixed amount of memory.
+    """Buffers large responses in a fixed amount of memory, and spills the rest to disk.
 
     Attributes:
         directory: Where the temporary files are created, or None for the system's default.
@@ -98,7 +98,7 @@ class Spool:
 
     @asynccontextmanager
     async def admission(self) -> AsyncIterator[None]:
-        """Wait until another large response may be assembled, and count it during the block.
+        """Wait until there is capacity to build a large response, and reserve it for the block.
 
         An admitted response never waits for space, so responses cannot block each other halfway.
         """

@@ -28,7 +28,7 @@ NO_END = b"\0"
 """The value of etcd's `range_end` field that selects all keys greater than or equal to `key`."""
 
 PAGES_IN_FLIGHT_MAX = 2
-"""Large ranges read this many pages at a time in total, so other requests can overtake them."""
+"""The most concurrent page reads of all large range requests, so small requests are not delayed."""
 
 CACHED_COUNTS_MAX = 1_000
 
@@ -93,7 +93,7 @@ def first_read(
     keys_max: int = PAGE_KEYS,
     count_timeout_s: float | None = None,
 ) -> Request[Any]:
-    """Return the read that starts a range request and fixes its revision.
+    """Return the first read of a range request, which determines the request's revision.
 
     Its result is a `FirstResult` with at most `keys_max` keys. Pass that to `RangeReader.finish`.
     """
@@ -235,7 +235,7 @@ class RangeScan:
 
 
 def select(request: RangeRequest, whole: FirstResult, tag: bytes) -> RangeResult:
-    """Apply a request's filters, sort order and limit to a result that covers the whole range."""
+    """Apply a request's filters, sort order and limit to `whole`, the complete range."""
     if isinstance(whole, int):
         return RangeResult([], whole, more=False)
     items = whole.items if isinstance(whole, Page) else [whole] if whole else []

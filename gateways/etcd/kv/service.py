@@ -21,7 +21,7 @@ CATCH_UP_S = 1.0
 """How long a serializable read waits for this gateway's last write before returning older data."""
 
 READ_ATTEMPTS = 3
-"""How often a range of the current state is started if its revision is compacted while reading."""
+"""How many times to try a range read whose revision is compacted before the read finishes."""
 
 
 class KeyValueService:

@@ -14,10 +14,10 @@ from ..spool import Chunk, Spool
 
 
 class ExternalSort:
-    """Sorts items that arrive in pages. Items that compare equal keep their order.
+    """Sorts items that arrive in pages, with bounded memory. Equal items keep their order.
 
-    Each page is sorted and spooled. Iterating merges the pages, and holds only one sort key for
-    each of them in memory.
+    Each page is sorted and then buffered, on disk if necessary. Iterating merges the pages, and
+    keeps only one sort key per page in memory.
     """
 
     def __init__(self, spool: Spool, key: Callable[[Item], Any], *, reverse: bool = False) -> None:
@@ -25,7 +25,7 @@ class ExternalSort:
         self._runs: list[tuple[Chunk, array[int]]] = []  # with the offsets of their items
 
     def add(self, items: list[Item], limit: int | None = None) -> None:
-        """Add a page. If only the first `limit` items of the result are needed, drop the others."""
+        """Add a page of items. If `limit` is set, keep only the page's first `limit` in order."""
         pack = msgpack.Packer().pack
         rows = list(map(pack, sorted(items, key=self._key, reverse=self._reverse)[:limit]))
         offsets = array("I", accumulate(map(len, rows), initial=0))

@@ -67,7 +67,7 @@ class Callers:
 
     @property
     def login(self) -> str:
-        """Identifies the current call's user. It is empty without a token or a certificate."""
+        """A string that identifies the caller, or "" if it has no token or certificate."""
         return _login.get()
 
     @property
@@ -97,7 +97,7 @@ class Callers:
         return self._operator.value_bytes_max
 
     def extend_timeouts(self) -> None:
-        """Give all pending requests to the cluster a full timeout from now on."""
+        """Restart the timeouts of all pending requests to the cluster."""
         for clerk in (self._operator, *self._clerks()):
             clerk.extend_timeouts()
 

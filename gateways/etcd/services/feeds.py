@@ -20,16 +20,16 @@ from .view import ClusterView
 Data = TypeVar("Data", bytes, bytes | Chunk)
 
 BACKLOG_EVENTS_MAX, BACKLOG_BYTES_MAX = 1_000, 16_777_216
-"""As in etcd, a watch that has fallen behind gets its backlog in one response, up to this size."""
+"""A watch that has fallen behind gets up to this many events or bytes in one response."""
 
 FRAGMENT_BYTES_MAX = 1_572_864 - 128
 """The most event data in one fragment of a response. The rest of 1.5 MiB is for the header."""
 
 SLICE_EVENTS = 2_000
-"""A larger batch is encoded in several event loop iterations."""
+"""The most events to encode in one event loop iteration."""
 
 SPOOLED_BYTES_MIN = 65_536
-"""Encoded events of this size count against the memory for large responses."""
+"""Encoded events of at least this size go into the `Spool`, which may move them to disk."""
 
 
 class Subscription(NamedTuple):
@@ -45,7 +45,7 @@ class Subscription(NamedTuple):
 
 
 class Batch(NamedTuple):
-    """The encoded events of whole revisions. A batch without events only reports progress.
+    """The encoded watch events of one or more complete revisions, or only a progress report.
 
     Attributes:
         first_revision: The revision of the first event, or 0 if there is none.
@@ -61,7 +61,7 @@ class Batch(NamedTuple):
 
 
 class Subscriber(Protocol):
-    """A watcher, as a feed sees it.
+    """The interface through which a watcher receives events from a shared watch (`Feed`).
 
     Attributes:
         subscription: What it watches.
@@ -76,14 +76,14 @@ class Subscriber(Protocol):
     feed: "Feed | None"
 
     def on_batch(self, batch: Batch) -> None:
-        """Take the next batch, and advance `after` to its revision."""
+        """Accept the next batch of events, and advance `after` to the batch's revision."""
 
     def on_error(self, error: KvorumError | CallFailed) -> None:
-        """End the watch. It has already been removed from its feed."""
+        """End the watch with an error. The watcher receives no further events."""
 
 
 class Feeds:
-    """Assigns watchers to feeds.
+    """Assigns each etcd watcher to a feed, a Kvorum watch that watchers of one range share.
 
     Attributes:
         callers: Provides the Kvorum clients.
@@ -97,7 +97,7 @@ class Feeds:
         self._live: dict[Subscription, Feed] = {}  # the feeds that have reached the present
 
     def attach(self, watcher: Subscriber) -> None:
-        """Start delivering the events after `watcher.after`, from an existing feed if possible."""
+        """Start delivering the events after `watcher.after`, sharing a watch if possible."""
         subscription, after = watcher.subscription, watcher.after
         feed = self._live.get(subscription)
         if feed is None or feed.read_revision > after:
@@ -119,7 +119,9 @@ class Feeds:
                 self.close(feed)
 
     def publish(self, feed: "Feed", batch: Batch, *, is_live: bool, is_last: bool) -> None:
-        """Deliver a feed's next batch, and then merge the feed into another one if possible.
+        """Deliver a batch of events to the watchers of a shared watch (feed).
+
+        If the feed has caught up with another one for the same range, move its watchers there.
 
         Args:
             feed: The feed that has read the batch.
@@ -148,7 +150,11 @@ class Feeds:
                 self.attach(watcher)
 
     def fail(self, feed: "Feed", error: KvorumError | CallFailed) -> None:
-        """Report a feed's error to its watchers, except to those that a compaction has spared."""
+        """Close a shared watch (feed) that has failed, and report the error to its watchers.
+
+        After a compaction error, the watchers that need no compacted events are moved to another
+        feed.
+        """
         watchers = self.close(feed)
         first_available = error.limit if isinstance(error, Compacted) else float("inf")
         for watcher in watchers:
@@ -159,7 +165,7 @@ class Feeds:
                 watcher.on_error(error)
 
     def close(self, feed: "Feed") -> list[Subscriber]:
-        """Stop a feed, and return the watchers that it had."""
+        """Stop a shared watch (feed), and return the watchers that it served."""
         self._unregister_position(feed)
         if self._live.get(feed.subscription) is feed:
             del self._live[feed.subscription]
@@ -180,7 +186,7 @@ class Feeds:
 
 
 class Feed:
-    """Follows the changes to one range, and publishes them in encoded batches.
+    """One Kvorum watch on a key range, whose events are encoded once for many etcd watchers.
 
     Attributes:
         subscription: What it watches.
@@ -199,18 +205,18 @@ class Feed:
 
     @property
     def read_revision(self) -> int:
-        """The revision up to which it has read. Watchers that start earlier cannot join it."""
+        """The last revision read so far. A watcher that needs earlier events cannot join."""
         return max(self.after, self._watch.revision) if self._watch else self.after
 
     def request_progress(self, revision: int) -> None:
-        """Make the feed publish a batch that reaches `revision`, even if it has no events."""
+        """Publish a batch that reaches `revision`, even if there are no events to report."""
         if revision > self._wanted_revision:
             self._wanted_revision = revision
             if self._watch is not None:
                 self._watch.request_progress(revision)
 
     def stop(self) -> None:
-        """Stop reading."""
+        """Stop watching for changes."""
         self._task.cancel()
 
     async def _run(self) -> None:
@@ -246,7 +252,7 @@ class Feed:
         self._feeds.publish(self, batch, is_live=is_live, is_last=is_last)
 
     async def _add_backlog(self, clerk: AsyncClerk, events: list[Event], revision: int) -> int:
-        """Append the events that follow `revision`, and return the revision that they reach."""
+        """Append the events after `revision` to `events`, and return the last revision read."""
         _, start, end, previous, puts, deletes, _ = self.subscription
         size, latest = _size(events), clerk.revision
         with suppress(Compacted):  # the next watch reports it, after these events
@@ -275,7 +281,10 @@ class Feed:
 
 
 def fragments(parts: Sequence[Data]) -> Iterator[Sequence[Data]]:
-    """Split serialized events into groups of at most FRAGMENT_BYTES_MAX, or of a single part."""
+    """Split serialized events into groups of at most FRAGMENT_BYTES_MAX bytes.
+
+    A part that exceeds the limit forms a group of its own.
+    """
     start = size = 0
     if sum(map(len, parts)) > FRAGMENT_BYTES_MAX:
         for index, length in enumerate(map(len, parts)):

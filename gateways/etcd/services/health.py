@@ -19,7 +19,8 @@ class HealthService:
     """Implements Check and Watch of `grpc.health.v1.Health`.
 
     As in etcd, the only service name is the empty one, and a member without a leader is still
-    serving. A gateway is not serving while its node, or without one every node, fails to respond.
+    serving. A gateway reports NOT_SERVING while its own node does not respond. A standalone gateway
+    does so while no node responds.
     """
 
     def __init__(self, operator: AsyncClerk, view: ClusterView) -> None:
@@ -46,7 +47,7 @@ class HealthService:
                 await self._view.until(lambda: self._status() != status)  # noqa: B023
 
     async def node_metrics(self) -> Collector | None:
-        """Return the metrics of the gateway's node, or None if it has none or the node is down."""
+        """Return the metrics of the gateway's node, or None if it is standalone or down."""
         status = self._view.statuses().get(self._view.own or 0)
         if status is None:
             return None

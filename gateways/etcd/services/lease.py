@@ -14,7 +14,7 @@ TTL_S_MIN = 2
 """The minimum lease TTL. Shorter TTLs are raised to it, as with etcd's default settings."""
 
 RENEWALS_IN_FLIGHT_MAX = 1_024
-"""The most unanswered requests of one keep-alive stream. Further ones are not read yet."""
+"""A keep-alive stream stops reading requests while this many are unanswered."""
 
 Renewal = tuple[int, asyncio.Future[WithRevision[list[float]]]]
 """A lease ID and the pending result of its renewal."""
@@ -100,7 +100,10 @@ class LeaseService:
         requests: AsyncIterator[pb.LeaseKeepAliveRequest],
         renewals: asyncio.Queue[Renewal | CallFailed | None],
     ) -> None:
-        """Queue a renewal for each request, followed by None or by the stream's error."""
+        """Start a lease renewal for each request, and add it to `renewals`.
+
+        When the stream ends, add None, or the error that ended it.
+        """
         try:
             async for request in requests:
                 result = self._callers.clerk.submit(op.with_revision(op.renew(max(0, request.ID))))

@@ -24,7 +24,7 @@ LEADERLESS_UPDATES_MAX = 10
 """Streams that require a leader fail after this many polls without one. Elections finish sooner."""
 
 BUSY_S = 1.0
-"""A leader counts as busy once it has had work, but has finished no log entry, for this long."""
+"""A leader counts as busy if it has pending work but applies no log entry for this long."""
 
 STARTUP_TIMEOUT_S = 2.0
 """How long the gateway waits for a leader before it starts serving anyway."""
@@ -93,13 +93,14 @@ class ClusterView:
 
     @property
     def long_read_timeout_s(self) -> float | None:
-        """The timeout for a read whose duration grows with the data; the default if leaderless."""
+        """The timeout for a slow read such as a count, or None (the default) without a leader."""
         return LONG_READ_TIMEOUT_S if self._leader else None
 
     async def while_leader_is_busy(self, admin: AsyncAdmin, callback: Callable[[], None]) -> None:
-        """Call `callback` regularly while requests wait for a large write. Never returns.
+        """Call `callback` periodically whenever a large write blocks the leader. Never returns.
 
-        They wait while the leader applies the write, and may then wait while it is being flushed.
+        The leader is blocked while it applies the write, and possibly while it flushes the write to
+        disk.
         """
         applied_index = 0
         while True:

@@ -174,7 +174,7 @@ class WatchStream:
             self._fail(to_etcd_error(error))
 
     def send_batch(self, watcher: "Watcher", responses: list[Response]) -> None:
-        """Queue the responses for one batch, and pause the watcher if the client is behind."""
+        """Queue the responses for a batch of events, and pause the watch if the client lags."""
         for fragment in responses[:-1]:
             self._unsent.append((fragment, None))
         self._unsent.append((responses[-1], watcher))
@@ -185,7 +185,7 @@ class WatchStream:
             self.service.feeds.detach(watcher)
 
     def on_caught_up(self, watcher: "Watcher") -> None:
-        """Record that a pending progress request no longer has to wait for a watcher."""
+        """Record that a watcher has reached the revision that a progress request waits for."""
         self._lagging.discard(watcher)
         if not self._lagging:
             self._has_caught_up.set()
@@ -322,7 +322,7 @@ class Watcher:
         self._id_field = WatchResponse(watch_id=watch_id).SerializeToString()
 
     def on_batch(self, batch: Batch) -> None:
-        """Queue a batch's events, or a progress notification if the client has asked for those."""
+        """Queue the events for sending. Without events, queue a progress report if requested."""
         self.after = batch.revision
         if batch.parts or (self.subscription.progress_s and not self.wanted_revision):
             head = batch.header + self._id_field

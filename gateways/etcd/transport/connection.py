@@ -31,7 +31,7 @@ UNSENT_BYTES_MAX = 262_144
 """A call is paused while more bytes than this are waiting to be sent on its stream."""
 
 STALLED_S = 60.0
-"""A call is reset if its client stops reading a large message for this long, to free the spool."""
+"""A call is reset if its client stops reading a large message for this long, to free its buffer."""
 
 WRITE_BYTES = 262_144
 """The maximum size of one socket write."""

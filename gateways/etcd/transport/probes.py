@@ -32,7 +32,9 @@ class Probes:
         return not await self._problem("linearizable_read")
 
     async def run(self, path: str, query: Mapping[str, str]) -> tuple[int, str] | None:
-        """Run the checks for a path, and return the HTTP status and text, or None if it has none.
+        """Run the health checks for a URL path, and return the HTTP status and body.
+
+        Return None if the path is not a health endpoint.
 
         As in etcd, `?verbose` lists the checks that passed, and `?exclude=NAME` skips a check.
         """
