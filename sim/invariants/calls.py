@@ -183,7 +183,7 @@ class ClientCalls:
         """Check a read's result against the model.
 
         `revisions` runs from the oldest revision that the read may see to the one at which the
-        server responded. A read that was paused between slices started at any of them.
+        server responded. A long read that was paused may have started at any of them.
         """
         command: Any = decode(operation)
         is_sliced = type(command) in (Scan, Count)
@@ -220,7 +220,7 @@ class ClientCalls:
         assert value == expected, f"read: expected {expected} at revision {revision}, got {value}"
 
     def _first_events(self, past: Model, watch: Changes, revision: int, offset: int) -> object:
-        """Return what a watch response must contain if it ends at this revision and offset."""
+        """Return the expected watch response up to `revision` plus `offset` later changes."""
         assert (revision, offset) > (watch.after, watch.offset), f"read: no progress in {watch}"
         self._stats["revisions split between responses"] += offset > 0
         _, rows, previous, _ = past.read(encode(watch))
@@ -263,7 +263,7 @@ class ClientCalls:
         assert outcome.value == result, f"result: expected {result}, got {outcome.value}: {call}"
 
     def _with_follow_up_reads(self, operation: Operation, result: object) -> object:
-        """Complete a transaction's result from the model, which never discards history."""
+        """Fill in the read results that a transaction omitted, using the model's full history."""
         reads, value = follow_up(operation, result), None
         try:
             while True:

@@ -214,7 +214,7 @@ class CheckedMachine(StateMachine):
 class ReferenceMachine(StateMachine):
     """A replica that applies each entry before any node does, and compares it with the model.
 
-    It never pauses, flushes or restarts, so the nodes must reach the same states despite all that.
+    It never pauses, flushes or restarts. The nodes do, and must still reach the same states.
     """
 
     supported_level = 2**16

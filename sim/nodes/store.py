@@ -25,7 +25,7 @@ from ...storage.state import Frozen, is_superseded
 TINY_LAYOUT = Layout(
     SegmentLimit(3, 600), inline_bytes=30, checkpoint_interval=3, batch=2, compacted_min=1
 )
-"""With these sizes, a handful of keys exercises every split, merge and continuation."""
+"""Storage limits so small that a few keys exercise all code that splits or merges data."""
 
 CRC_CHARACTERS = 8
 """The length of the hexadecimal checksum at the start of a snapshot."""
@@ -63,7 +63,7 @@ class StateDisk:
         return True
 
     def verify(self) -> None:
-        """Raise CorruptRecord unless all stored rows match their checksums and summaries."""
+        """Raise CorruptRecord if any stored row is altered or missing."""
         Verifier(DATABASES, self.layout).step(self.durable.database, 2**62)
 
     def install(self, staged: Durable) -> None:
@@ -174,7 +174,7 @@ class SimulatedStore:
 
 
 def alter_value(database: Database, layout: Layout, key: bytes) -> bool:
-    """Change a stored value as a bug would: its checksum and summary stay consistent.
+    """Change a stored value as a bug would, so that all checksums remain valid.
 
     Returns False if the key does not exist.
     """

@@ -193,11 +193,11 @@ class SimulatedState:
         self._store.flush()
 
     def new_verifier(self) -> Verifier:
-        """Start a pass over all stored rows."""
+        """Start checking all stored rows for damage."""
         return Verifier(DATABASES, self.disk.states[self.region].layout)
 
     def verify(self, verifier: Verifier, _size: int) -> None:
-        """Check a few more rows. A pass thus spans flushes, although the state is tiny."""
+        """Check only a few more rows, so that flushes happen in the middle of a verification."""
         verifier.step(self.disk.states[self.region].durable.database, VERIFY_STEP_BYTES)
 
 

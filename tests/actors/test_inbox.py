@@ -20,7 +20,7 @@ FRAME_BYTES_MAX = 1_000
 
 
 class Port:
-    """A client port, for which the test is the event loop."""
+    """A node's client port, which the test polls in place of an event loop."""
 
     def __init__(self, resources: ExitStack) -> None:
         self._resources = resources
@@ -34,7 +34,7 @@ class Port:
         self.senders: dict[bytes, bytes] = {}  # the routing ID for each received frame
 
     def until(self, condition):
-        """Run turns until the condition holds."""
+        """Poll the port until the condition holds."""
         ((requests, handle),) = self._zap.sockets().items()
         deadline = time.monotonic() + DEADLINE_S
         while not condition():

@@ -1,4 +1,4 @@
-"""When a clerk gives up on a lease whose renewals are delayed."""
+"""Tests when a client considers a lease lost if its renewals are delayed."""
 
 import time
 

@@ -27,14 +27,14 @@ VALUES = {b"key%04d" % number: b"value%d" % number for number in range(600)}
 
 
 def write_values(cluster):
-    """Write `VALUES`, and return a log index that all nodes have applied since."""
+    """Write `VALUES`, wait until all nodes have applied them, and return the log index."""
     with Clerk(cluster.target(), timeout=TIMEOUT_S) as clerk:
         clerk.txn(then=[op.put(key, value) for key, value in VALUES.items()])
     return cluster.caught_up()
 
 
 def filled(make_cluster, nodes=3):
-    """Start a cluster whose logs no longer contain the writes of `VALUES`."""
+    """Start a cluster, write `VALUES`, and compact those writes out of the Raft logs."""
     cluster = make_cluster(nodes, flush_ms=100, log_trailing_entries=1)
     index = write_values(cluster)
     with Clerk(cluster.target(), timeout=TIMEOUT_S) as clerk:
@@ -65,7 +65,7 @@ def waiting_reason(cluster, node_id):
 
 
 def hide_keys(cluster, node_id):
-    """Clear one bit in the header of a leaf page."""
+    """Make some of a node's keys unreachable by clearing one bit in an LMDB page header."""
     hide_rows(cluster.data(node_id) / "state" / "data.mdb", b"kkey0300")
 
 
@@ -157,7 +157,7 @@ def test_a_node_whose_log_is_complete_rebuilds_its_state_alone(make_cluster):
 
 
 def test_a_node_with_diverged_state_replaces_it(make_cluster):
-    """The altered row has a valid checksum and summary, and is never written again."""
+    """The altered value has valid checksums, and no later write replaces it."""
     cluster = make_cluster(3, flush_ms=100)
     write_values(cluster)
     cluster.stop(1)

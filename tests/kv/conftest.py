@@ -142,7 +142,7 @@ class Node:
             self.server.on_raft(Proposed(SYSTEM_REGION, message.number, self.term, index))
 
     def start_commit(self, term=None):
-        """Commit all proposals, run one turn, and return its responses."""
+        """Commit all proposals, run one event loop iteration, and return the responses."""
         first = self.machine.applied_index + 1
         entries = [Entry(term or self.term, COMMAND, message.payload) for message in self.log]
         self.log.clear()
@@ -154,7 +154,7 @@ class Node:
         return self.start_commit(term) + self.finish()
 
     def finish(self):
-        """Run turns until no entry or read is paused, and return their responses."""
+        """Run the node until all paused writes and reads have finished; return the responses."""
         replies = []
         while self.region.applier.has_work or self.region.reads.paused:
             replies += self.turn()

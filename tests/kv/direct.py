@@ -1,4 +1,4 @@
-"""Routers connected directly to one in-memory server that pauses after every chunk of work."""
+"""A test cluster without sockets: clients call one in-memory server that pauses very often."""
 
 from collections.abc import Callable
 from dataclasses import dataclass
@@ -43,7 +43,7 @@ class Call:
 
     @property
     def result(self) -> Any:  # noqa: ANN401 - any request's result
-        """What a clerk would return. It raises what a clerk would raise."""
+        """The call's result as a client would return it. A failed call raises its error."""
         assert self.outcome is not None
         if not isinstance(self.outcome, Ok):
             raise make_error(self.outcome, self.request.command, SizeLimits())
@@ -108,7 +108,7 @@ class DirectCluster:
         raise AssertionError("the condition was never met")
 
     def turn(self) -> None:
-        """Give each client and then the server one turn."""
+        """Run one event loop iteration of each client, and then of the server."""
         node = self.node
         node.now_ms += self.turn_ms
         now = node.now_ms / 1000

@@ -1,4 +1,4 @@
-"""Mutants in the code that applies long commands in slices."""
+"""Mutants in the code that pauses and resumes long commands."""
 
 from tests.mutants.mutant import Mutant
 

@@ -119,7 +119,7 @@ def scan(
     before: Position = LATEST,
     **options: Any,  # noqa: ANN401 - those of `Keyspace.scan`
 ) -> list[Row]:
-    """Read all chunks of a range."""
+    """Return all rows in `[start, end)`, calling `scan` as often as necessary."""
     chunk = keyspace.scan(start, end, before, **options)
     rows = chunk.rows
     while chunk.rest is not None:

@@ -22,7 +22,7 @@ def pages_with(file: Path, text: bytes, kind: int = LEAF) -> list[tuple[int, byt
 
 
 def hide_rows(file: Path, text: bytes, keep: int | None = None) -> None:
-    """Hide the last rows of the leaves that contain the text, by changing their headers.
+    """Hide the last rows of each LMDB leaf page that contains `text`, by editing its header.
 
     Unless the number of rows to `keep` is given, this clears a single bit.
     """

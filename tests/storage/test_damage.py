@@ -213,7 +213,7 @@ def write_node(path: Path) -> None:
 
 
 def test_entries_hidden_at_the_end_of_the_log_are_detected(directory):
-    """They leave no gap, but the node may have acknowledged them."""
+    """Losing the last entries leaves no gap in the log, but they may have been acknowledged."""
     write_node(directory)
     hide_rows(directory / LOG / "data.mdb", bytes(15) + b"\x07" + bytes(7) + b"\x01")
 

@@ -40,7 +40,7 @@ class Network:
         fill(self.peers[server].states[0], index, VALUES)
 
     def step(self, copies=1):
-        """Let time pass, and deliver each waiting request this many times."""
+        """Advance the clock, and deliver each pending request `copies` times."""
         self.now += RETRY_S / 2
         self.download.tick(self.requests.append)
         requests, self.requests = self.requests, []
@@ -56,7 +56,7 @@ class Network:
                 self.download.on_chunk(chunk, self.requests.append)
 
     def run(self, seconds=3 * READER_IDLE_S_MAX, copies=lambda: 1):
-        """Return whether the download finishes in time."""
+        """Run the network, and return whether the snapshot download finishes within `seconds`."""
         deadline = self.now + seconds
         while not self.download.is_done and self.now < deadline:
             self.step(copies())

@@ -1,4 +1,4 @@
-"""Serializing responses in parts, and spooling the parts."""
+"""Tests protobuf responses that are serialized in parts and buffered in memory or on disk."""
 
 import asyncio
 from contextlib import AsyncExitStack
@@ -32,7 +32,7 @@ def key_value(item: Item) -> mvcc.KeyValue:
 
 
 def large_txn_response(spool: Spool | None = None) -> Composite[pb.TxnResponse]:
-    """Return a response with a small result, and a range of LARGE_ITEMS in spooled parts."""
+    """Return a Txn response with one small result, and LARGE_ITEMS buffered in `spool`."""
     parts: list[Part] = [
         (spool or Spool()).store(encode_items(KVS_TAG, [item])) for item in LARGE_ITEMS
     ]

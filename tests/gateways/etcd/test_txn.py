@@ -59,7 +59,7 @@ def request(*success: RequestOp, when=(), failure=()):
 
 
 class ModelClerk:
-    """Serves the reads that follow a transaction from the model."""
+    """A fake client that answers the reads after a transaction from the reference model."""
 
     def __init__(self, model: Model) -> None:
         self._model = model

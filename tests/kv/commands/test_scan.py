@@ -124,7 +124,7 @@ ORDERS = [
 def test_sort_is_applied_before_the_limit_with_ties_broken_by_key(
     model, monkeypatch, by, order, bound
 ):
-    """The result is the same if it exceeds one of the server's bounds, and the client sorts."""
+    """The result is the same when the range is too large for the server and the client sorts it."""
     if bound:
         monkeypatch.setattr(scan, bound, 1)
     fill(model, {"c": "1", "a": "0", "d": "2", "b": "9"})

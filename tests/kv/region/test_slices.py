@@ -1,4 +1,4 @@
-"""Long commands and long reads, which run in slices while the node does other work."""
+"""Tests long writes and reads, which pause regularly so that the node can do other work."""
 
 from copy import copy
 from itertools import count
@@ -49,7 +49,7 @@ def start(cluster, request):
 
 
 def read_now(node, request):
-    """Execute a read against the node's current state, without giving the node a turn."""
+    """Execute a read against the node's current state, without running its event loop."""
     view = node.machine.read_view(None)
     return request.returns(complete(execute(request.command, view)))
 
@@ -204,7 +204,7 @@ def test_a_snapshot_replaces_a_paused_command_and_clients_retry_their_paused_rea
 
 
 def pause(cluster, request):
-    """Submit a read, and run until it has paused. It needs more turns than a few writes do."""
+    """Submit a long read, and run the cluster until the server has paused it."""
     call = cluster.submit(request, "reader")
     cluster.run_until(lambda: cluster.node.region.reads.paused)
     return call
@@ -269,7 +269,7 @@ def test_long_reads_beyond_the_limit_are_retried(cluster, monkeypatch):
 
 TTL_S = 1
 SLOW = op.txn(then=[op.put(f"s{number}", "") for number in range(40)])
-"""It takes about two TTLs when a turn takes 50 ms."""
+"""A transaction that takes about two lease TTLs to apply, at 50 ms per event loop iteration."""
 
 
 @pytest.mark.parametrize("busy_clients", [1, 4])

@@ -166,7 +166,7 @@ def test_an_empty_request_acknowledges_results(machine):
 
 
 def test_sessions_share_the_work_budget_of_an_entry(machine, monkeypatch):
-    """Once it is used up, heavy operations wait, and light ones get the same budget again."""
+    """Once the budget is spent, heavy operations wait, and light ones get a second budget."""
     monkeypatch.setattr(machine_module, "SESSION_STEPS_MAX", 2)
     monkeypatch.setattr(machine_module, "ENTRY_STEPS_MAX", 4)
     apply(machine, *(SessionOpen(session, FAR_FUTURE) for session in range(8, 13)))

@@ -206,7 +206,7 @@ def write_damaged(directory: Path) -> None:
 
 
 def repair_state(directory: Path) -> None:
-    """Replace the damaged state with the source's."""
+    """Replace a node's damaged state with a snapshot from a healthy store."""
     member = lock_node(directory / "node", IDENTITY, random_incarnation)
     with replacement_state(member, 0) as state:
         receive_snapshot(directory, state)

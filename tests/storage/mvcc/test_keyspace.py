@@ -1,4 +1,4 @@
-"""The work of a keyspace's reads depends on what they return, not on how much is stored."""
+"""The cost of a keyspace read depends on what it returns, not on how much is stored."""
 
 from unittest.mock import patch
 
@@ -62,7 +62,7 @@ def test_reading_a_queue_head_skips_tombstones(state, reverse):
 
 @pytest.mark.parametrize("reverse", [False, True])
 def test_a_refilled_gap_does_not_cost_a_chunk_per_key(state, reverse):
-    """Scans seek past runs of deleted keys. Recreating the keys splits a run into tiny pieces."""
+    """Scans skip ranges of deleted keys. They must stay fast after those keys are recreated."""
     keys, keyspace = [b"%03d" % number for number in range(100)], state.keyspaces[0]
     put(state, 1, dict.fromkeys(keys, b""))
     put(state, 2, dict.fromkeys(keys))

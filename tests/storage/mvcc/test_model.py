@@ -1,4 +1,4 @@
-"""A keyspace reads like a list of changes, wherever flushes and rollbacks fall."""
+"""Compares a keyspace with a plain list of changes, under random flushes and rollbacks."""
 
 import sys
 from random import Random
@@ -66,7 +66,7 @@ class Model:
         return {key: newest[key] for key in sorted(newest) if newest[key][3]}
 
     def step(self) -> None:
-        """Run one revision, and then perhaps start a flush or crash."""
+        """Commit or roll back random changes, and then sometimes start a flush or crash."""
         random, revision = self.random, self.revision + 1
         for _ in range(random.choice((1, 1, 3, 10))):
             self.change(revision)
@@ -126,7 +126,7 @@ class Model:
         return self.random.choice((b"", start, start)), self.random.choice(ends)
 
     def advance_flush(self) -> None:
-        """Perhaps take the next step of the flush that is in progress."""
+        """Randomly decide whether to run the next phase of the flush that is in progress."""
         if self.frozen is None or self.random.random() < 0.6:
             return
         changes, revision, compacted = self.frozen

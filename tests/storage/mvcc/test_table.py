@@ -14,7 +14,7 @@ LIMIT = SegmentLimit(8, 100)
 
 
 def long_key(random: Random) -> bytes:
-    """Return a key that ends near the boundary of a part, and shares its start with many others."""
+    """Return a key with a common prefix and a length near a multiple of PART_BYTES."""
     length = max(0, random.randrange(4) * PART_BYTES - random.randrange(5))
     return b"a" * length + bytes(random.choices(b"\0a\xff", k=random.randrange(4)))
 

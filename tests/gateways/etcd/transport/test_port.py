@@ -45,7 +45,7 @@ class Service:
         ]
 
     async def large(self, _: Message, __: Context) -> Response:
-        """Return a spooled response of several megabytes."""
+        """Return a response of several megabytes that is buffered in separate parts."""
         return large_txn_response(self.spool)
 
     async def call(self, request: Message, context: Context) -> Message:
