@@ -105,7 +105,7 @@ def _beyond_repair(process: NodeProcess, damage: Damaged) -> StorageUnusable:
 
 
 class StateRepairActor(Actor):
-    """Downloads a snapshot from a peer. It ignores Raft, so the node counts as down meanwhile."""
+    """Downloads a snapshot to replace a damaged state. The node ignores Raft in the meantime."""
 
     def __init__(self, process: NodeProcess, member: MemberFile, download: StateDownload) -> None:
         self._process = process
@@ -162,7 +162,7 @@ class StateRepairActor(Actor):
 
 
 class LogRepairActor(Actor):
-    """Waits until the other nodes have a quorum, which they need to admit this node again."""
+    """Waits until the other nodes have a quorum, so that a node with a damaged log can rejoin."""
 
     def __init__(self, process: NodeProcess) -> None:
         self._process = process

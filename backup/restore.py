@@ -91,9 +91,9 @@ class Restore:
             self._clerk.call(op.raise_revision(self._final_revision))
 
     def _numbered_blocks(self) -> Iterator[BackupBlock]:
-        """Yield the backup's blocks without the users and the keys with a TTL, which come later.
+        """Yield the batches of keys that the first pass of the restore writes.
 
-        With `force`, no keys are left out.
+        Users and keys with a TTL are left to the second pass, unless `force` is set.
         """
         # Each block is written in one transaction, so the revision counts the restored blocks.
         for block in self._backup.blocks():

@@ -35,7 +35,7 @@ web: {access: none}
 """
 
 KINDS = ("bit", "header bit", "zeroed page", "truncation")
-"""Most bits of a file are in values or free pages, so the bits of page headers are tried more."""
+"""The kinds of damage. Page headers get their own, because a random bit rarely hits one."""
 
 PAGE_BYTES = os.sysconf("SC_PAGE_SIZE")
 HEADER_BYTES = 48  # LMDB's page header and the first few offsets of rows
@@ -46,7 +46,7 @@ _LAST_PAGE = Struct("=136xQ")  # in an LMDB meta page
 
 
 class Outcome(NamedTuple):
-    """How one case ended."""
+    """The result of damaging one file once."""
 
     result: str
     wrong_s: float | None  # how long the node went on serving after its first wrong answer

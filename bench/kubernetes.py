@@ -38,7 +38,7 @@ PODS_PER_NODE = 100
 TIMEOUT_S = 120.0
 
 FAILOVER_S = 10.0
-"""A request may fail if it is in progress at any time within this period after a kill."""
+"""Failed requests are tolerated if they overlap this period after the leader is killed."""
 
 DOWNTIME_S = 5.0
 """How long a killed node stays down."""
@@ -240,7 +240,7 @@ class Workload:
                     self.acknowledged.add(body["metadata"]["name"])
 
     def problems(self, kills: list[float]) -> Iterator[str]:
-        """Describe what was lost, and the failures that no kill explains."""
+        """Describe each lost object or watch event, and each failure outside a failover."""
         name, missing = self.resource.name, set(self.acknowledged)
         for page in self._plane.pages(self.resource):
             missing -= {item["metadata"]["name"] for item in page["items"]}
@@ -306,7 +306,10 @@ def main() -> int:
 
 
 def _run(workload: Workload, victim: EtcdGateway | None) -> list[float]:
-    """Create a workload's objects. Halfway, kill the leader of `victim`, and return when."""
+    """Create a workload's objects. If `victim` is given, kill its leader halfway through.
+
+    Return the times of the kills.
+    """
     started, kills = time.monotonic(), []
     with ThreadPoolExecutor(WRITERS) as pool:
         shares = (range(first, workload.count, WRITERS) for first in range(WRITERS))

@@ -25,7 +25,7 @@ from .systems.kvorum import CHECKOUT, git_commit
 
 REQUEST_BYTES_MAX = 6 * 2**20
 QUICK_DIVISOR, QUICK_COUNT_MIN = 200, 500
-"""--quick divides the number of keys by QUICK_DIVISOR, but keeps enough of them for a full page."""
+"""--quick divides the number of keys by QUICK_DIVISOR, but keeps at least QUICK_COUNT_MIN."""
 
 
 class Step(NamedTuple):
@@ -73,11 +73,11 @@ GROUPS = {
         Step("ranges", "big/", 5_000, 0, "8 parallel ranges of {keys} values of 10 KB"),
     ],
 }
-"""Each group of steps runs on a new cluster."""
+"""The benchmark's steps by group. Each group runs on a new cluster."""
 
 
 class Result(NamedTuple):
-    """The cost of one step. CPU and memory are those of all server processes together."""
+    """The cost of one benchmark step. CPU and memory are summed over all server processes."""
 
     seconds: float
     cpu_s: float

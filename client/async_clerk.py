@@ -1090,12 +1090,12 @@ class AsyncClerk(hints.ClerkHints, Generic[V]):
     # async-only: begin
     @property
     def value_bytes_max(self) -> int:
-        """The cluster's size limit for values; before the first request, the highest possible."""
+        """The cluster's size limit for values, or the highest possible limit until it is known."""
         router = self._transport.router
         return router.limits.value_bytes_max if router else VALUE_BYTES_LIMIT
 
     def extend_timeouts(self) -> None:
-        """Let no request time out until this clerk's default timeout has passed once more.
+        """Give all pending requests at least the default timeout, counted from now.
 
         A proxy calls this repeatedly while it knows that the cluster is applying a large write.
         """
