@@ -176,7 +176,7 @@ class Count(NamedTuple):
 
 
 def without_values(rows: Iterable[Row]) -> list[Row]:
-    """Return the rows with empty values."""
+    """Return copies of the rows in which every value is empty."""
     return [
         (key, created, modified, version, b"", expiry)
         for key, created, modified, version, _, expiry in rows

@@ -47,7 +47,7 @@ The client then splits the request.
 """
 
 PAUSED_MAX, PAUSED_PER_CLIENT_MAX = 256, 32
-"""The most long reads in progress, in total and per client. Further ones fail with OVERLOADED."""
+"""The most long reads in progress, in total and per user. Further ones fail with OVERLOADED."""
 
 LARGE_BYTES = 65_536
 """Responses of at least this size are charged to the response budget."""

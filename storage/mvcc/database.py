@@ -151,7 +151,7 @@ def _are_short(keys: Sequence[bytes]) -> bool:
 
 
 def _path(key: bytes) -> list[bytes]:
-    """Split a long key into its stored keys: one per trie level, the last holding the value."""
+    """Return the keys of the trie rows that store a long key. The last row holds the value."""
     path, namespace = [], b""
     last = (len(key) - 1) // PART_BYTES * PART_BYTES
     for start in range(0, last, PART_BYTES):

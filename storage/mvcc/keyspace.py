@@ -51,7 +51,7 @@ BYTES_PER_WORK = 4_096
 RECENT_BATCHES_MAX = 20
 """The most batches of recent changes that a count or a watch examines in the memtables.
 
-With more changes than that, they fall back to a general method that works in bounded steps.
+With more changes, a count scans the keys instead, and all watches are woken.
 """
 
 NARROW_KEYS_MAX = 64

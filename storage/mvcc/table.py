@@ -237,7 +237,7 @@ class Table:
     # Writes
 
     def create(self) -> None:
-        """Write the totals of an empty table, so that even the loss of all rows is detected."""
+        """Write a new table's first checksum record, so that even losing all rows is detected."""
         self._store_all([Segment(self._prefix, self._end, Totals())])
 
     def put(self, keys: Sequence[bytes], bodies: Sequence[bytes], *, are_new: bool = False) -> None:

@@ -25,7 +25,7 @@ class ExternalSort:
         self._runs: list[tuple[Chunk, array[int]]] = []  # with the offsets of their items
 
     def add(self, items: list[Item], limit: int | None = None) -> None:
-        """Add a page of items. If `limit` is set, keep only the page's first `limit` in order."""
+        """Sort and store a page of items. If `limit` is set, keep only the first `limit`."""
         pack = msgpack.Packer().pack
         rows = list(map(pack, sorted(items, key=self._key, reverse=self._reverse)[:limit]))
         offsets = array("I", accumulate(map(len, rows), initial=0))

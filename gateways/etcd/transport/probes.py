@@ -18,7 +18,7 @@ class JsonCall(Protocol):
     """Calls an API method by its JSON path, and returns the response as a dict."""
 
     async def __call__(self, path: str, fields: dict[str, Any], **metadata: str) -> dict[str, Any]:
-        """Make the call anonymously, with the given gRPC metadata."""
+        """Call the API method at `path` without logging in, and return its response."""
 
 
 class Probes:

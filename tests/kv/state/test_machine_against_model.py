@@ -349,7 +349,7 @@ class AgainstModel(RuleBasedStateMachine):
 
 
 def read_result(view: View, operation: Operation) -> object:
-    """Execute a read and its follow-up reads. A watch continues until it has caught up."""
+    """Execute a read and fetch all parts of its result. A watch runs until it catches up."""
     try:
         reads, value = follow_up(operation, complete(execute(decode(operation), view))), None
         while True:
