@@ -220,18 +220,27 @@ class StateMachine:
         return self.revision > max(self._history_start, INITIAL_REVISION)
 
     def oldest_retained(self, space: Space) -> int:
-        """Return the oldest revision of a keyspace that storage must still be able to read.
+        """Return the oldest revision of a keyspace whose state has not been discarded.
 
         After a client compacts at revision R, the result is R - 1. A watch may still start with the
         events of R, and those events include each key's previous value.
         """
-        if space.name == USERS:
-            return max(space.create_revision, self.users_revision - USERS_HISTORY)
-        return max(self._history_start, space.create_revision, self.revision - space.history)
+        return max(self._retention(space), space.create_revision)
 
-    def oldest_readable(self, space: Space) -> int:
-        """Return the oldest revision at which clients can read a keyspace."""
-        return max(self.oldest_retained(space), 0 if space.name == USERS else self.compacted)
+    def oldest_readable(self, space: Space, offset: int = 0) -> int:
+        """Return the oldest revision at which clients can read a keyspace.
+
+        A read with an `offset` may name the revision before the space was created, because it sees
+        a part of the transaction that created the space.
+        """
+        compacted = 0 if space.name == USERS else self.compacted
+        return max(self._retention(space), compacted, space.create_revision - bool(offset))
+
+    def _retention(self, space: Space) -> int:
+        """Return the revision up to which storage may discard a keyspace's replaced versions."""
+        if space.name == USERS:
+            return max(0, self.users_revision - USERS_HISTORY)
+        return max(self._history_start, self.revision - space.history)
 
     def last_revision(self, counter: Revisions) -> int:
         """Return the last committed revision of one of the revision counters."""
@@ -242,7 +251,7 @@ class StateMachine:
     def retention_by_database(self) -> dict[int, int]:
         """Return a dict from LMDB database number to the oldest revision that a flush must keep."""
         spaces = self.catalog.spaces.values()
-        retention = {space.database: self.oldest_retained(space) for space in spaces}
+        retention = {space.database: self._retention(space) for space in spaces}
         return retention | {INDEX_DATABASE: self.index_revision}
 
     def hash_at(self, index: int) -> int | None:

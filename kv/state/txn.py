@@ -331,11 +331,8 @@ class SpaceReader:
         elif machine.catalog.spaces.get(space.name) is not space:  # while the read was paused
             raise Rejected(ErrorCode.SPACE_NOT_FOUND)
         revision, offset = (revision, offset) if revision else (self.revision, 0)
-        oldest = machine.oldest_readable(space)
-        # A space has no history before its creation, but it is safe to read inside that revision.
-        is_in_creation = offset and revision + 1 == oldest == space.create_revision
-        if revision < oldest and not is_in_creation:
-            raise Rejected(ErrorCode.COMPACTED, oldest)
+        if revision < machine.oldest_readable(space, offset):
+            raise Rejected(ErrorCode.COMPACTED, machine.oldest_readable(space))
         return self._checked_position(revision, offset)
 
     def _checked_position(self, revision: int, offset: int) -> Position:

@@ -446,7 +446,8 @@ class ModelKeys:
         if not revision:
             return self._state
         oldest = max(self._oldest_retained(), model.compacted)
-        is_in_creation = offset and revision + 1 == oldest == self._space.create_revision
+        discarded = max(model.history_start, model.compacted, model.revision - self._space.history)
+        is_in_creation = offset and discarded <= revision == self._space.create_revision - 1
         if revision < oldest and not is_in_creation and model.enforces_retention:
             raise Rejected(ErrorCode.COMPACTED, oldest)
         self._check_not_future(revision, offset)

@@ -7,6 +7,7 @@ import pytest
 from kvorum import Compacted, OutcomeUnknown, op
 from kvorum.kv.client.outcomes import Unknown
 from kvorum.kv.commands import leases, scan, transaction, watch
+from kvorum.kv.commands.command import Rejected
 from kvorum.messages.client import KEY_BYTES_LIMIT, WAIT, ReadRequest
 from kvorum.messages.errors import ErrorCode
 from tests.kv.direct import DirectCluster
@@ -53,6 +54,29 @@ def test_a_read_can_be_deferred_in_the_transaction_that_creates_its_space(cluste
     result = cluster.call(op.txn(then=[op.create_space("new"), parts]))
 
     assert result.results[1].results[1] == LARGE
+
+
+@pytest.mark.parametrize("is_compacted", [False, True])
+def test_a_flush_keeps_what_a_read_inside_the_creation_of_a_space_needs(cluster, is_compacted):
+    """Regression: the read found a version missing, so the node declared its state damaged."""
+    parts = op.in_space("new", op.txn(then=[op.put("k", "first"), op.put("k", "second")]))
+    cluster.call(op.txn(then=[op.create_space("new"), parts]))
+    machine = cluster.node.region.machine
+    created = machine.revision
+    if is_compacted:
+        machine.compact(created, keep_events=False)
+    cluster.flush()
+
+    keys = machine.read_view(None).keys(b"new")
+
+    if is_compacted:
+        with pytest.raises(Rejected) as rejected:
+            keys.record(b"k", created - 1, 1)
+        assert rejected.value.code == ErrorCode.COMPACTED
+    else:
+        record = keys.record(b"k", created - 1, 1)
+        assert record is not None
+        assert record.value == b"first"
 
 
 def test_a_transaction_returns_all_keys_that_it_deletes(cluster):
