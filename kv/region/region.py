@@ -195,6 +195,7 @@ class Region:
         self._clock = LeaderClock()
         self._lease_grace = LeaseGrace()
         self._wants_flush = False
+        self._is_flush_requested = False  # unlike `state.is_flushing`, it outlasts an install
 
     @property
     def is_leader(self) -> bool:
@@ -415,19 +416,27 @@ class Region:
         machine, state = self.machine, self.state
         self._wants_flush = self.applier.is_mid_entry
         is_needed = machine.applied_index > state.applied_index or state.has_garbage
-        if is_needed and not state.is_flushing and not self._wants_flush:
-            self.unflushed_log_bytes = 0
+        # A request writes whichever memtables are frozen, so two could write the same ones twice.
+        is_busy = state.is_flushing or self._is_flush_requested
+        if is_needed and not is_busy and not self._wants_flush:
+            self.unflushed_log_bytes, self._is_flush_requested = 0, True
             state.freeze(machine.meta(), machine.applied, machine.retention_by_database())
             self._host.outbox.to_state_writer.append(FlushState(self.id))
 
     def on_flushed(self) -> None:
         """Drop the memtables that were written to disk, and let Raft compact its log."""
+        self._is_flush_requested = False
         was_flushing = self.state.is_flushing
         self.state.release()
         # `release` does nothing if the leader's snapshot was installed during the flush. Raft must
         # then reset its log to that snapshot (Figure 13) before it may compact the log.
         if was_flushing and not self.state.is_flushing:
             self._host.outbox.to_raft.append(StateSaved(self.id, self.state.applied_index))
+
+    def on_flush_failed(self) -> None:
+        """Take back the memtables that did not fit on the disk."""
+        self._is_flush_requested = False
+        self.state.thaw()
 
     def on_installed(self) -> None:
         """Replace the state machine with the one in the snapshot that was just installed."""

@@ -70,7 +70,8 @@ class FlushPolicy:
         for region in regions:
             is_old = now_s - self._flushed_at_s.get(region.id, self._started_s) >= age_s_max
             is_disk_tight = has_space and not region.state.has_space(DISK_SHARERS)
-            if is_old or is_disk_tight or region is largest or region.state.has_garbage:
+            has_garbage = region.state.has_garbage and region.id not in self._failed
+            if is_old or is_disk_tight or region is largest or has_garbage:
                 self._flushed_at_s[region.id] = now_s
                 region.flush()
 

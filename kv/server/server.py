@@ -183,7 +183,7 @@ class Server:
         region = self.regions[message[0]]  # every message starts with its region
         if isinstance(message, FlushFailed):
             self._flush_policy.on_result(region, has_failed=True)
-            region.state.thaw()
+            region.on_flush_failed()
         elif isinstance(message, StateFlushed):
             self._flush_policy.on_result(region, has_failed=False)
             region.on_flushed()

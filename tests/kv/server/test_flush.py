@@ -134,6 +134,17 @@ def test_a_failed_flush_is_merged_back_and_retried_later(harness):
     assert values_of(SimulatedStore(harness.disk).keyspaces[0]) == {b"b": b"2"}
 
 
+def test_leftover_garbage_does_not_repeat_a_failed_flush_on_every_tick(harness):
+    harness.commit(through=1)
+    harness.reach_flush_age()
+    harness.store.has_garbage = True
+
+    harness.server.on_state_writer(FlushFailed(SYSTEM_REGION))
+    harness.server.tick(LIMITS.age_s_max)
+
+    assert harness.turn() == ([], [])
+
+
 def test_a_flush_needs_new_entries_and_no_flush_in_progress(harness):
     assert harness.reach_flush_age() == ([], [])
     harness.commit(through=1)
@@ -161,6 +172,23 @@ def test_a_flush_queued_behind_a_snapshot_is_not_reported(harness):
 
     assert harness.turn()[0] == [StateInstalled(SYSTEM_REGION, 9)]
     assert harness.server.system.machine.applied_index == 9
+
+
+def test_no_flush_starts_until_one_queued_behind_a_snapshot_is_answered(harness):
+    """The earlier request would write the new memtables, and their own request would repeat it."""
+    harness.commit(through=5)
+    harness.reach_flush_age()
+    harness.install(9)
+    harness.server.on_state_writer(StateInstalled(SYSTEM_REGION, 9))
+    harness.commit(through=10)
+
+    harness.server.tick(2 * LIMITS.age_s_max)
+    assert harness.turn()[1] == []
+
+    harness.store.flush()
+    harness.server.on_state_writer(StateFlushed(SYSTEM_REGION))
+    harness.server.tick(3 * LIMITS.age_s_max)
+    assert harness.turn() == ([], [FlushState(SYSTEM_REGION)])
 
 
 def test_a_flush_overtaken_by_a_snapshot_is_not_reported(harness):
