@@ -34,6 +34,9 @@ READER_IDLE_S_MAX = 10.0
 By then the follower has finished or died. One that only lost chunks asks again much sooner.
 """
 
+INVALID_CHUNK = b"\0"
+"""A follower refuses this chunk, and then restarts the transfer from offset 0."""
+
 
 class State(Verifiable, Protocol):
     """The interface through which `StateWriter` flushes and verifies a key-value store."""
@@ -153,10 +156,14 @@ class StateWriter(Generic[StateT]):
     def _read_chunk(self, region: int, chunk: InstallSnapshot) -> ChunkRead | SnapshotUnavailable:
         try:
             reader = self._reader_for(region, chunk.target, chunk.last_included_index)
+        except UnknownOffset:
+            return SnapshotUnavailable(region, chunk.target)
+        try:
             data, done = reader.chunk(chunk.offset)
         except UnknownOffset:
-            self._close_reader((region, chunk.target))
-            return SnapshotUnavailable(region, chunk.target)
+            # The follower has a part of other bytes at this index, such as those from before a
+            # compaction. It would ask for this offset forever, unless a chunk fails its checks.
+            data, done = INVALID_CHUNK, True
         expected_bytes = 0 if done else reader.expected_bytes(chunk.offset + len(data))
         return ChunkRead(region, chunk._replace(data=data, done=done), expected_bytes)
 

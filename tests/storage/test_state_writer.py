@@ -137,8 +137,21 @@ def test_a_corrupt_chunk_fails_the_transfer(leader, follower):
     assert follower.writer.handle(StageChunk(7, chunk)) == [StagingFailed(7, 1, 9)]
 
 
-def test_an_unknown_offset_makes_the_snapshot_unavailable(leader):
-    assert leader.read(7, offset=1) == SnapshotUnavailable(7, 2)
+def test_a_follower_is_made_to_restart_if_its_offset_belongs_to_other_bytes(leader, follower):
+    """Regression: it asked for that offset forever. Compaction changes rows but not the index."""
+    state = leader.states[0]
+    for revision in range(10, 30):
+        state.keyspaces[0].put(revision, b"key", b"%d" % revision)
+    fill(state, 9, {})
+    first = leader.read(0).chunk
+    follower.writer.handle(StageChunk(0, first))
+    leader.writer.close_readers()
+    fill(state, 9, {}, compacted=29)
+
+    chunk = leader.read(0, offset=len(first.data)).chunk
+
+    assert follower.writer.handle(StageChunk(0, chunk)) == [StagingFailed(0, 1, 9)]
+    assert not leader.read(0).chunk.done
 
 
 def test_an_idle_snapshot_is_closed(leader):
