@@ -75,7 +75,7 @@ def unseal(key: bytes, value: bytes) -> bytes:
     """Return the body of a stored value, or raise CorruptRecord if its checksum is wrong."""
     if crc32(value, crc32(key)) != _CRC_RESIDUE:
         raise CorruptRecord(f"the row {key[:80]!r} does not match its checksum")
-    return _body_of(value)
+    return value[: -_CRC.size]
 
 
 class Table:

@@ -22,7 +22,7 @@ from kvorum.kv.commands.compact import Compact, RaiseRevision
 from kvorum.kv.commands.get import Get
 from kvorum.kv.commands.leases import Grant, Renew, Revoke
 from kvorum.kv.commands.members import MoveLeader, RemoveMember
-from kvorum.kv.commands.put import Put, PutWithOptions
+from kvorum.kv.commands.put import Append, PutWithOptions
 from kvorum.kv.commands.scan import Scan
 from kvorum.kv.commands.spaces import CreateSpace, DropSpace
 from kvorum.kv.commands.transaction import Transaction
@@ -154,9 +154,9 @@ def test_a_rejected_operation_is_rolled_back(machine, monkeypatch):
         raise Rejected(ErrorCode.TOO_LARGE, 1)
 
     apply(machine, write(1, put(b"whole")))
-    monkeypatch.setattr(Put, "apply", half_done)
+    monkeypatch.setattr(Append, "apply", half_done)
 
-    (response,) = apply(machine, write(2, put(b"v"), acknowledged_below=2))
+    (response,) = apply(machine, write(2, append(b"v"), acknowledged_below=2))
 
     assert response.batches[0].results == (Result(2, ErrorCode.TOO_LARGE, 1),)
     assert values_of(machine.keyspaces[0]) == {b"k": b"whole"}
