@@ -214,6 +214,7 @@ def _streaming(handler: Callable[..., AsyncGenerator[Response, None]], callers: 
             async with aclosing(handler(requests, context)) as responses:
                 async for response in responses:
                     yield response
+                    del response  # an idle stream must not keep its spooled data alive
         except KvorumError as error:
             raise to_etcd_error(error) from None
 
