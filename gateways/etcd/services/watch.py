@@ -64,7 +64,7 @@ class WatchService:
         self.feeds = Feeds(callers, view, spool)
         self.progress_s = progress_s
         self.watch_count = 0
-        self._revision_read_at = -math.inf
+        self._revision, self._revision_read_at = 0, -math.inf
 
     async def watch(
         self, requests: AsyncIterator[WatchRequest], context: Context
@@ -105,9 +105,9 @@ class WatchService:
         """
         now_s = asyncio.get_running_loop().time()
         if now_s - self._revision_read_at > REVISION_CACHE_S:
-            await self.callers.clerk.call(op.changes())
+            self._revision, _ = await self.callers.clerk.call(op.changes())
             self._revision_read_at = now_s
-        return self.callers.revision
+        return max(self._revision, self.callers.revision)  # another user may have read it
 
 
 class WatchStream:
@@ -269,7 +269,8 @@ class WatchStream:
         """Answer a progress request by sending the store's current revision to the client.
 
         The response is held back until every watch on the stream has sent its events up to that
-        revision.
+        revision. If later events were sent meanwhile and no single revision suits all watches, each
+        watch gets a response of its own.
         """
         revision, _ = await self.service.callers.clerk.call(op.changes())
         self._lagging = {each for each in self._watchers.values() if each.after < revision}
@@ -280,7 +281,14 @@ class WatchStream:
         if self._lagging:
             self._has_caught_up.clear()
             await self._has_caught_up.wait()
-        self._send(WatchResponse(header=self.service.view.header(revision), watch_id=ALL_WATCHES))
+        # A client resumes after the last revision that it was sent, so that must never decrease.
+        watchers = self._watchers.values()
+        reports = {each.id: max(revision, each.sent_revision) for each in watchers}
+        latest = max(reports.values(), default=revision)
+        if all(each.after >= latest for each in watchers):
+            reports = {ALL_WATCHES: latest}
+        for watch_id, reported in reports.items():
+            self._send(WatchResponse(header=self.service.view.header(reported), watch_id=watch_id))
 
     def _send(self, response: WatchResponse) -> None:
         if self._failure is None:  # a progress report would claim that the dropped events were sent
@@ -299,6 +307,7 @@ class Watcher:
     Attributes:
         id: The watch ID, which is unique within the stream.
         unsent_batches: How many of its batches the stream has not sent yet.
+        sent_revision: The revision of the last batch that was queued for the client.
     """
 
     def __init__(
@@ -317,6 +326,7 @@ class Watcher:
         self.wanted_revision = 0
         self.feed: Feed | None = None
         self.unsent_batches = 0
+        self.sent_revision = 0
         self._stream = stream
         self._allows_fragments = request.fragment
         self._id_field = WatchResponse(watch_id=watch_id).SerializeToString()
@@ -325,6 +335,7 @@ class Watcher:
         """Queue the events for sending. Without events, queue a progress report if requested."""
         self.after = batch.revision
         if batch.parts or (self.subscription.progress_s and not self.wanted_revision):
+            self.sent_revision = batch.revision
             head = batch.header + self._id_field
             *others, last = fragments(batch.parts) if self._allows_fragments else (batch.parts,)
             responses: list[Response] = [
