@@ -753,6 +753,7 @@ class AsyncClerk(hints.ClerkHints, Generic[V]):
         puts: bool = True,
         deletes: bool = True,
         progress: float | None = None,
+        large_revisions: bool = True,
     ) -> AsyncWatch[V]:
         """Stream the changes to a range of keys, in order and without gaps or duplicates.
 
@@ -774,6 +775,8 @@ class AsyncClerk(hints.ClerkHints, Generic[V]):
             puts: Whether to report writes.
             deletes: Whether to report deletions and expirations.
             progress: Emit a progress notification after this many seconds without an event.
+            large_revisions: If False, a revision that exceeds one page ends the watch with
+                `op.LargeRevision`, so that the caller can read it with `op.changes_page`.
         """
         loop = WatchLoop(
             prefix,
@@ -785,6 +788,7 @@ class AsyncClerk(hints.ClerkHints, Generic[V]):
             puts=puts,
             deletes=deletes,
             progress=progress,
+            large_revisions=large_revisions,
         )
         return AsyncWatch(self._transport, loop, self._space, self._codec)
 

@@ -25,7 +25,7 @@ from ..commands.scan import (
     without_values,
 )
 from ..commands.transaction import Transaction
-from ..commands.watch import Changes
+from ..commands.watch import PAGED, Changes
 from .outcomes import Token
 from .reads import ReadCall
 
@@ -60,7 +60,9 @@ def is_complete(operation: Operation, result: Any) -> bool:  # noqa: ANN401 - an
         return not deferred and all(map(is_complete, branch, results))
     if opcode == _SCAN:
         return not (result[1] and operation[5] & SORT_BITS)
-    if opcode in (_CHANGES, _TIME_TO_LIVE):
+    if opcode == _CHANGES:
+        return not result[3] or bool(operation[4] & PAGED)
+    if opcode == _TIME_TO_LIVE:
         return result is None or not result[3]
     return True
 

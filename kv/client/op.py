@@ -44,7 +44,7 @@ from ..commands.transaction import (
     Transaction,
 )
 from ..commands.ttl import Clock, Expire, Ttl
-from ..commands.watch import NO_DELETES, NO_PUTS, NOW, PREVIOUS, Changes
+from ..commands.watch import NO_DELETES, NO_PUTS, NOW, PAGED, PREVIOUS, Changes
 
 if TYPE_CHECKING:
     from typing_extensions import TypeVar
@@ -360,6 +360,32 @@ class WatchResponse(NamedTuple, Generic[V]):
     events: list[Event[V]]
 
 
+class ChangesPage(NamedTuple, Generic[V]):
+    """A page of changes that may end in the middle of a revision.
+
+    Attributes:
+        revision: The last revision that is complete with this page.
+        events: The changes to the watched keys, oldest first.
+        offset: Where to continue in the next revision, or 0 if the page ends between revisions.
+    """
+
+    revision: int
+    events: list[Event[V]]
+    offset: int
+
+
+class LargeRevision(ValueError):  # noqa: N818 - an expected outcome
+    """The next revision exceeds one page, and the caller has chosen to read such revisions itself.
+
+    Attributes:
+        after: There are no undelivered events up to this revision. Pass it to `changes_page`.
+    """
+
+    def __init__(self, after: int) -> None:
+        super().__init__(after)
+        self.after = after
+
+
 class LeaseInfo(NamedTuple):
     """The status of a lease.
 
@@ -511,7 +537,7 @@ def count(
     return Request(command, timeout, read_level(consistency), lambda raw, _: raw[1])
 
 
-def changes(
+def changes(  # noqa: PLR0913
     start: Text = b"",
     end: Text = b"",
     after: int = NOW,
@@ -519,6 +545,7 @@ def changes(
     previous: bool = False,
     puts: bool = True,
     deletes: bool = True,
+    large_revisions: bool = True,
     consistency: Consistency | Literal["wait"] = "linearizable",
     timeout: float | None = None,
 ) -> Request[WatchResponse[Any]]:
@@ -526,12 +553,25 @@ def changes(
 
     If `after` is omitted, the result has no events, only the store's current revision.
     `consistency="wait"` makes this a long poll: any node may serve it, and responds once there is
-    an event or a minute has passed.
+    an event or a minute has passed. A revision that exceeds one page is returned whole, or raises
+    `LargeRevision` if `large_revisions` is False.
     """
     options = PREVIOUS * previous | NO_PUTS * (not puts) | NO_DELETES * (not deletes)
+    options |= PAGED * (not large_revisions)
     command = Changes(Bound(to_bytes(start)), Bound(to_bytes(end)), after, options)
     level = WAIT if consistency == "wait" else read_level(consistency)
     return Request(command, timeout, level, _watch_response)
+
+
+def changes_page(request: Request[WatchResponse[V]], offset: int = 0) -> Request[ChangesPage[V]]:
+    """Make a `changes` request return a single page, even if that ends inside a revision.
+
+    To continue, repeat it with the page's revision as `after`, and with the page's `offset`.
+    """
+    command = request.command
+    assert isinstance(command, Changes)
+    command = command._replace(options=command.options | PAGED, offset=offset)
+    return Request(command, request.timeout, request.consistency, _changes_page)
 
 
 def decode_event(event: Event, codec: Codec[V]) -> Event[V]:
@@ -568,11 +608,18 @@ def _items(rows: Iterable[tuple[Any, ...]], codec: Codec[Any], *, keys_only: boo
 
 
 def _watch_response(raw: tuple[Any, ...], codec: Codec[Any]) -> WatchResponse[Any]:
-    revision, rows, previous, _ = raw
+    revision, rows, previous, offset = raw
+    if offset:
+        raise LargeRevision(revision)
     events = make_events(rows, previous)
     if codec is not BYTES:
         events = [decode_event(event, codec) for event in events]
     return WatchResponse(revision, events)
+
+
+def _changes_page(raw: tuple[Any, ...], codec: Codec[Any]) -> ChangesPage[Any]:
+    revision, rows, previous, offset = raw
+    return ChangesPage(*_watch_response((revision, rows, previous, 0), codec), offset)
 
 
 def make_events(rows: Iterable[Row], previous: Sequence[Row | None]) -> list[Event]:

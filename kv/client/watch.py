@@ -40,6 +40,7 @@ class WatchLoop:
         puts: bool = True,
         deletes: bool = True,
         progress: float | None = None,
+        large_revisions: bool = True,
     ) -> None:
         if key is not None:
             if prefix is not None or start or end:
@@ -51,7 +52,14 @@ class WatchLoop:
         self.events: deque[Event] = deque()
         self.after = NOW if after is None else after
         self.mark_at = math.inf
-        self._changes = partial(changes, *self.range, previous=previous, puts=puts, deletes=deletes)
+        self._changes = partial(
+            changes,
+            *self.range,
+            previous=previous,
+            puts=puts,
+            deletes=deletes,
+            large_revisions=large_revisions,
+        )
         self._progress_s = progress or math.inf
         self._waiting_request: WatchRequest | None = None
         self._mark_request: WatchRequest | None = None

@@ -18,6 +18,9 @@ PAGE_STEPS = 5_000
 PREVIOUS, NO_PUTS, NO_DELETES = 1, 2, 4
 """The option bits: include each key's previous row, omit puts, omit deletes."""
 
+PAGED = 8
+"""An option bit that servers ignore. It tells the client not to complete a partial revision."""
+
 NOW = INTEGER_MAX
 """Passed as `after`, requests only the current revision."""
 

@@ -5,11 +5,21 @@ whose client has fallen behind, gets a feed of its own until it has caught up wi
 """
 
 import asyncio
+import math
 from collections.abc import Iterator, Sequence
-from contextlib import nullcontext, suppress
-from typing import NamedTuple, Protocol, TypeVar
+from contextlib import AsyncExitStack, suppress
+from typing import Literal, NamedTuple, Protocol, TypeVar
 
-from ....client import PAGE_BYTES, AsyncClerk, AsyncWatch, Compacted, Event, KvorumError, op
+from ....client import (
+    PAGE_BYTES,
+    AsyncClerk,
+    AsyncWatch,
+    Compacted,
+    Event,
+    KvorumError,
+    Request,
+    op,
+)
 from ..calls import CallFailed
 from ..composite import encode_events
 from ..protobuf.etcdserverpb_pb2 import WatchResponse
@@ -24,9 +34,6 @@ BACKLOG_EVENTS_MAX, BACKLOG_BYTES_MAX = 1_000, 16_777_216
 
 FRAGMENT_BYTES_MAX = 1_572_864 - 128
 """The most event data in one fragment of a response. The rest of 1.5 MiB is for the header."""
-
-SLICE_EVENTS = 2_000
-"""The most events to encode in one event loop iteration."""
 
 SPOOLED_BYTES_MIN = 65_536
 """Encoded events of at least this size go into the `Spool`, which may move them to disk."""
@@ -231,6 +238,7 @@ class Feed:
                     puts=puts,
                     deletes=deletes,
                     progress=progress_s,
+                    large_revisions=False,
                 )
                 async with watch:
                     if self._wanted_revision:
@@ -241,41 +249,80 @@ class Feed:
                 self._feeds.fail(self, error)
 
     async def _publish_next(self, clerk: AsyncClerk, watch: AsyncWatch) -> None:
-        events = [event for event in await watch.poll_batch() if event.key]
+        try:
+            events = [event for event in await watch.poll_batch() if event.key]
+        except op.LargeRevision as large:
+            batch = await self._read_large_revision(clerk, max(large.after, watch.revision))
+            self._feeds.publish(self, batch, is_live=False, is_last=True)
+            return
         revision = watch.revision
         if not events and revision > clerk.revision:
             return  # the watch starts in the future, so it has no progress to report
         if len(events) < BACKLOG_EVENTS_MAX and _size(events) >= PAGE_BYTES:
             revision = await self._add_backlog(clerk, events, revision)
-        batch = await self._encode(events, revision)
+        first_revision = events[0].revision if events else 0
+        batch = self._batch(first_revision, revision, self._encode(events, SPOOLED_BYTES_MIN))
         is_live, is_last = revision >= clerk.revision, revision != watch.revision
         self._feeds.publish(self, batch, is_live=is_live, is_last=is_last)
 
     async def _add_backlog(self, clerk: AsyncClerk, events: list[Event], revision: int) -> int:
         """Append the events after `revision` to `events`, and return the last revision read."""
-        _, start, end, previous, puts, deletes, _ = self.subscription
         size, latest = _size(events), clerk.revision
-        with suppress(Compacted):  # the next watch reports it, after these events
+        with suppress(Compacted, op.LargeRevision):  # the next watch reports it, after these events
             while (
                 revision < latest and len(events) < BACKLOG_EVENTS_MAX and size < BACKLOG_BYTES_MAX
             ):
-                revision, more = await clerk.call(
-                    op.changes(start, end, revision, previous=previous, puts=puts, deletes=deletes)
-                )
+                revision, more = await clerk.call(self._changes(revision))
                 events += more
                 size += _size(more)
         return revision
 
-    async def _encode(self, events: list[Event], revision: int) -> Batch:
-        spool, first_revision = self._feeds.spool, events[0].revision if events else 0
+    async def _read_large_revision(self, clerk: AsyncClerk, revision: int) -> Batch:
+        """Read what follows `revision`, encoding each page as it arrives so that others can run."""
         parts: list[bytes | Chunk] = []
-        async with spool.admission() if len(events) > SLICE_EVENTS else nullcontext():
-            for start in range(0, len(events), SLICE_EVENTS):
-                if start:
-                    await asyncio.sleep(0)
-                for group in fragments(encode_events(events[start : start + SLICE_EVENTS])):
-                    data = b"".join(group)
-                    parts.append(spool.store(data) if len(data) >= SPOOLED_BYTES_MIN else data)
+        first_revision = offset = 0
+        is_admitted = False
+        async with AsyncExitStack() as stack:
+            while True:
+                # As for the watch itself, any node may respond and there is no timeout.
+                request = self._changes(revision, "wait" if offset else "linearizable", math.inf)
+                revision, events, offset = await clerk.call(op.changes_page(request, offset))
+                if events and not parts:
+                    first_revision = events[0].revision
+                elif events and not is_admitted:  # a single large value need not wait for its turn
+                    is_admitted = True
+                    await stack.enter_async_context(self._feeds.spool.admission())
+                parts += self._encode(events, 0)
+                if not offset:
+                    return self._batch(first_revision, revision, parts)
+
+    def _changes(
+        self,
+        after: int,
+        consistency: Literal["linearizable", "wait"] = "linearizable",
+        timeout_s: float | None = None,
+    ) -> Request[op.WatchResponse[bytes]]:
+        _, start, end, previous, puts, deletes, _ = self.subscription
+        return op.changes(
+            start,
+            end,
+            after,
+            previous=previous,
+            puts=puts,
+            deletes=deletes,
+            large_revisions=False,
+            consistency=consistency,
+            timeout=timeout_s,
+        )
+
+    def _encode(self, events: list[Event], spooled_bytes_min: int) -> list[bytes | Chunk]:
+        parts: list[bytes | Chunk] = []
+        for group in fragments(encode_events(events)) if events else ():
+            data = b"".join(group)
+            parts.append(self._feeds.spool.store(data) if len(data) >= spooled_bytes_min else data)
+        return parts
+
+    def _batch(self, first_revision: int, revision: int, parts: list[bytes | Chunk]) -> Batch:
         header = WatchResponse(header=self._feeds.view.header(revision)).SerializeToString()
         return Batch(first_revision, revision, header, parts)
 

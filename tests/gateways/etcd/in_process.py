@@ -42,7 +42,7 @@ class Gateway:
 
     @asynccontextmanager
     async def stream(
-        self, request_type: type[Message]
+        self, request_type: type[Message], common_name: str = ""
     ) -> AsyncIterator[tuple[Callable[[Message], None], AsyncIterator[Any]]]:
         """Open a stream. Yield a function that sends a request, and the responses."""
         queue = asyncio.Queue[Message]()
@@ -51,9 +51,14 @@ class Gateway:
             while True:
                 yield await queue.get()
 
+        async def parse(responses: AsyncIterator[Any]) -> AsyncIterator[Any]:
+            async for response in responses:
+                response = parsed(response)  # noqa: PLW2901 - releases its spooled data
+                yield response
+
         handler: Any = self._methods[StreamMethod, request_type]
-        async with aclosing(handler(requests(), Context({}, ""))) as responses:
-            yield queue.put_nowait, (parsed(response) async for response in responses)
+        async with aclosing(handler(requests(), Context({}, "", common_name))) as responses:
+            yield queue.put_nowait, parse(responses)
 
 
 def run(

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from kvorum import Unavailable, op
+from kvorum import AsyncClerk, Unavailable, op
 from kvorum.client import AsyncWatch
 from kvorum.gateways.etcd.calls import CallFailed, StatusCode
 from kvorum.gateways.etcd.composite import encode_events
@@ -17,7 +17,10 @@ from kvorum.gateways.etcd.protobuf.etcdserverpb_pb2 import (
     WatchRequest,
 )
 from kvorum.gateways.etcd.services import callers, feeds
+from kvorum.gateways.etcd.services import watch as watch_service
 from kvorum.gateways.etcd.services.watch import ALL_WATCHES
+from kvorum.gateways.etcd.spool import Spool
+from kvorum.kv.client.op import make_events
 from tests.gateways.etcd.in_process import Gateway, run
 
 PROGRESS = WatchRequest(progress_request=WatchProgressRequest())
@@ -85,8 +88,14 @@ def test_backlog_comes_in_one_response_or_in_fragments():
     run(scenario)
 
 
-def test_large_revision_is_delivered_whole(monkeypatch):
-    monkeypatch.setattr(feeds, "SLICE_EVENTS", 300)
+def test_large_revision_is_delivered_whole_but_converted_page_by_page(monkeypatch):
+    converted: list[int] = []
+
+    def record(rows, previous):
+        converted.append(len(rows))
+        return make_events(rows, previous)
+
+    monkeypatch.setattr(op, "make_events", record)
     monkeypatch.setattr(feeds, "FRAGMENT_BYTES_MAX", 20_000)
     keys = [b"%05d" % number for number in range(2_500)]
 
@@ -99,6 +108,88 @@ def test_large_revision_is_delivered_whole(monkeypatch):
         assert [event.kv.key for part in parts for event in part.events] == keys
         assert [part.fragment for part in parts] == [True] * (len(parts) - 1) + [False]
         assert len(parts) > 1
+        assert max(converted) < len(keys)
+
+        async with gateway.stream(WatchRequest) as (send, responses):
+            send(create(start_revision=last - 1))  # reaches the large revision in its backlog
+            await gateway.clerk.put("later", "")
+            received: list[bytes] = []
+            while b"later" not in received[-1:]:
+                received += [event.kv.key for event in (await anext(responses)).events]
+        assert received == [*keys[-2:], *keys, b"later"]
+
+    run(scenario)
+
+
+def test_idle_stream_releases_its_last_response(monkeypatch):
+    spools, store = set(), Spool.store
+
+    def record(spool, data):
+        spools.add(spool)
+        return store(spool, data)
+
+    monkeypatch.setattr(Spool, "store", record)
+
+    async def scenario(gateway: Gateway) -> None:
+        await gateway.clerk.put("a", "x" * feeds.SPOOLED_BYTES_MIN)
+        async with gateway.stream(WatchRequest) as (send, responses):
+            send(create(start_revision=1))
+            while not (await anext(responses)).events:
+                pass
+            idle = asyncio.ensure_future(anext(responses))
+            await gateway.clerk.get("a")
+            held = [spool.memory_bytes for spool in spools]
+            send(PROGRESS)
+            await idle
+        assert held == [0]
+
+    run(scenario)
+
+
+def test_new_watch_starts_at_the_present_right_after_another_users(monkeypatch):
+    monkeypatch.setattr(watch_service, "REVISION_CACHE_S", 60)
+
+    async def scenario(gateway: Gateway) -> None:
+        for user in ("ann", "bob"):
+            await gateway.clerk.admin.add_user(user, "secret")
+        revision = await gateway.clerk.put("a", "")
+        for user in ("ann", "bob"):
+            async with gateway.stream(WatchRequest, user) as (send, responses):
+                send(create())
+                assert (await anext(responses)).header.revision == revision
+
+    run(scenario)
+
+
+def test_progress_is_never_older_than_a_delivered_event(monkeypatch):
+    """A client resumes after the last revision that it was sent, so it would see events twice."""
+    call = AsyncClerk.call
+
+    async def check(gateway: Gateway, keys: list[bytes]) -> None:
+        has_event = asyncio.Event()
+
+        async def overtaken(clerk, request):
+            monkeypatch.setattr(AsyncClerk, "call", call)
+            result = await call(clerk, request)
+            await gateway.clerk.put("a", "")
+            await has_event.wait()
+            return result
+
+        async with gateway.stream(WatchRequest) as (send, responses):
+            for key in keys:
+                send(create(key, b""))
+                await anext(responses)
+            monkeypatch.setattr(AsyncClerk, "call", overtaken)
+            send(PROGRESS)
+            (event,) = (await anext(responses)).events
+            has_event.set()
+            progress = await anext(responses)
+        assert progress.watch_id in (0, ALL_WATCHES)
+        assert (progress.header.revision, len(progress.events)) == (event.kv.mod_revision, 0)
+
+    async def scenario(gateway: Gateway) -> None:
+        await check(gateway, [b"a"])
+        await check(gateway, [b"a", b"idle"])
 
     run(scenario)
 
