@@ -97,15 +97,18 @@ class Spool:
         return sum(file.size for file in self._files)
 
     @asynccontextmanager
-    async def admission(self) -> AsyncIterator[None]:
+    async def admission(self, *, is_continuation: bool = False) -> AsyncIterator[None]:
         """Wait until there is capacity to build a large response, and reserve it for the block.
 
         An admitted response never waits for space, so responses cannot block each other halfway.
+        A response that is assembled in several blocks passes `is_continuation` after the first.
         """
-        async with self._writers:
-            while len(self._files) >= FILES_MAX:  # noqa: ASYNC110 - any thread may release a file
-                await asyncio.sleep(FULL_POLL_S)
-            yield
+        while True:
+            async with self._writers:
+                if is_continuation or len(self._files) < FILES_MAX:
+                    yield
+                    return
+            await asyncio.sleep(FULL_POLL_S)  # without a slot, which a continuation may need
 
     def store(self, data: bytes) -> Chunk:
         """Keep `data` for as long as the returned chunk is referenced.

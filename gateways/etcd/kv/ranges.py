@@ -135,10 +135,13 @@ class RangeReader:
         first: FirstResult,
         tag: bytes,
         consistency: Consistency = "linearizable",
+        *,
+        is_continuation: bool = False,
     ) -> RangeResult:
         """Complete a range request, given the result of its `first_read`.
 
-        The keys are serialized as entries of the protobuf field with the given `tag`.
+        The keys are serialized as entries of the protobuf field with the given `tag`. Pass
+        `is_continuation` if the response already holds spooled data from another range.
         """
         if not isinstance(first, Page) or first.rest is None:
             return select(request, first, tag)
@@ -148,7 +151,7 @@ class RangeReader:
         if len(first.items) >= _keys_needed(request):
             parts = [data async for data in encoded]
         else:
-            async with self.spool.admission():
+            async with self.spool.admission(is_continuation=is_continuation):
                 parts = [self.spool.store(data) async for data in encoded]
         return RangeResult(parts, scan.total, scan.more)
 

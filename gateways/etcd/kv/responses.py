@@ -8,6 +8,7 @@ from ..calls import CallFailed
 from ..composite import Composite, Part, encode_item, field_tag
 from ..protobuf import etcdserverpb_pb2 as pb
 from ..services.errors import TIMED_OUT, failed
+from ..spool import Chunk
 from .ranges import FirstResult, RangeReader, RangeResult
 from .txn import deleted_range
 
@@ -44,7 +45,7 @@ class ResponseBuilder:
 
     def __init__(self, reader: RangeReader, clerk: AsyncClerk, header: pb.ResponseHeader) -> None:
         self._reader, self._clerk, self._header = reader, clerk, header
-        self._has_written = False
+        self._has_written = self._has_spooled = False
         self._revision = header.revision  # as seen by the operation that is being translated
 
     async def txn_response(
@@ -96,11 +97,15 @@ class ResponseBuilder:
 
     async def _read(self, request: pb.RangeRequest, first: FirstResult, tag: bytes) -> RangeResult:
         try:
-            return await self._reader.finish(self._clerk, request, first, tag)
+            result = await self._reader.finish(
+                self._clerk, request, first, tag, is_continuation=self._has_spooled
+            )
         except (KvorumError, CallFailed):
             if self._has_written:  # any other error would tell the client that nothing changed
                 raise failed(TIMED_OUT) from None
             raise
+        self._has_spooled |= any(isinstance(part, Chunk) for part in result.parts)
+        return result
 
 
 def _operations(txn: pb.TxnRequest, result: TxnResult) -> Iterator[tuple[str, Any, list[Any]]]:

@@ -6,6 +6,7 @@ from typing import Any
 import pytest
 
 from kvorum.client import NESTING_MAX, Compacted
+from kvorum.gateways.etcd import spool
 from kvorum.gateways.etcd.calls import CallFailed
 from kvorum.gateways.etcd.composite import parsed
 from kvorum.gateways.etcd.kv import txn as translation
@@ -121,6 +122,16 @@ def test_later_pages_of_a_read_see_the_state_at_its_position(model, monkeypatch)
     ]
     assert [model.revision - read.header.revision for read in reads] == [1, 0, 0, 0, 0]
     assert [kv.value for kv in responses[4].response_delete_range.prev_kvs] == [b"1", b"2", b"3"]
+
+
+def test_response_does_not_wait_for_the_spool_space_that_it_holds_itself(model, monkeypatch):
+    monkeypatch.setattr(translation, "FIRST_PAGE_KEYS", 1)
+    monkeypatch.setattr(spool, "MEMORY_BYTES_MAX", 0)
+    monkeypatch.setattr(spool, "FILES_MAX", 1)
+    monkeypatch.setattr(spool, "FULL_POLL_S", None)  # fail instead of waiting forever
+    fill(model, {"a": "1", "b": "2"})
+    responses = execute(model, request(get(b"a", b"z"), get(b"a", b"z"))).responses
+    assert [len(each.response_range.kvs) for each in responses] == [2, 2]
 
 
 def test_failed_read_after_the_commit_does_not_claim_that_nothing_changed(model, monkeypatch):
