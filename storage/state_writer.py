@@ -35,7 +35,7 @@ By then the follower has finished or died. One that only lost chunks asks again 
 """
 
 INVALID_CHUNK = b"\0"
-"""A follower refuses this chunk, and then restarts the transfer from offset 0."""
+"""An invalid snapshot chunk, sent on purpose to make a follower restart the transfer."""
 
 
 class State(Verifiable, Protocol):

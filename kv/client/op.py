@@ -375,7 +375,9 @@ class ChangesPage(NamedTuple, Generic[V]):
 
 
 class LargeRevision(ValueError):  # noqa: N818 - an expected outcome
-    """The next revision exceeds one page, and the caller has chosen to read such revisions itself.
+    """The next revision has too many changes for one page. Read it with `changes_page`.
+
+    This is raised only if the caller passed `large_revisions=False`.
 
     Attributes:
         after: There are no undelivered events up to this revision. Pass it to `changes_page`.

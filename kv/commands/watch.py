@@ -19,7 +19,10 @@ PREVIOUS, NO_PUTS, NO_DELETES = 1, 2, 4
 """The option bits: include each key's previous row, omit puts, omit deletes."""
 
 PAGED = 8
-"""An option bit that servers ignore. It tells the client not to complete a partial revision."""
+"""An option bit that makes the client return a single page, even if it ends inside a revision.
+
+Servers ignore it.
+"""
 
 NOW = INTEGER_MAX
 """Passed as `after`, requests only the current revision."""

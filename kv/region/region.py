@@ -434,7 +434,7 @@ class Region:
             self._host.outbox.to_raft.append(StateSaved(self.id, self.state.applied_index))
 
     def on_flush_failed(self) -> None:
-        """Take back the memtables that did not fit on the disk."""
+        """Make the frozen memtables active again, because the disk was too full to flush them."""
         self._is_flush_requested = False
         self.state.thaw()
 

@@ -138,7 +138,10 @@ def test_a_corrupt_chunk_fails_the_transfer(leader, follower):
 
 
 def test_a_follower_is_made_to_restart_if_its_offset_belongs_to_other_bytes(leader, follower):
-    """Regression: it asked for that offset forever. Compaction changes rows but not the index."""
+    """Compaction can change a snapshot's bytes without changing its log index.
+
+    Regression: the follower kept requesting an offset that no longer existed.
+    """
     state = leader.states[0]
     for revision in range(10, 30):
         state.keyspaces[0].put(revision, b"key", b"%d" % revision)

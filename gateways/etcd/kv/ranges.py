@@ -141,7 +141,7 @@ class RangeReader:
         """Complete a range request, given the result of its `first_read`.
 
         The keys are serialized as entries of the protobuf field with the given `tag`. Pass
-        `is_continuation` if the response already holds spooled data from another range.
+        `is_continuation` if the response already holds buffered keys from another range.
         """
         if not isinstance(first, Page) or first.rest is None:
             return select(request, first, tag)

@@ -278,7 +278,7 @@ class Feed:
         return revision
 
     async def _read_large_revision(self, clerk: AsyncClerk, revision: int) -> Batch:
-        """Read what follows `revision`, encoding each page as it arrives so that others can run."""
+        """Read the large revision after `revision` page by page, so that other calls can run."""
         parts: list[bytes | Chunk] = []
         first_revision = offset = 0
         is_admitted = False

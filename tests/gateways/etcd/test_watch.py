@@ -162,7 +162,7 @@ def test_new_watch_starts_at_the_present_right_after_another_users(monkeypatch):
 
 
 def test_progress_is_never_older_than_a_delivered_event(monkeypatch):
-    """A client resumes after the last revision that it was sent, so it would see events twice."""
+    """Otherwise a client that resumes from the progress revision would see events twice."""
     call = AsyncClerk.call
 
     async def check(gateway: Gateway, keys: list[bytes]) -> None:

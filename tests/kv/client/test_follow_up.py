@@ -58,7 +58,7 @@ def test_a_read_can_be_deferred_in_the_transaction_that_creates_its_space(cluste
 
 @pytest.mark.parametrize("is_compacted", [False, True])
 def test_a_flush_keeps_what_a_read_inside_the_creation_of_a_space_needs(cluster, is_compacted):
-    """Regression: the read found a version missing, so the node declared its state damaged."""
+    """Regression: a flush deleted a version that a read needed, which looked like damage."""
     parts = op.in_space("new", op.txn(then=[op.put("k", "first"), op.put("k", "second")]))
     cluster.call(op.txn(then=[op.create_space("new"), parts]))
     machine = cluster.node.region.machine

@@ -175,7 +175,7 @@ def test_a_flush_queued_behind_a_snapshot_is_not_reported(harness):
 
 
 def test_no_flush_starts_until_one_queued_behind_a_snapshot_is_answered(harness):
-    """The earlier request would write the new memtables, and their own request would repeat it."""
+    """Otherwise both flush requests would write the same memtables."""
     harness.commit(through=5)
     harness.reach_flush_age()
     harness.install(9)
