@@ -136,7 +136,9 @@ def test_detects_a_retry_that_returns_the_current_revision(monkeypatch):
 def test_detects_reads_that_do_not_wait_for_their_index(monkeypatch):
     """The bug shows mainly on followers, so the simulation needs many read-only clients."""
     serve = ReadQueue.serve
-    monkeypatch.setattr(ReadQueue, "serve", lambda reads, _, *rest: serve(reads, 2**63, *rest))
+    monkeypatch.setattr(
+        ReadQueue, "serve", lambda reads, _, *rest, **kwargs: serve(reads, 2**63, *rest, **kwargs)
+    )
     override(
         monkeypatch,
         {"voters": 3},
@@ -225,7 +227,7 @@ def test_detects_keys_that_never_expire(monkeypatch):
 
 
 def test_detects_a_reader_that_sees_an_uncommitted_revision(monkeypatch):
-    monkeypatch.setattr(SpaceReader, "_current", lambda _: LATEST)
+    monkeypatch.setattr(SpaceReader, "_current", property(lambda _: LATEST, lambda *_: None))
 
     assert_detected("atomicity")
 
