@@ -163,12 +163,15 @@ def test_new_watch_starts_at_the_present_right_after_another_users(monkeypatch):
 
 def test_progress_is_never_older_than_a_delivered_event(monkeypatch):
     """Otherwise a client that resumes from the progress revision would see events twice."""
+    monkeypatch.setattr(watch_service, "REVISION_CACHE_S", -1)  # or a watch may start in the past
     call = AsyncClerk.call
 
     async def check(gateway: Gateway, keys: list[bytes]) -> None:
         has_event = asyncio.Event()
 
         async def overtaken(clerk, request):
+            if request != op.changes():  # one of the gateway's background requests
+                return await call(clerk, request)
             monkeypatch.setattr(AsyncClerk, "call", call)
             result = await call(clerk, request)
             await gateway.clerk.put("a", "")
