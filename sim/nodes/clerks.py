@@ -23,6 +23,7 @@ from ...kv.commands.increment import Increment
 from ...kv.commands.leases import LeaseIds, ListLeases, TimeToLive
 from ...kv.commands.members import MoveLeader, RemoveMember, SetLearner, SetMember
 from ...kv.commands.put import Append, Put
+from ...kv.commands.scan import Scan
 from ...kv.commands.transaction import MOD_REVISION, UNCHANGED, VALUE, VERSION, Compare, Transaction
 from ...kv.commands.ttl import Clock, Ttl
 from ...kv.commands.watch import Changes
@@ -147,11 +148,14 @@ class CommandGenerator:
         """Generate a random transaction.
 
         Most have random compares and branches. The rest are single writes that also return the
-        key's previous value.
+        key's previous value, or all keys before and after the write.
         """
         random = self._random
-        if random.random() < 0.25:
+        if random.random() < 0.4:
             write = self._simple(random.choice((Put, Append, Increment, Delete)), key)
+            if random.random() < 0.4:  # with tiny limits, the results need follow-up reads
+                everything = Scan(Bound(b""), Bound(b""), 0, 10, 0)
+                return Transaction((), (everything, write, everything), ())
             command = previous(Request(write)).command
             assert isinstance(command, Transaction)
             return command

@@ -128,17 +128,23 @@ def test_detects_a_retry_that_returns_the_current_revision(monkeypatch):
 
     write = StateMachine._write
     monkeypatch.setattr(StateMachine, "_write", write_as_of_now)
-    override(monkeypatch, clerks=4, reads=0.2, readers=0.0, duplicate=0.3)
+    # Only plain writes are affected, and only if the response to their first attempt is lost.
+    workload: dict[str, Any] = {"clerks": 4, "reads": 0.0, "readers": 0.0, "appends": 1.0}
+    override(
+        monkeypatch, {"loss": 0.1}, burst_ticks=1, duplicate=0.3, timeouts_s=(5.0,), **workload
+    )
 
     assert_detected("result:")
 
 
 def test_detects_reads_that_do_not_wait_for_their_index(monkeypatch):
     """The bug shows mainly on followers, so the simulation needs many read-only clients."""
+
+    def serve_at_once(reads, _, execute, steps_max, *, is_resting):
+        return serve(reads, 2**63, execute, steps_max, is_resting=is_resting)
+
     serve = ReadQueue.serve
-    monkeypatch.setattr(
-        ReadQueue, "serve", lambda reads, _, *rest, **kwargs: serve(reads, 2**63, *rest, **kwargs)
-    )
+    monkeypatch.setattr(ReadQueue, "serve", serve_at_once)
     override(
         monkeypatch,
         {"voters": 3},
@@ -227,7 +233,12 @@ def test_detects_keys_that_never_expire(monkeypatch):
 
 
 def test_detects_a_reader_that_sees_an_uncommitted_revision(monkeypatch):
-    monkeypatch.setattr(SpaceReader, "_current", property(lambda _: LATEST, lambda *_: None))
+    def read_latest(reader, view, space):
+        initialize(reader, view, space)
+        reader._current = LATEST
+
+    initialize = SpaceReader.__init__
+    monkeypatch.setattr(SpaceReader, "__init__", read_latest)
 
     assert_detected("atomicity")
 

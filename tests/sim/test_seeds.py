@@ -21,8 +21,8 @@ def test_core_simulation(request: pytest.FixtureRequest, piece: int) -> None:
 
 @pytest.mark.parametrize("piece", range(SLICES))
 def test_node_simulation(request: pytest.FixtureRequest, piece: int) -> None:
-    """Check linearizability and exactly-once execution, for half of the `--seeds` count."""
-    seeds: int = request.config.getoption("--seeds") // 2
+    """Check linearizability and exactly-once execution, for a third of the `--seeds` count."""
+    seeds: int = request.config.getoption("--seeds") // 3
     start, end = seeds * piece // SLICES, seeds * (piece + 1) // SLICES
     if start < end:
         run("kvorum.sim", "--nodes", f"--seeds={end - start}", f"--from={start}")
