@@ -51,6 +51,10 @@ SILENCE_S = 0.3
 """After this long without a result, ask other servers who leads. After twice as long without any
 message, switch servers."""
 
+SILENCE_S_MAX = 10.0
+"""Each switch away from a silent server doubles the client's patience, up to this limit. Otherwise
+a response that takes long to transfer, such as a large value on a slow link, would never arrive."""
+
 CHECK_S = 0.1
 """How often to check those timeouts."""
 
@@ -243,7 +247,7 @@ class ServerSelector:
         self._configured = tuple(self.endpoints)
         self._random = random
         self._cursor = self.endpoints.index(self.endpoint)
-        self._resend_s = RESEND_S
+        self._resend_s, self._silence_s = RESEND_S, 2 * SILENCE_S
         self._redirects = 0
         self._avoid_until: dict[str, float] = {}
         self.reset_timers(now)
@@ -260,14 +264,20 @@ class ServerSelector:
     def on_result(self, now: float) -> None:
         self._result_at = now
         self._redirects = 0
-        self._resend_s = RESEND_S
+        self._resend_s, self._silence_s = RESEND_S, 2 * SILENCE_S
+
+    def on_silence(self, now: float) -> None:
+        """Avoid the current server, which has stopped responding, and wait longer for the next."""
+        self.avoid(self.endpoint, now + AVOID_SILENT_S)
+        self._silence_s = min(2 * self._silence_s, SILENCE_S_MAX)
+        self._resend_s = max(self._resend_s, self._silence_s + RESEND_S)
 
     def on_resend(self, now: float) -> None:
         self._result_at = now
         self._resend_s *= 2
 
     def check_timeouts(self, now: float, bytes_in_flight: int) -> Action:
-        if now - self._message_at >= 2 * SILENCE_S + bytes_in_flight // UPLOAD_BYTES_PER_S:
+        if now - self._message_at >= self._silence_s + bytes_in_flight // UPLOAD_BYTES_PER_S:
             return Action.SWITCH
         if now - self._result_at >= self._resend_s + bytes_in_flight // RESEND_BYTES_PER_S:
             return Action.RESEND
@@ -728,7 +738,7 @@ class Session:
             return [(target, hello) for target in selector.search_targets(now)]
         endpoint, long_polls = selector.endpoint, self._watches.sent_ids
         if action is Action.SWITCH:
-            selector.avoid(selector.endpoint, now + AVOID_SILENT_S)
+            selector.on_silence(now)
             self._switch("not responding")
         else:
             self._shared.observer.on_retry(selector.endpoint, "no result yet")

@@ -529,6 +529,17 @@ def test_a_server_may_be_silent_for_as_long_as_a_large_upload_takes():
     assert selector.check_timeouts(5, VALUE_BYTES_LIMIT) is Action.SWITCH
 
 
+def test_each_silent_server_gives_the_next_one_more_time_until_a_result_arrives():
+    selector = ServerSelector(["a", "b"], Random(1), 0)
+    for _ in range(3):
+        selector.on_silence(0)
+
+    assert selector.check_timeouts(4.5, bytes_in_flight=0) is Action.FIND_LEADER
+    assert selector.check_timeouts(5, bytes_in_flight=0) is Action.SWITCH
+    selector.on_result(0)
+    assert selector.check_timeouts(1, bytes_in_flight=0) is Action.SWITCH
+
+
 def test_an_idle_session_is_replaced_before_it_expires():
     client = Harness()
     leader = client.open()
