@@ -24,6 +24,9 @@ T = TypeVar("T")
 
 BLOCKS_IN_FLIGHT = 16
 
+BLOCK_TIMEOUT_S = 60.0
+"""The timeout for writing a block, which may have to wait behind several large values."""
+
 REVISION_GAP = 10**9
 """How far the restored revision is above the backup's, since the old cluster may have advanced."""
 
@@ -123,7 +126,8 @@ class Restore:
         for block, request in writes:
             if len(in_flight) == BLOCKS_IN_FLIGHT:
                 yield wait_for_oldest()
-            in_flight.append((len(block.items), self._clerk.submit(request)))
+            future = self._clerk.submit(request._replace(timeout=BLOCK_TIMEOUT_S))
+            in_flight.append((len(block.items), future))
         while in_flight:
             yield wait_for_oldest()
 
