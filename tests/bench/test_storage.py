@@ -11,5 +11,6 @@ def test_storage_prints_its_table(run, tmp_path):
         *["flush"] * 2,
         "release",
         "open",
+        "verify",
         *["read", "stage", "install"],
     ]

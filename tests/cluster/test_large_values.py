@@ -9,6 +9,7 @@ from kvorum import Clerk, TooLarge
 from kvorum.cli.clerk import main as clerk_cli
 from kvorum.client import KEY_BYTES_LIMIT, VALUE_BYTES_LIMIT
 from tests.cluster.backup.test_backup import run as run_backup
+from tests.cluster.harness.cluster import until
 
 pytestmark = pytest.mark.slow
 
@@ -20,7 +21,9 @@ def test_the_largest_value_is_replicated_watched_and_backed_up(make_cluster, tmp
     settings = {"value_bytes_max": size, "disk_stall_ms": 10_000}
     # Heartbeats wait behind an entry, so the election timeout must exceed its transfer time.
     settings |= {"election_timeout_ms_min": size // 2**13, "election_timeout_ms_max": size // 2**12}
-    cluster = make_cluster(3, log_trailing_entries=0, log_behind_bytes_max=2**20, **settings)
+    cluster = make_cluster(
+        3, log_trailing_entries=0, log_behind_bytes_max=2**20, flush_ms=200, **settings
+    )
     first, second = Random(1).randbytes(size), Random(2).randbytes(size)
     with Clerk(cluster.endpoints(), timeout=60) as clerk:
         revision = clerk.put("small", "")
@@ -36,8 +39,12 @@ def test_the_largest_value_is_replicated_watched_and_backed_up(make_cluster, tmp
             event = watch.poll(60)
         assert event and event.value and event.previous
         assert (crc32(event.previous.value), crc32(event.value)) == (crc32(first), crc32(second))
-    cluster.stop()  # flushes, so that the log is compacted
-    cluster.start()
+    missed = cluster.caught_up(1, 2)
+    until(
+        lambda: all(each.truncated_index >= missed for each in cluster.statuses([1, 2]).values()),
+        what="the logs are compacted",
+    )
+    cluster.start(3)
     cluster.caught_up()
     assert cluster.has_logged(3, "snapshot")
     assert run_backup("create", cluster, tmp_path) == 0

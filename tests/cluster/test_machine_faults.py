@@ -128,16 +128,16 @@ def test_a_second_process_on_the_same_data_is_refused(make_cluster):
     assert put(cluster, b"key", b"value") == ACKNOWLEDGED
 
 
-@pytest.mark.nodes_may_fail
-def test_a_member_that_lost_its_log_refuses_to_start(make_cluster):
+def test_a_member_that_lost_its_log_rejoins_as_a_new_member(make_cluster):
     cluster = make_cluster(3)
     assert put(cluster, b"key", b"value") == ACKNOWLEDGED
     cluster.caught_up()
     cluster.kill(1)
     shutil.rmtree(cluster.data(1) / "log")
     cluster.start(1)
-    assert cluster.nodes[1].wait() == REFUSED_CODE
     assert put(cluster, b"key", b"later", [2, 3]) == ACKNOWLEDGED
+    cluster.caught_up()
+    assert cluster.data(1).with_suffix(".damaged").exists()
 
 
 def test_a_node_misconfigured_with_another_clusters_ports_is_ignored(make_cluster):

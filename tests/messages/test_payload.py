@@ -6,6 +6,7 @@ import pytest
 from kvorum.messages.codec import INTEGER_MAX, CodecError
 from kvorum.messages.payload import (
     Payload,
+    Quotas,
     SessionOpen,
     SessionWrite,
     UnsupportedFeatureLevel,
@@ -17,10 +18,10 @@ FEATURE_LEVEL = 3
 PUT = (1, b"k", b"v")
 
 GOLDEN = [
-    (Payload(FEATURE_LEVEL, 0, 0, ()), "98030000 90 ce01000000 c2 c2 00"),
+    (Payload(FEATURE_LEVEL, 0, 0, ()), "99030000 90 ce01000000 c2 c2 00 93000000"),
     (
         Payload(FEATURE_LEVEL, 60_000, 300, (SessionOpen(INTEGER_MAX, 9),)),
-        "9803cdea60cd012c 91 9301cf7fffffffffffffff09 ce01000000 c2 c2 00",
+        "9903cdea60cd012c 91 9401cf7fffffffffffffff09c0 ce01000000 c2 c2 00 93000000",
     ),
     (
         Payload(
@@ -31,8 +32,9 @@ GOLDEN = [
             9,
             is_over_quota=True,
             lease_grace_ms=4,
+            quotas=Quotas(1, 2, 3),
         ),
-        "98030500 91 9602070201 92 9301c4016bc40176 9100 c40175 09 c3 c2 04",
+        "99030500 91 9602070201 92 9301c4016bc40176 9100 c40175 09 c3 c2 04 93010203",
     ),
 ]
 

@@ -14,7 +14,7 @@ from kvorum.cli.kvorum import main as launcher
 
 FAKE = Path(__file__).with_name("fake_launcher.py")
 DEADLINE_S = 20.0
-OFFSETS = (*range(1, 6), *range(101, 106))
+OFFSETS = (*range(1, 6), *range(101, 106), *range(201, 206))
 
 _bases = count(20_000 + 1_000 * int(os.environ.get("PYTEST_XDIST_WORKER", "gw0")[2:]), 10)
 

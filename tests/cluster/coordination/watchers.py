@@ -108,7 +108,7 @@ class Writer(BackgroundLoop):
         value = None if number % 5 == 0 else b"%d" % number
         write = [op.delete(key) if value is None else op.put(key, value) for key in keys]
         self._clerk.txn(then=[*write, op.put("elsewhere", "")])
-        for key in sorted(keys):
+        for key in keys:
             before = self._last.get(key, Event(key, None, 0, 0, None))
             if value or before.value:
                 version = before.version + 1 if value else 0
