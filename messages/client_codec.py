@@ -64,6 +64,9 @@ REPLY_BYTES_MAX = 2 * VALUE_BYTES_LIMIT + 8 * 1024 * 1024
 OPERATIONS_MAX = 4_096
 """The most operations in one request."""
 
+READS_MAX = 256
+"""The most operations in one read request. A server executes a request without interruption."""
+
 TEXT_BYTES_MAX = 1_024
 
 TAGS: dict[type, int] = {  # part of the wire format: never reuse a tag

@@ -31,8 +31,8 @@ LEADERLESS_MS_MAX = 1_000
 RESPONSE_BYTES_MAX = 16_777_216
 """The size limit for the results of one request. On TOO_LARGE, the client splits the request."""
 
-READS_PER_TURN = 4_096
-"""The most read operations in one event loop iteration, so that other work can run."""
+OPERATION_STEPS = 2
+"""A read of one key counts as this many steps towards the work limit of an event loop iteration."""
 
 HEAVY_COST = 100
 """In the fair queue, a range read costs as much as this many single-key reads."""
@@ -422,21 +422,19 @@ class ReadQueue:
             behind = deque(read for read in ready if self._account_of(read.client) in busy)
             ready = deque(read for read in ready if self._account_of(read.client) not in busy)
             self._postpone(behind)
-        elif (
-            self._postponed
-            or sum([len(read.request.operations) for read in ready]) > READS_PER_TURN
+        elif self._postponed or (
+            len(ready) > 1
+            and OPERATION_STEPS * sum([len(read.request.operations) for read in ready]) > steps_max
         ):
             self._postpone(ready)
-        operations = steps = work = 0
-        while operations < READS_PER_TURN and steps <= steps_max:
+        steps = work = 0
+        while steps < steps_max:
             if not ready and (is_resting or not self._postponed):
                 break
             client, request = ready.popleft() if ready else self._next_postponed()
             self.waiting -= 1
-            operations += len(request.operations)
-            work = execute(client, request)
+            work = execute(client, request) + OPERATION_STEPS * len(request.operations)
             steps += work
-            work += len(request.operations)
         self._postpone(ready)
         return work > steps_max
 

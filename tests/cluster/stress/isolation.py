@@ -27,7 +27,7 @@ from kvorum.kv.commands.get import Get
 from kvorum.kv.commands.scan import SORT_OPTIONS, Scan
 from kvorum.kv.commands.watch import Changes
 from kvorum.messages.client import LINEARIZABLE, WAIT, ReadRequest, ReadResponse, WriteRequest
-from kvorum.messages.client_codec import encode
+from kvorum.messages.client_codec import OPERATIONS_MAX, READS_MAX, encode
 from tests.cluster.harness.flooder import encode_frame, flood_until
 from tests.cluster.harness.raw_clerk import RawClerk
 from tests.cluster.stress.witness import anonymous_bytes
@@ -136,13 +136,15 @@ def watch(endpoint: str, seconds: float, done: Progress) -> None:
             poll(revision)
 
 
+GETS: list[Command] = [Get(Key(b"key%d" % number)) for number in range(OPERATIONS_MAX)]
 SCAN = Scan(Bound(b"key"), Bound(b"kez"), 0, 1_000, 0)
 ATTACKS: dict[str, Attack] = {
     **{
         frames.__name__: partial(flood, frames)
         for frames in (malformed, disguised, tiny, empty, multipart, endless)
     },
-    "gets": partial(pipeline_reads, [Get(Key(b"key%d" % number)) for number in range(4_096)]),
+    "gets": partial(pipeline_reads, GETS[:READS_MAX]),
+    "too-many-gets": partial(pipeline_reads, GETS),
     "scans": partial(pipeline_reads, [SCAN]),
     "sorts": partial(pipeline_reads, [SCAN._replace(limit=10, options=SORT_OPTIONS["version"])]),
     "puts": partial(pipeline_writes, 100),

@@ -230,10 +230,9 @@ def test_the_limit_on_pending_writes_covers_all_connections_of_a_user():
     assert [(to, reply.code) for to, reply in node.turn()] == [(b"ann8", ErrorCode.OVERLOADED)]
 
 
-def test_more_connections_give_a_user_no_larger_share_of_the_reads(monkeypatch):
-    node = Tenants()
+def test_more_connections_give_a_user_no_larger_share_of_the_reads():
+    node = Tenants(slice_steps=2 * reads.OPERATION_STEPS * reads.SHARED_SLICES)
     clients = crowd(node)
-    monkeypatch.setattr(reads, "READS_PER_TURN", 2)
     for client in clients:
         node.server.on_frame(client, encode_frame(get(1, client[:1], consistency=STALE)))
 
@@ -266,7 +265,7 @@ def test_heavy_reads_run_in_shorter_turns_while_another_client_is_active():
 
 def test_a_light_read_does_not_share_a_turn_with_a_backlog_of_long_ones():
     node = Tenants(slice_steps=20)
-    long = get(1, *[b"a"] * reads.READS_PER_TURN, consistency=STALE)
+    long = get(1, *[b"a"] * 100, consistency=STALE)
     assert len(node.send(b"ann", long, long)) == 1
     node.now_ms += 10  # the duration of that turn
 
