@@ -11,6 +11,7 @@ from typing import Any, NamedTuple
 import msgpack
 
 from .codec import CodecError
+from .packing import pack
 
 USERS = b"kvorum.users"
 """The name of the space that holds users and roles."""
@@ -54,8 +55,7 @@ class Permission(NamedTuple):
 
 def encode_user(user: User) -> bytes:
     """Encode a user for storage."""
-    packed: bytes = msgpack.packb(user)
-    return packed
+    return pack(user)
 
 
 def decode_user(value: bytes) -> User:
@@ -69,8 +69,7 @@ def decode_user(value: bytes) -> User:
 
 def encode_role(permissions: tuple[Permission, ...]) -> bytes:
     """Encode a role's permissions for storage."""
-    packed: bytes = msgpack.packb(permissions)
-    return packed
+    return pack(permissions)
 
 
 def decode_role(value: bytes) -> tuple[Permission, ...]:

@@ -46,6 +46,7 @@ from .client import (
 )
 from .codec import INTEGER_MAX, CodecError
 from .errors import ErrorCode
+from .packing import pack
 
 REQUEST_OVERHEAD_BYTES = 512 * 1024
 """A request may exceed the largest value by this much, for its keys and other operations."""
@@ -107,8 +108,7 @@ def request_bytes_max(value_bytes_max: int) -> int:
 
 def encode(message: ClientRequest | ClientReply) -> bytes:
     """Encode a request or a response as one frame."""
-    frame: bytes = msgpack.packb((TAGS[type(message)], *message))
-    return frame
+    return pack((TAGS[type(message)], *message))
 
 
 def decode_request(frame: bytes) -> ClientRequest:

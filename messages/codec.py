@@ -10,6 +10,7 @@ from typing import Any, NoReturn, get_type_hints
 
 import msgpack
 
+from .packing import pack
 from .peer import (
     COMMAND,
     MEMBERSHIP,
@@ -91,7 +92,7 @@ class CodecError(Exception):
 
 def encode(message: PeerMessage) -> bytes:
     """Serialize a message. This function is thread-safe."""
-    frame: bytes = msgpack.packb((TAGS[type(message)], *message))
+    frame = pack((TAGS[type(message)], *message))
     # Fail here, because peers would reject an oversized message and we would resend it forever.
     assert len(frame) <= FRAME_BYTES_MAX
     if type(message) is AppendEntries:
@@ -130,8 +131,7 @@ def encode_membership(membership: Membership) -> bytes:
     """Serialize a membership, for a MEMBERSHIP entry or for storage."""
     error = membership_error(membership)
     assert not error, error
-    payload: bytes = msgpack.packb(membership)
-    return payload
+    return pack(membership)
 
 
 def decode_membership(data: bytes) -> Membership:

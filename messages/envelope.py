@@ -17,6 +17,7 @@ import msgpack
 
 from .codec import ENTRIES_MAX, FRAME_BYTES_MAX, CodecError, decode, encode
 from .hello import PeerHello, decode_hello, encode_hello, is_hello
+from .packing import pack
 from .peer import PeerMessage
 
 VERSION = 1
@@ -138,5 +139,5 @@ def unpack_messages(envelope: Envelope) -> list[PeerMessage]:
 
 
 def _pack(envelope: tuple[int, str, int, int, tuple[int, int], list[bytes]]) -> bytes:
-    body: bytes = msgpack.packb(envelope)
+    body = pack(envelope)
     return crc32(body).to_bytes(CRC_BYTES, "big") + body

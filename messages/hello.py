@@ -10,6 +10,7 @@ from typing import NamedTuple
 import msgpack
 
 from .codec import GROUP_MAX, INTEGER_MAX, MEMBERS_MAX, CodecError
+from .packing import pack
 
 TAG = 15
 """The tag of a `PeerHello`. The tags of all other peer messages are in messages/codec.py."""
@@ -88,8 +89,7 @@ class PeerHello(NamedTuple):
 
 def encode_hello(hello: PeerHello) -> bytes:
     """Encode a bootstrap handshake message for sending to another node."""
-    data: bytes = msgpack.packb((TAG, *hello))
-    return data
+    return pack((TAG, *hello))
 
 
 def is_hello(data: bytes) -> bool:

@@ -13,6 +13,7 @@ import msgpack
 
 from . import local
 from .client import RaftView, RaftViewRequest
+from .packing import pack
 from .peer import (
     Entry,
     HardState,
@@ -69,8 +70,7 @@ _TAGS = {message_type: tag for tag, message_type in enumerate(TYPES)}
 
 def encode(messages: Sequence[Any]) -> bytes:
     """Encode messages into one frame."""
-    frame: bytes = msgpack.packb([(_TAGS[type(message)], *message) for message in messages])
-    return frame
+    return pack([(_TAGS[type(message)], *message) for message in messages])
 
 
 def decode(frame: bytes) -> list[Any]:

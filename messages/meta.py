@@ -8,6 +8,7 @@ import msgpack
 
 from .client import VALUE_BYTES_LIMIT
 from .codec import INTEGER_MAX
+from .packing import pack
 
 ENDPOINT = re.compile(r"[A-Za-z0-9][A-Za-z0-9.-]*:[0-9]{1,5}")
 """Matches host:port. ZeroMQ raises an error when asked to connect to anything else."""
@@ -84,8 +85,7 @@ class Meta(NamedTuple):
 
 def encode_meta(meta: Meta) -> bytes:
     """Encode the metadata. The bytes are identical on every replica at the same log index."""
-    packed: bytes = msgpack.packb(meta)
-    return packed
+    return pack(meta)
 
 
 def decode_meta(data: bytes) -> Meta:
@@ -104,4 +104,4 @@ def extend_hash(state_hash: int, values: Any) -> int:  # noqa: ANN401 - any plai
     The hash is a CRC-32. Two different hashes stay different when the same values are added to
     both, so a divergence between replicas never disappears by chance.
     """
-    return crc32(msgpack.packb(values), state_hash)
+    return crc32(pack(values), state_hash)

@@ -11,6 +11,7 @@ import msgpack
 
 from .client import VALUE_BYTES_LIMIT, Operation
 from .codec import ENTRY_BYTES_MAX, CodecError
+from .packing import pack
 
 PAYLOAD_BYTES_MAX = 512 * 1024
 """An entry ends at this size. A larger request gets an entry of its own."""
@@ -82,7 +83,7 @@ def encode_payload(payload: Payload) -> bytes:
     """Encode the payload of a COMMAND entry."""
     feature_level, elapsed_ms, compact, requests, *settings = payload
     tagged = [(_TAGS[type(request)], *request) for request in requests]
-    data: bytes = msgpack.packb((feature_level, elapsed_ms, compact, tagged, *settings))
+    data = pack((feature_level, elapsed_ms, compact, tagged, *settings))
     assert len(data) <= ENTRY_BYTES_MAX
     return data
 

@@ -1,0 +1,22 @@
+"""Reuses msgpack packers, because creating one costs more than packing a small message."""
+
+from typing import Any
+
+import msgpack
+
+REUSED_BYTES_MAX = 262_144
+"""A packer's buffer never shrinks, so one that has produced more than this is not kept."""
+
+_idle: list[Any] = []  # a packer is taken out while in use, so no two threads share one
+
+
+def pack(value: object) -> bytes:
+    """Return the same bytes as `msgpack.packb`."""
+    try:
+        packer = _idle.pop()
+    except IndexError:
+        packer = msgpack.Packer()
+    data: bytes = packer.pack(value)
+    if len(data) <= REUSED_BYTES_MAX:
+        _idle.append(packer)
+    return data
