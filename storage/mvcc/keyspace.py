@@ -235,11 +235,13 @@ class Keyspace:
 
     def get(self, key: bytes, before: Position = LATEST) -> bytes | None:
         """Return a key's value, or None if it does not exist."""
-        head = self._head(key, before)
-        if head is None:
+        version = self._head(key, before)
+        if version is None:
             return None
-        value = head[VALUE]
-        return value if type(value) is bytes else self._row(head)[4]
+        if type(version[VALUE]) is int:
+            version = self._disk.version(version[POSITION])
+        value = version[VALUE]
+        return value if type(value) is bytes else self._row(version)[4]
 
     def record(self, key: bytes, before: Position = LATEST) -> Record | None:
         """Return a key's value and metadata, or None if it does not exist."""
@@ -307,7 +309,7 @@ class Keyspace:
     def _row(self, head: Version) -> Row:
         """Convert a version to a row, loading its value from disk if necessary."""
         version = self._disk.version(head[POSITION]) if type(head[VALUE]) is int else head
-        return version[ROW] if type(version[VALUE]) is bytes else self._row_from_buffer(version)
+        return version[ROW] if type(version[VALUE]) is bytes else self._row_from_buffer(version, {})
 
     def _rows(self, versions: Sequence[Version]) -> list[Row]:
         """Convert versions to rows, loading their values from disk if necessary."""
@@ -315,14 +317,17 @@ class Keyspace:
         if unloaded:
             loaded = iter(self._disk.versions(unloaded))
             versions = [next(loaded) if type(each[VALUE]) is int else each for each in versions]
+        blobs: dict[Position, bytes] = {}  # the appends to one key share a blob
         return [
-            version[ROW] if type(version[VALUE]) is bytes else self._row_from_buffer(version)
+            version[ROW] if type(version[VALUE]) is bytes else self._row_from_buffer(version, blobs)
             for version in versions
         ]
 
-    def _row_from_buffer(self, version: Version) -> Row:
+    def _row_from_buffer(self, version: Version, blobs: dict[Position, bytes]) -> Row:
         key, created, modified, number, (source, length), expiry = version[ROW]
-        buffer = source if type(source) is bytearray else self._disk.blob(source)
+        if type(source) is bytes and source not in blobs:
+            blobs[source] = self._disk.blob(source)
+        buffer = blobs[source] if type(source) is bytes else source
         return key, created, modified, number, bytes(buffer[:length]), expiry
 
     # Reads of a range
