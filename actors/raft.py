@@ -2,8 +2,9 @@
 
 from ..messages import local_codec
 from ..messages.hello import node_of
-from ..messages.local import ToServer
+from ..messages.local import Committed, Proposed, ReadIndexResponse, ToServer
 from ..messages.peer import PeerMessage
+from ..raft.state.record import LEADER
 from ..raftstore.store import Store
 from .bootstrap import MemberSearch
 from .host.logging import EventLog
@@ -32,6 +33,44 @@ SLEEP_MS_MAX = 250
 """How long the idle Raft actor may sleep beyond its next tick. This bounds the shutdown delay."""
 
 
+class ServerQueue:
+    """Holds back Raft's messages to the KVServer until one is urgent, or until the next tick.
+
+    Waking a thread costs about as much as handling a single write, and it takes the GIL from the
+    threads that the write is waiting for. No client waits for the log index of a proposal, or for a
+    follower to apply an entry, unless that follower is serving linearizable reads (decision 0056).
+
+    Attributes:
+        messages: The queued messages, in order.
+        is_due: Whether they should be sent now.
+    """
+
+    def __init__(self, store: Store) -> None:
+        self.messages: list[ToServer] = []
+        self.is_due = False
+        self._peers = store.peers
+        self._has_readers = False  # a read index has been passed on since the last tick
+
+    def add(self, messages: list[ToServer]) -> None:
+        """Queue messages."""
+        self.messages += messages
+        for message in messages:
+            if type(message) is Committed:
+                self.is_due |= self._has_readers or self._peers[message.region].raft.role is LEADER
+            elif type(message) is not Proposed:
+                self.is_due = True
+                self._has_readers |= type(message) is ReadIndexResponse
+
+    def tick(self) -> None:
+        """Make the queued messages due."""
+        self.is_due, self._has_readers = bool(self.messages), False
+
+    def take(self) -> list[ToServer]:
+        """Remove and return the queued messages."""
+        messages, self.messages, self.is_due = self.messages, [], False
+        return messages
+
+
 class RaftActor(Actor):
     """Runs all of this node's Raft groups on one thread."""
 
@@ -52,7 +91,7 @@ class RaftActor(Actor):
         self._kvserver = local_router(context, INPROC_KVSERVER)
         self._log_writer = local_dealer(context, INPROC_LOGWRITER, b"raft")
         send_local(self._log_writer, [local_codec.encode([])])  # tells the LogWriter our address
-        self._to_kvserver: list[ToServer] = []  # buffered until the KVServer connects
+        self._to_kvserver = ServerQueue(store)
         self._has_kvserver = False
         self._logged_unreachable: set[int] = set()
         self._logged_foreign: set[int] = set()
@@ -73,6 +112,7 @@ class RaftActor(Actor):
         """Advance Raft's election and heartbeat timers, and log problems with other nodes."""
         store, transport = self._store, self._transport
         store.tick()
+        self._to_kvserver.tick()
         if store.knows_members:
             self._search.close()
         self._ticks += 1
@@ -97,10 +137,10 @@ class RaftActor(Actor):
             self._send_to_peers(to_peers)
         if to_log_writer:
             send_local(self._log_writer, [local_codec.encode(to_log_writer)])
-        self._to_kvserver += to_kvserver
-        if self._to_kvserver and self._has_kvserver:
-            send_local(self._kvserver, [KVSERVER, local_codec.encode(self._to_kvserver)])
-            self._to_kvserver.clear()
+        if to_kvserver:
+            self._to_kvserver.add(to_kvserver)
+        if self._to_kvserver.is_due and self._has_kvserver:
+            send_local(self._kvserver, [KVSERVER, local_codec.encode(self._to_kvserver.take())])
         if requests_join:
             if not self._store.knows_members:
                 self._transport.add_seeds(self._search.poll())
@@ -109,6 +149,8 @@ class RaftActor(Actor):
 
     def wait_ms(self, until_tick_ms: int) -> int:
         """Return how long the thread may sleep before a Raft timer could expire."""
+        if self._to_kvserver.messages:
+            return until_tick_ms
         return until_tick_ms + min(self._store.idle_ticks() * self._tick_ms, SLEEP_MS_MAX)
 
     def close(self) -> None:
