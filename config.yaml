@@ -46,7 +46,7 @@ limits:  # client requests; exceeding one of the last three fails with Overloade
 storage:  # durability comes from the log; flushing only limits memory use and restart time
   flush_bytes: 67108864         # flush the state to disk when unflushed changes use this much memory
   flush_keys: 100000            # ... or when this many keys have changed
-  flush_ms: 5000                # ... or when the oldest change is this old
+  flush_ms: 5000                # ... or this long after the last flush
   history_ms: 600000            # how long old revisions stay readable by scans, watches and backups
   history_bytes: 268435456      # compact earlier if the history grows beyond this size
   disk_reserve_bytes: 67108864  # reserved so that a node with a full disk can still vote and delete

@@ -704,7 +704,8 @@ class Session:
         if not greeting.is_logging_in:
             if self._writes.pending:
                 requests += self._writer.requests(selector.endpoint, self._next_id, now)
-            if now >= self._read_flow_control.not_before:
+            has_reads = self._reads.pending or self._watches.pending
+            if has_reads and now >= self._read_flow_control.not_before:
                 requests += self._read_requests()
             if now >= self._members_at:
                 self._members_at = now + MEMBERS_S

@@ -60,6 +60,11 @@ class Applier:
         return bool(self._entries)
 
     @property
+    def is_idle(self) -> bool:
+        """Whether every committed entry has been applied and reported to Raft."""
+        return not self._entries and self._unreported_bytes is None
+
+    @property
     def is_mid_entry(self) -> bool:
         """Whether an entry is partly applied, in which case the state must not be flushed."""
         return self._slices is not None

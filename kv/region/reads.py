@@ -114,6 +114,7 @@ class Reads:
         self._shared_until_ms = self._rest_until_ms = 0
         self._was_long_turn = False
         self._slice_steps = host.limits.slice_steps
+        self._views: dict[bytes | None, View] = {}  # by user, shared by the reads of one turn
 
     @property
     def waiting(self) -> int:
@@ -182,7 +183,8 @@ class Reads:
                 self._slice_steps,
                 is_resting=now_ms < self._rest_until_ms,
             )
-        if self._region.leader_endpoint:
+            self._views.clear()
+        if self._region.is_leader or self._region.leader_endpoint:
             self._leader_seen_ms = now_ms
         if now_ms - self._leader_seen_ms >= LEADERLESS_MS_MAX:
             self._redirect_watches()
@@ -210,8 +212,11 @@ class Reads:
 
     def _serve(self, client: bytes, request: ReadRequest) -> int:
         """Execute a read, send the response, and return the work done, roughly in keys visited."""
-        region = self._region
-        view = region.machine.read_view(self._host.user_of(client), region.unlogged_ms)
+        region, user = self._region, self._host.user_of(client)
+        view = self._views.get(user)
+        if view is None:
+            view = self._views[user] = region.machine.read_view(user, region.unlogged_ms)
+        view.steps = 0
         values: list[Any] = []
         size = 0
         for operation in request.operations:
@@ -346,7 +351,7 @@ class ReadQueue:
     @property
     def has_postponed(self) -> bool:
         """Whether some reads were deferred to keep the current event loop iteration short."""
-        return bool(self._postponed)
+        return bool(self._postponed_counts)
 
     def has_capacity(self, client: bytes) -> bool:
         """Return whether another request of this client may be added."""
@@ -413,6 +418,8 @@ class ReadQueue:
         Returns:
             Whether a single request exceeded the work limit.
         """
+        if not (self._indexed or self._stale or self._postponed_counts):
+            return False
         ready: deque[WaitingRead] = deque()
         for queue in (self._indexed, self._stale):
             while queue and queue[0][0] <= applied_index:
@@ -422,14 +429,14 @@ class ReadQueue:
             behind = deque(read for read in ready if self._account_of(read.client) in busy)
             ready = deque(read for read in ready if self._account_of(read.client) not in busy)
             self._postpone(behind)
-        elif self._postponed or (
+        elif self._postponed_counts or (
             len(ready) > 1
             and OPERATION_STEPS * sum([len(read.request.operations) for read in ready]) > steps_max
         ):
             self._postpone(ready)
         steps = work = 0
         while steps < steps_max:
-            if not ready and (is_resting or not self._postponed):
+            if not ready and (is_resting or not self._postponed_counts):
                 break
             client, request = ready.popleft() if ready else self._next_postponed()
             self.waiting -= 1

@@ -266,9 +266,17 @@ class Region:
         self._now_ms = now_ms
         # The clock stops on a full disk, because leases cannot be renewed then.
         self._clock.advance(now_ms, is_running=self._host.disk.has_space)
-        machine, proposals, to_raft = self.machine, self.proposals, self._host.outbox.to_raft
-        if now_ms >= self._timers_due_ms:
+        is_timer_due = now_ms >= self._timers_due_ms
+        if is_timer_due:
             self._run_timers(now_ms)
+        if is_timer_due or not (self.proposals.is_idle and self.applier.is_idle):
+            self._advance_writes(now_ms, may_propose=may_propose)
+        self.reads.turn(now_ms)
+        while self._parked and self._parked[0].since_ms <= now_ms - PARKED_MS_MAX:
+            self.refuse(*self._parked.pop(0)[1:], ErrorCode.NOT_LEADER)
+
+    def _advance_writes(self, now_ms: int, *, may_propose: bool) -> None:
+        machine, proposals, to_raft = self.machine, self.proposals, self._host.outbox.to_raft
         to_raft += self.applier.turn(now_ms)
         # While an entry is being applied, more entries would only lengthen the wait behind it.
         may_propose = may_propose and not self.applier.has_work
@@ -281,9 +289,6 @@ class Region:
         target = machine.take_leader_transfer()
         if target is not None and self.is_leader:
             to_raft.append(TransferLeadership(self.id, target, "requested by an operator"))
-        self.reads.turn(now_ms)
-        while self._parked and self._parked[0].since_ms <= now_ms - PARKED_MS_MAX:
-            self.refuse(*self._parked.pop(0)[1:], ErrorCode.NOT_LEADER)
 
     def _run_timers(self, now_ms: int) -> None:
         self._timers_due_ms = now_ms + TIMER_INTERVAL_MS

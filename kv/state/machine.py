@@ -438,6 +438,9 @@ class StateMachine:
         """Execute each write in its own transaction, until the entry's work `budget` runs out."""
         revision_before = self.revision
         count = self._apply_plain_puts(operations, user) if operations[0][0] == PUT else 0
+        if count == len(operations):
+            self._record(session, count, ())
+            return
         values: list[Any] = [None] * count
         revisions = list(range(revision_before + 1, self.revision + 1))
         space_bytes_max = self.settings.quotas.bytes_per_space
@@ -464,10 +467,12 @@ class StateMachine:
                 if budget.is_exhausted(session.id, operation):
                     break
         count = len(values)
+        is_plain = self.revision == revision_before + count and values.count(None) == count
+        self._record(session, count, () if is_plain else tuple(map(_result, revisions, values)))
+
+    def _record(self, session: Session, count: int, results: tuple[Result, ...]) -> None:
+        """Store a request's results. Empty `results` mean that each write made one revision."""
         self.operations_executed += count
-        results: tuple[Result, ...] = ()  # implies one new revision per operation, and no values
-        if self.revision != revision_before + count or values.count(None) != count:
-            results = tuple(map(_result, revisions, values))
         batch = BatchResult(session.last_sequence + count, self.revision, results)
         self.sessions.record(session, batch)
 

@@ -511,9 +511,10 @@ def test_leases_do_not_expire_while_the_disk_is_full(node):
     (proposal,) = node.log
     node.log.clear()
     node.server.on_raft(ProposalRefused(SYSTEM_REGION, proposal.number, ErrorCode.OVERLOADED))
+    node.now_ms += 10
     node.turn()
 
-    assert elapsed(node) == [10_000]
+    assert elapsed(node) == [10_010]
 
 
 def test_an_idle_cluster_stops_writing_once_its_sessions_expire(node):
