@@ -50,7 +50,8 @@ class KvorumError(Exception):
         message: The description, without the key.
         key: The key of the request; empty if it has none or several.
         code: The precise cause, or None if the error did not come from a single request.
-        limit: The limit or revision that the message names, or 0.
+        limit: The number in the message, such as the size limit of `TooLarge` or the oldest
+            available revision of `Compacted`; otherwise 0.
     """
 
     def __init__(

@@ -308,9 +308,8 @@ class SupportedLevel(NamedTuple):
 class PeerAddress(NamedTuple):
     """Tells another node at which address the sender can be reached.
 
-    The receiver ignores the message unless the sender's `applied_index` is higher than the
-    receiver's commit index. Otherwise a delayed message could overwrite a newer address that the
-    receiver learned from the Raft log.
+    The address is current as of `applied_index`. A receiver that has already committed that index
+    ignores the message, because its own log may contain a newer address.
     """
 
     group: int

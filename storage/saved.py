@@ -104,7 +104,7 @@ def encode_position(snapshot: Snapshot, meta: bytes) -> bytes:
 
 
 def decode_position(raw: bytes) -> tuple[Snapshot, bytes]:
-    """Decode the result of `encode_position`, or raise ValueError."""
+    """Decode a snapshot's log position and state machine metadata, or raise ValueError."""
     try:
         index, term, length = _POSITION.unpack_from(raw)
         membership = decode_membership(raw[_POSITION.size : _POSITION.size + length])

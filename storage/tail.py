@@ -58,7 +58,7 @@ class Tail(NamedTuple):
         number: The sequence number of this write.
         follows: The sequence number of the previous committed write.
         txn_id: The LMDB transaction that made the write.
-        rows: The key-value pairs to redo. Empty if the write does not depend on this copy.
+        rows: The key-value pairs to redo. Empty if LMDB synced the write fully by itself.
     """
 
     number: int

@@ -73,7 +73,7 @@ class KeyReader(Protocol):
 
     @property
     def offset(self) -> int:
-        """The number of changes that the current transaction has made to this space."""
+        """The current sub-revision: how many changes this transaction has made to the space."""
 
     @property
     def has_history(self) -> bool:

@@ -356,7 +356,7 @@ class Region:
         self._refuse_all(self.proposals.on_refused(message.number), message.code)
 
     def on_committed(self, message: Committed) -> None:
-        """Start applying committed log entries. Later event loop iterations apply the rest."""
+        """Apply committed entries for a few milliseconds, and queue those that remain."""
         self.applier.add(message.first_index, message.entries)
 
     def _on_applied(

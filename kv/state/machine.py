@@ -243,7 +243,7 @@ class StateMachine:
         return max(self._history_start, self.revision - space.history)
 
     def last_revision(self, counter: Revisions) -> int:
-        """Return the last committed revision of one of the revision counters."""
+        """Return the last committed revision of keys, users or the index. Each has its own."""
         if counter is Revisions.KEYS:
             return self.revision
         return self.users_revision if counter is Revisions.USERS else self.index_revision

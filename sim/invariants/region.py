@@ -212,7 +212,7 @@ class CheckedMachine(StateMachine):
 
 
 class ReferenceMachine(StateMachine):
-    """A replica that applies each entry before any node does, and compares it with the model.
+    """An extra replica that applies each entry first, and checks the results against a model.
 
     It never pauses, flushes or restarts. The nodes do, and must still reach the same states.
     """

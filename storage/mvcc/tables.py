@@ -77,8 +77,8 @@ class Tables:
 
     Args:
         database: The transaction.
-        layout: The sizes to use.
-        verified: The end keys of the row ranges that earlier transactions have verified.
+        layout: The size limits for groups of rows, inline values and batches.
+        verified: The groups of rows that were already checked for damage, by their end keys.
     """
 
     def __init__(

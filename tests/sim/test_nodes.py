@@ -9,6 +9,7 @@ from typing import Any
 
 import pytest
 
+from kvorum.kv.client.router import Router
 from kvorum.kv.client.watch import WatchLoop
 from kvorum.kv.commands.command import Key, Value
 from kvorum.kv.commands.members import SetMember
@@ -126,13 +127,17 @@ def test_detects_a_retry_that_returns_the_current_revision(monkeypatch):
             return response._replace(batches=(*earlier, last._replace(revision=machine.revision)))
         return response
 
-    write = StateMachine._write
+    def lose_first_response(router, endpoint, reply, now):
+        if isinstance(reply, WriteResponse) and (reply.session, reply.through) not in lost:
+            lost.add((reply.session, reply.through))
+        else:
+            on_reply(router, endpoint, reply, now)
+
+    lost: set[tuple[int, int]] = set()
+    write, on_reply = StateMachine._write, Router.on_reply
     monkeypatch.setattr(StateMachine, "_write", write_as_of_now)
-    # Only plain writes are affected, and only if the response to their first attempt is lost.
-    workload: dict[str, Any] = {"clerks": 4, "reads": 0.0, "readers": 0.0, "appends": 1.0}
-    override(
-        monkeypatch, {"loss": 0.1}, burst_ticks=1, duplicate=0.3, timeouts_s=(5.0,), **workload
-    )
+    monkeypatch.setattr(Router, "on_reply", lose_first_response)
+    override(monkeypatch, clerks=4, reads=0.0, readers=0.0, appends=1.0, timeouts_s=(5.0,))
 
     assert_detected("result:")
 
