@@ -4,8 +4,7 @@ FITS := import sys, venv, ensurepip; sys.exit(sys.version_info < (3, 11))
 # put takes 20% longer (docs/decisions/0012).
 PYTHON ?= $(shell for python in /usr/bin/python3 python3.11 python3; do \
 	$$python -c '$(FITS)' 2>/dev/null && break; done; echo $$python)
-# Two test processes per core, because the cluster tests spend much of their time waiting.
-WORKERS ?= $(shell $(PYTHON) -c 'import os; print(min(2 * os.cpu_count(), 12))')
+WORKERS ?= auto
 SEEDS ?= 300
 FROM ?= 0
 
