@@ -17,7 +17,7 @@ from kvorum.messages.client import BatchResult, WriteRequest, WriteResponse
 from tests.cluster.harness.raw_clerk import RawClerk
 
 
-@pytest.fixture(scope="package")
+@pytest.fixture(scope="module")
 def cluster():
     with Cluster(nodes=1) as instance:
         yield instance

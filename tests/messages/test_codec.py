@@ -414,7 +414,7 @@ def test_outgoing_voter_may_already_be_removed():
 
 def test_encoding_an_invalid_message_fails_an_assertion():
     too_many = tuple(Entry(2, COMMAND, b"") for _ in range(ENTRIES_MAX + 1))
-    too_large = tuple(Entry(2, COMMAND, bytes(ENTRY_BYTES_MAX)) for _ in range(4))
+    too_large = tuple(Entry(2, COMMAND, bytes(ENTRY_BYTES_MAX)) for _ in range(2))
 
     for entries in (too_many, too_large):
         with pytest.raises(AssertionError):

@@ -49,7 +49,7 @@ class Program:
 Run = Callable[..., Program]
 
 
-@pytest.fixture(scope="package")
+@pytest.fixture(scope="module")
 def cluster() -> Iterator[Cluster]:
     """Start three nodes. Tests must leave them running."""
     with Cluster(nodes=3) as resource:

@@ -132,13 +132,13 @@ def test_the_flush_size_counts_an_appended_value_once(state):
 
 def test_a_flush_copies_few_large_values_at_once(state, monkeypatch):
     monkeypatch.setattr(tables, "BATCH_BYTES", 1_000_000)
-    sizes, write = [], Table.put
+    sizes, write = [], Table.append
 
-    def record_size(table, keys, bodies, **options: bool):
+    def record_size(table, keys, bodies):
         sizes.append(sum(map(len, bodies)))
-        write(table, keys, bodies, **options)
+        write(table, keys, bodies)
 
-    monkeypatch.setattr(Table, "put", record_size)
+    monkeypatch.setattr(Table, "append", record_size)
     fill(state, 1, {b"%03d" % number: bytes(100_000) for number in range(300)})
 
     assert sum(sizes) > 30_000_000

@@ -17,7 +17,7 @@ from tests.etcd.differential.client import EtcdConnection
 ETCD = os.environ.get("ETCD", "etcd")
 
 
-@pytest.fixture(scope="package")
+@pytest.fixture(scope="module")
 def etcd(tmp_path_factory) -> Iterator[str]:
     """Return the endpoint of a new etcd server."""
     if shutil.which(ETCD) is None:
