@@ -8,6 +8,7 @@ from collections.abc import Callable, Mapping
 from random import Random
 from typing import cast
 
+from ...kv.commands.members import RemoveMember
 from ...messages.envelope import pack_hello, unpack_envelope, unpack_hello
 from ...messages.hello import INCARNATION_MAX, MemberStage, MemberState, PeerHello, server_of
 from ...messages.peer import SYSTEM_REGION, Message
@@ -186,6 +187,9 @@ class Roster:
     def may_lose(self, number: int) -> bool:
         """Return whether this node's disk can be wiped while a majority still keeps its data."""
         absent = set(filter(self.is_absent, self.disks))
+        # A delayed request can remove a node again after the node has rejoined.
+        calls = self._env.invariants[SYSTEM_REGION].calls.pending
+        absent.update(call.command.node for call in calls if type(call.command) is RemoveMember)
         return 2 * len(absent | {number}) < len(self.disks)
 
     def is_leaving(self, number: int) -> bool:

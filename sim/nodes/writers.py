@@ -38,6 +38,10 @@ Respond = Callable[[list[Any]], None]
 
 UNITS_PER_S = 100_000
 
+CHUNKS_MAX = 64
+"""A larger snapshot gets larger chunks. On a network that reorders messages, each chunk can take a
+retry timeout to arrive, so hundreds of chunks would outlast the liveness checks."""
+
 VERIFY_INTERVAL_S, VERIFY_STEP_BYTES = 2.0, 500
 
 RESPONSE_STATS = {
@@ -208,7 +212,7 @@ class SimulatedReader:
         durable = state.disk.states[state.region].durable
         self.snapshot = durable.snapshot
         self._data = as_bytes(durable)
-        self._chunk_bytes = chunk_bytes
+        self._chunk_bytes = max(chunk_bytes, len(self._data) // CHUNKS_MAX)
 
     def chunk(self, offset: int) -> tuple[bytes, bool]:
         """Return the chunk at this offset, and whether it is the last."""
