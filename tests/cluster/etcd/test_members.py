@@ -30,7 +30,7 @@ def test_concurrent_remove_member(make_cluster):
     cluster = make_cluster(5)
     changes = MemberChanges(cluster)
     changes.remove(2, 4)
-    assert changes.voters() == {1, 3, 5}
+    until(lambda: changes.voters() == {1, 3, 5}, what="only the other nodes are voters")
     assert put(cluster, b"k", b"v") == ACKNOWLEDGED
 
 

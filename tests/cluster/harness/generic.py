@@ -58,7 +58,10 @@ class MemberChanges:
     def remove(self, *removed: int) -> None:
         """Remove these nodes and wait until they are no longer voters."""
         self.request_removal(*removed)
-        until(lambda: not self.voters() & set(removed), what=f"nodes {removed} are removed")
+        until(
+            lambda: (voters := self.voters()) and voters.isdisjoint(removed),  # empty on timeout
+            what=f"nodes {removed} are removed",
+        )
 
     def request_addition(self, node_id: int) -> None:
         """Wipe a removed node, add it again and start it."""
