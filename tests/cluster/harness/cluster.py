@@ -1,15 +1,12 @@
 """Real clusters for tests: node processes connected through fault-injecting links.
 
-Each node has its own config, in which the other nodes' ports are those of the links. A node exits
-with the thread that started it, so start nodes from the test's own thread.
+Each node has its own config, in which the other nodes' ports are those of the links.
 """
 
 import os
 import shutil
 import signal
 import socket
-import subprocess
-import sys
 import threading
 import time
 from collections.abc import Callable, Collection, Iterable, Iterator
@@ -26,7 +23,7 @@ from kvorum.client import Target
 from kvorum.client.status import poll_once
 from kvorum.config import SECTION_BY_SETTING
 from kvorum.messages.client import Status
-from tests import ROOT
+from tests.cluster.harness.forked import ForkedProcess
 from tests.cluster.harness.links import Links, client_link, peer_link
 
 HOST = "127.0.0.1"
@@ -117,7 +114,7 @@ class Node:
         self.name = f"node{node_id}"
         self.client_port = ports.take()
         self.peer_port = ports.take()
-        self.process: subprocess.Popen[bytes] | None = None
+        self.process: ForkedProcess | None = None
         self.is_paused = False
 
     @property
@@ -195,16 +192,8 @@ class Cluster:
             node = self.nodes[node_id]
             if node.is_running():
                 continue
-            command = [sys.executable, "-m", self.module, node.name]
-            command += [
-                str(self.config_file(node_id)),
-                str(self.data(node_id).parent),
-                str(os.getpid()),
-            ]
-            with self.log_file(node_id).open("ab") as log:
-                node.process = subprocess.Popen(
-                    command, cwd=ROOT, stdin=subprocess.DEVNULL, stderr=log
-                )
+            arguments = [node.name, str(self.config_file(node_id)), str(self.data(node_id).parent)]
+            node.process = ForkedProcess(self.module, arguments, self.log_file(node_id))
             node.is_paused = False
 
     def kill(self, *ids: int) -> None:
@@ -341,7 +330,7 @@ class Cluster:
     def crashed(self) -> list[str]:
         """Describe the nodes that exited with an error, other than by SIGKILL."""
         return [
-            f"{node.name} exited with {node.process.returncode}"
+            f"{node.name} exited with {node.process.poll()}"
             for node in self.nodes.values()
             if node.process and node.process.poll() not in (None, 0, -signal.SIGKILL)
         ]
@@ -355,10 +344,7 @@ class Cluster:
 
     def close(self) -> None:
         """Kill all nodes and stop the proxy."""
-        for node in self.nodes.values():
-            if node.process is not None:
-                node.process.kill()
-                node.process.wait()
+        self.kill(*self.nodes)
         self.links.close()
         self._ports.close()
 

@@ -1,6 +1,6 @@
 """A node in which an actor crashes as soon as its name is written to the file DATA/die.
 
-python -m tests.cluster.harness.dying_node NAME CONFIG DATA PARENT
+python -m tests.cluster.harness.dying_node NAME CONFIG DATA
 """
 
 import sys
@@ -13,7 +13,6 @@ from kvorum.actors.net.zap import ZapActor
 from kvorum.actors.node import run
 from kvorum.actors.raft import RaftActor
 from kvorum.actors.state_writer import StateWriterActor
-from kvorum.cluster.parent import exit_with_parent
 from kvorum.config import load
 
 ACTORS: dict[str, Any] = {
@@ -38,8 +37,7 @@ def fail_on_command(name: str, actor_type: Any, file: Path) -> None:  # noqa: AN
 
 
 if __name__ == "__main__":
-    node, config, data, parent = sys.argv[1:]
-    exit_with_parent(int(parent))
+    node, config, data = sys.argv[1:]
     for name, actor_type in ACTORS.items():
         fail_on_command(name, actor_type, Path(data) / "die")
     sys.exit(run(load(Path(config)), node, Path(data)))

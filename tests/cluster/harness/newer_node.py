@@ -1,13 +1,12 @@
 """Emulates a node of a future version, in which `increment` requires a new feature level.
 
-python -m tests.cluster.harness.newer_node NAME CONFIG DATA PARENT
+python -m tests.cluster.harness.newer_node NAME CONFIG DATA
 """
 
 import sys
 from pathlib import Path
 
 from kvorum.actors.node import run
-from kvorum.cluster.parent import exit_with_parent
 from kvorum.config import load
 from kvorum.kv.commands import COMMANDS, FEATURE_LEVEL, OPCODES
 from kvorum.kv.commands.increment import Increment
@@ -16,8 +15,7 @@ from kvorum.kv.state.machine import StateMachine
 NEWER = FEATURE_LEVEL + 1
 
 if __name__ == "__main__":
-    name, config, data, parent = sys.argv[1:]
-    exit_with_parent(int(parent))
+    name, config, data = sys.argv[1:]
     StateMachine.supported_level = NEWER
     opcode = OPCODES[Increment]
     COMMANDS[opcode] = COMMANDS[opcode]._replace(feature_level=NEWER)

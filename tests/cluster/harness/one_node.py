@@ -1,16 +1,14 @@
-"""Runs one node like `kvorum node run`, but starts faster because it does not import the CLI.
+"""Runs one node like `kvorum node run`, but without the CLI and the gateways.
 
-python -m tests.cluster.harness.one_node NAME CONFIG DATA PARENT
+python -m tests.cluster.harness.one_node NAME CONFIG DATA
 """
 
 import sys
 from pathlib import Path
 
 from kvorum.actors.node import run
-from kvorum.cluster.parent import exit_with_parent
 from kvorum.config import load
 
 if __name__ == "__main__":
-    name, config, data, parent = sys.argv[1:]
-    exit_with_parent(int(parent))
+    name, config, data = sys.argv[1:]
     sys.exit(run(load(Path(config)), name, Path(data)))

@@ -1,6 +1,6 @@
 """A node that delays each disk write by the number of seconds in the file DATA/slow, if any.
 
-python -m tests.cluster.harness.slow_node NAME CONFIG DATA PARENT
+python -m tests.cluster.harness.slow_node NAME CONFIG DATA
 """
 
 import sys
@@ -11,7 +11,6 @@ from pathlib import Path
 import lmdb
 
 from kvorum.actors.node import run
-from kvorum.cluster.parent import exit_with_parent
 from kvorum.config import load
 from kvorum.storage.lmdb_env import Disk
 from tests.cluster.harness.cluster import pause
@@ -32,7 +31,6 @@ def slow_down_on_command(file: Path) -> None:
 
 
 if __name__ == "__main__":
-    node, config, data, parent = sys.argv[1:]
-    exit_with_parent(int(parent))
+    node, config, data = sys.argv[1:]
     slow_down_on_command(Path(data) / "slow")
     sys.exit(run(load(Path(config)), node, Path(data)))
