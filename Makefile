@@ -16,16 +16,17 @@ PYTEST := $(BIN)/python -m pytest --numprocesses=$(WORKERS) --dist=worksteal
 NEEDED := Kvorum needs Python 3.11 or newer with its venv module: \
 	install python3.11 and python3.11-venv, or choose another one with make PYTHON=...
 
-.PHONY: help env up test sim lint check clean
+.PHONY: help env up test sim lint coverage check clean
 
 help:
-	@echo 'make up     Install into .venv and run a three-node cluster'
-	@echo 'make env    Install into .venv with the development tools'
-	@echo 'make test   Run the fast tests, including some against real clusters'
-	@echo 'make sim    Run the node simulation: make sim SEEDS=1000 FROM=0'
-	@echo 'make lint   Check formatting, lint and types'
-	@echo 'make check  Run lint and all tests, with coverage and mutants (what CI runs)'
-	@echo 'make clean  Remove .venv and the caches'
+	@echo 'make up        Install into .venv and run a three-node cluster'
+	@echo 'make env       Install into .venv with the development tools'
+	@echo 'make test      Run the fast tests, including some against real clusters'
+	@echo 'make sim       Run the node simulation: make sim SEEDS=1000 FROM=0'
+	@echo 'make lint      Check formatting, lint and types'
+	@echo 'make coverage  Check that the tests cover every branch of Raft and the messages'
+	@echo 'make check     Run lint and all tests, with coverage and mutants (what CI runs)'
+	@echo 'make clean     Remove .venv and the caches'
 
 env: $(TOOLS)
 
@@ -57,9 +58,14 @@ lint: env
 	@$(BIN)/ruff check .
 	@$(BIN)/mypy
 
+# A run of its own, because tracing doubles the run time of every test in the same process.
+coverage: env
+	@$(PYTEST) --quiet --cov --cov-report=term \
+		tests/messages tests/paper tests/raft tests/raftstore tests/scenarios
+
 # Simulations and mutants run inside pytest, so that its summary is the last line of output.
-check: lint
-	@$(PYTEST) --slow --seeds=$(SEEDS) --cov --cov-report=term
+check: lint coverage
+	@$(PYTEST) --slow --seeds=$(SEEDS)
 
 clean:
 	rm -rf .venv .coverage .hypothesis .mypy_cache .pytest_cache .ruff_cache build

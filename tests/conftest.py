@@ -1,5 +1,6 @@
 """Command-line options, test tiers and the Hypothesis profile."""
 
+import gc
 import os
 import sys
 from importlib.util import find_spec
@@ -46,24 +47,11 @@ SLOW = (
     "tests/gateways/etcd/test_gateway.py",
     "tests/gateways/test_page_in_browser.py",
     "tests/sim/test_core.py",
-    "tests/sim/test_nodes.py::test_a_few_seeds",
     "tests/sim/test_nodes.py::test_detects",
     "tests/sim/test_seeds.py",
     "tests/storage/crashes/",
 )
 """The suites that run only with --slow. Individual tests can be marked `slow` as well."""
-
-UNTRACED = (
-    "tests/bench/",
-    "tests/cluster/",
-    "tests/etcd/",
-    "tests/fuzz/",
-    "tests/kv/client/test_router.py",
-    "tests/kv/state/test_machine_against_model.py",
-    "tests/sim/",
-    "tests/storage/crashes/",
-)
-"""Long tests that do not count toward coverage, because tracing triples their run time."""
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
@@ -76,10 +64,19 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
     """Deselect the slow tests unless --slow is given or paths were named on the command line."""
     for item in items:
-        if item.nodeid.startswith(UNTRACED):
-            item.add_marker("no_cover")
         if item.nodeid.startswith(SLOW):
             item.add_marker("slow")
     if not config.getoption("--slow") and config.args_source is not config.ArgsSource.ARGS:
         config.hook.pytest_deselected(items=[it for it in items if it.get_closest_marker("slow")])
         items[:] = [item for item in items if not item.get_closest_marker("slow")]
+
+
+def pytest_collection_finish() -> None:
+    """Keep the garbage collector from traversing the collected tests again and again."""
+    gc.freeze()
+
+
+@pytest.hookimpl(optionalhook=True)
+def pytest_xdist_auto_num_workers() -> int:
+    """Use more workers than cores, because cluster tests often wait for timeouts."""
+    return (os.cpu_count() or 1) * 3 // 2

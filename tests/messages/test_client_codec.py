@@ -46,6 +46,7 @@ from kvorum.messages.client_codec import (
     decode_reply,
     decode_request,
     encode,
+    request_bytes_max,
 )
 from kvorum.messages.codec import INTEGER_MAX, CodecError
 from kvorum.messages.errors import ErrorCode
@@ -250,3 +251,9 @@ def test_a_corrupted_frame_is_rejected_or_round_trips(seed):
             except CodecError:
                 continue
             assert repr(decode(encode(message))) == repr(message)  # a value may be NaN
+
+
+def test_a_put_of_the_largest_value_fits_into_a_request():
+    put = (1, b"key", bytes(5 * 2**20), None)
+
+    assert len(encode(WriteRequest(1, 1, 1, (put,)))) <= request_bytes_max(5 * 2**20)
