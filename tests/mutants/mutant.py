@@ -22,7 +22,9 @@ SIMULATION = "simulation"
 def apply_mutant(mutant: Mutant, tree: Path) -> None:
     """Apply the mutant to the source tree, in place."""
     file = tree / mutant.file
-    file.write_text(mutate(mutant, file.read_text()))
+    source = file.read_text()
+    file.unlink()  # it may be a hard link to the original
+    file.write_text(mutate(mutant, source))
 
 
 def mutate(mutant: Mutant, source: str) -> str:

@@ -81,7 +81,10 @@ def run_mutant(original: Path, mutant: Mutant, seeds_first: int, seeds_max: int)
     """Run the test expected to catch the mutant. If it passes, try TESTS, then more seeds."""
     started = time.monotonic()
     with TemporaryDirectory(prefix="kvorum-mutant-") as folder:
-        tree = shutil.copytree(original, Path(folder) / "kvorum", symlinks=True)
+        tree = shutil.copytree(
+            original, Path(folder) / "kvorum", symlinks=True, copy_function=os.link
+        )
+        (tree / preloaded.OUTPUT).unlink(missing_ok=True)
         apply_mutant(mutant, tree)
         catcher = _expected_catcher(mutant, tree, seeds_first)
         if catcher is None:

@@ -101,7 +101,6 @@ def test_same_seed_gives_the_same_transcript():
 
 
 def test_every_kind_of_event_occurs_within_100_seeds():
-    # Run in a subprocess, because coverage would slow the simulation several times.
     output = run_simulation("--seeds=100")
     stats = {name: int(number.replace(",", "")) for number, name in COUNT_LINE.findall(output)}
 

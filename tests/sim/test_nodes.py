@@ -417,31 +417,6 @@ def test_crash_between_flush_and_release_loses_nothing():
 # The simulation itself
 
 
-def test_a_few_seeds_exercise_every_feature():
-    missing = {
-        "calls served while another region was stalled",
-        "messages delayed by region",
-        "messages dropped by region",
-        "writes shared by two regions",
-        "keys expired by TTL",
-        "nested transactions",
-        "writes rejected by an alarm",
-        "reads cancelled",
-        "corrupt states detected",
-        "snapshots installed",
-        "pauses inside a transaction",
-        "revisions split between responses",
-        "transactions completed by follow-up reads",
-    }
-    for seed in range(30):
-        outcome = runner.run_seed(seed, Transcript(), NodeSimulation)
-        assert not outcome.failure
-        missing = {name for name in missing if not outcome.stats[name]}
-        if not missing:
-            break
-    assert not missing
-
-
 def test_at_least_a_third_of_the_seeds_have_two_regions():
     plans = [draw_nodes(Random(seed))[1] for seed in range(600)]
 

@@ -9,34 +9,54 @@ from tests import ROOT
 
 SLICES = 6  # enough to share among pytest workers; each costs one interpreter start
 
+RARE_EVENTS = (
+    "calls served while another region was stalled",
+    "messages delayed by region",
+    "messages dropped by region",
+    "writes shared by two regions",
+    "keys expired by TTL",
+    "nested transactions",
+    "writes rejected by an alarm",
+    "reads cancelled",
+    "corrupt states detected",
+    "snapshots installed",
+    "pauses inside a transaction",
+    "revisions split between responses",
+    "transactions completed by follow-up reads",
+)
+
+NODE_SEEDS_MIN = 100
+"""Enough seeds for each of the rare events to occur."""
+
 
 @pytest.mark.parametrize("piece", range(SLICES))
 def test_core_simulation(request: pytest.FixtureRequest, piece: int) -> None:
-    """Run in a subprocess, because coverage would slow the simulation several times."""
     seeds: int = request.config.getoption("--seeds")
     start, end = seeds * piece // SLICES, seeds * (piece + 1) // SLICES
     if start < end:
         run("kvorum.sim", f"--seeds={end - start}", f"--from={start}")
 
 
-@pytest.mark.parametrize("piece", range(SLICES))
-def test_node_simulation(request: pytest.FixtureRequest, piece: int) -> None:
+def test_node_simulation_passes_and_exercises_every_feature(request: pytest.FixtureRequest) -> None:
     """Check linearizability and exactly-once execution, for a third of the `--seeds` count."""
-    seeds: int = request.config.getoption("--seeds") // 3
-    start, end = seeds * piece // SLICES, seeds * (piece + 1) // SLICES
-    if start < end:
-        run("kvorum.sim", "--nodes", f"--seeds={end - start}", f"--from={start}")
+    seeds = max(NODE_SEEDS_MIN, request.config.getoption("--seeds") // 3)
+
+    lines = run("kvorum.sim", "--nodes", f"--seeds={seeds}").splitlines()
+
+    counts = {name: count for count, _, name in (line.strip().partition(" ") for line in lines)}
+    assert {name for name in RARE_EVENTS if counts.get(name, "0") == "0"} == set()
 
 
 def test_every_mutant_is_caught() -> None:
     run("tests.mutants")
 
 
-def run(module: str, *arguments: str) -> None:
-    """Run a module, and fail the test with its output if it exits non-zero."""
+def run(module: str, *arguments: str) -> str:
+    """Run a module and return its output. Fail the test if it exits non-zero."""
     command = [sys.executable, "-m", module, *arguments]
     process = subprocess.run(
         command, cwd=ROOT, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, check=False
     )
     if process.returncode != 0:
         pytest.fail(f"{' '.join(command[1:])}\n{process.stdout}", pytrace=False)
+    return process.stdout

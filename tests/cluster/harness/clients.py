@@ -18,11 +18,13 @@ from kvorum.kv.commands.command import Key, Value
 from kvorum.kv.commands.get import Get
 from kvorum.kv.commands.put import Append, Put
 from kvorum.sim.invariants.linearizable import NEVER, ObservedOperation, Verdict, check
-from tests.cluster.harness.cluster import Cluster, until
+from tests.cluster.harness.cluster import Cluster, pause, until
 from tests.cluster.harness.raw_clerk import RawClerk
 
 TIMEOUT_S = 30.0
 """Long enough that most calls have a known outcome even on a busy machine."""
+
+PIPELINE_INTERVAL_S = 0.02
 
 ACKNOWLEDGED, REFUSED, UNKNOWN = "acknowledged", "refused", "unknown"
 
@@ -206,7 +208,8 @@ def append_to_own_key(client: Client, number: int, rng: Random) -> None:
 
 
 def append_in_pipelines(client: Client, number: int, _: Random) -> None:
-    """Pipeline fifty appends to a new key."""
+    """Pipeline fifty appends to a new key, at a rate that leaves CPU time for restarting nodes."""
+    pause(PIPELINE_INTERVAL_S)
     key = b"own/%d/%d" % (number, len(client.attempts))
     client.append_together(key, [b"%d;" % step for step in range(100, 150)])
 

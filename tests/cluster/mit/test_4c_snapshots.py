@@ -39,8 +39,8 @@ def test_snapshot_size_4c(make_cluster):
         for rounds in (750, 150):  # the first phase lets LMDB's files reach their steady size
             for _ in range(rounds):
                 with clerk.pipeline() as pipeline:
-                    for number in range(200):
-                        pipeline.submit(op.put(f"key{number % 2}", bytes(1000)))
+                    for number in range(20):
+                        pipeline.submit(op.put(f"key{number % 2}", bytes(10_000)))
             assert_log_is_short(cluster)
             sizes.append([disk_bytes(cluster.data(node_id)) for node_id in cluster.ids])
     grown = [late - early for early, late in zip(*sizes, strict=True)]

@@ -50,6 +50,18 @@ from kvorum.messages.errors import ErrorCode
 from tests.kv.client.simulation import Simulation, check
 
 
+def heal_and_settle(simulation):
+    """Run without faults until all calls complete, and then long enough for a late duplicate."""
+    simulation.heal()
+    quiet_steps = 0
+    for _ in range(2_500):
+        simulation.group.commit(100)
+        simulation.step()
+        quiet_steps += len(simulation.outcomes) == len(simulation.tokens)
+        if quiet_steps == 300:
+            break
+
+
 @pytest.mark.parametrize("seed", range(60))
 def test_no_outcome_is_wrong_under_random_faults(seed):
     """An acknowledged write ran exactly once and in order; a failed write never ran."""
@@ -63,10 +75,7 @@ def test_no_outcome_is_wrong_under_random_faults(seed):
                 if simulation.random.random() < 0.1:
                     simulation.read(clerk, simulation.random.choice((0.1, 1.0, 10.0)))
         simulation.step()
-    simulation.heal()
-    for _ in range(2_500):
-        simulation.group.commit(100)
-        simulation.step()
+    heal_and_settle(simulation)
 
     for router in simulation.clerks:
         simulation.record(router.close())
@@ -85,10 +94,7 @@ def test_every_call_completes_once_the_faults_stop(seed, result_bytes_max, monke
             simulation.write(0, 1_000.0)
             simulation.read(1, 1_000.0)
         simulation.step()
-    simulation.heal()
-    for _ in range(2_500):
-        simulation.group.commit(100)
-        simulation.step()
+    heal_and_settle(simulation)
 
     assert set(simulation.outcomes) == set(simulation.tokens)
     check(simulation)

@@ -36,6 +36,7 @@ MVCC_PATH = str(Path(STORAGE_PATH) / "mvcc")  # it never commits, so its lines a
 DIED = 9
 LINES_MAX = 5_000
 REPEATS_MAX = 2
+RESERVE_BYTES = 262_144  # preallocating the default would take most of the run time
 
 Tracer = Callable[[FrameType, str, object], "Tracer | None"]
 
@@ -115,7 +116,7 @@ def tracer(line: int) -> Tracer:
 
 def open_stores(directory: Path) -> Node:
     opened = open_node(directory / "node", IDENTITY)
-    return Node(opened, LogStore(opened.log), StateStore(opened.state))
+    return Node(opened, LogStore(opened.log), StateStore(opened.state, RESERVE_BYTES))
 
 
 def create(directory: Path) -> None:
@@ -139,7 +140,7 @@ def write_old(directory: Path) -> None:
     fill(node.state, 20, OLD, b"20")
     node.close()
     source = open_node(directory / "source", IDENTITY)
-    fill(StateStore(source.state), 50, NEW, b"50")
+    fill(StateStore(source.state, RESERVE_BYTES), 50, NEW, b"50")
     source.close()
 
 
@@ -190,7 +191,7 @@ def install_snapshot(directory: Path) -> None:
 
 def receive_snapshot(directory: Path, state: StateStore) -> None:
     source = open_node(directory / "source", IDENTITY)
-    reader = SnapshotReader(StateStore(source.state), block_bytes=2_000)
+    reader = SnapshotReader(StateStore(source.state, RESERVE_BYTES), block_bytes=2_000)
     writer = SnapshotWriter(state, reader.snapshot)
     offset, done = 0, False
     while not done:
