@@ -24,7 +24,7 @@ raft:  # elections and leadership; § refers to the Raft paper
 
 replication:  # flow control, log compaction and snapshots
   majority_first: true             # send entries to a quorum now, to others with the next heartbeat
-  append_bytes_max: 1048576        # largest AppendEntries; delays a heartbeat 10 ms at 1 Gbit/s
+  append_bytes_max: 1048576        # largest AppendEntries, unless a single entry is larger
   inflight_messages_max: 64        # unacknowledged AppendEntries per follower
   inflight_bytes_max: 8388608      # their total size; limits the memory used for a stalled follower
   unapplied_bytes_max: 67108864    # reject writes while this much of the log is unapplied

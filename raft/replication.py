@@ -11,6 +11,9 @@ from .roles import reset_to_follower
 from .state.progress import REPLICATE, Progress, ProgressState
 from .state.record import LEADER, Raft, RoleChangeCause, RoleChangeReason, header, send
 
+PROBE_BYTES_MAX = 1_048_576
+"""A larger append is not used as a probe, because a probe is repeated at every heartbeat."""
+
 
 class LogRegressionError(Exception):
     """The log is missing entries that this server has acknowledged.
@@ -51,10 +54,13 @@ def _send_to(raft: Raft, server: int, progress: Progress) -> None:
     ):
         last = min(raft.log.last_index, progress.next_index + ENTRIES_MAX - 1)
         last = raft.log.last_within(progress.next_index, last, config.append_bytes_max)
+        is_probe = progress.state is not REPLICATE
+        if is_probe and raft.log.bytes_between(progress.next_index - 1, last) > PROBE_BYTES_MAX:
+            break
         _send_append(raft, server, progress, last)
     if progress.probe_due and progress.state is not ProgressState.SNAPSHOT:
-        # Either there are no new entries, or the in-flight window is full and its appends may have
-        # been lost. The reply to an empty append reveals where the follower's log ends.
+        # No entries could be sent, and earlier appends may have been lost. The reply to an empty
+        # append reveals where the follower's log ends.
         _send_append(raft, server, progress, progress.next_index - 1)
 
 

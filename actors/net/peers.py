@@ -21,7 +21,14 @@ from ...messages.envelope import (
 )
 from ...messages.hello import MemberStage, PeerHello, incarnation_of, node_of, server_of
 from ...messages.meta import ENDPOINT
-from ...messages.peer import NOBODY, InstallSnapshot, PeerAddress, PeerMessage, StateChunk
+from ...messages.peer import (
+    NOBODY,
+    AppendEntries,
+    InstallSnapshot,
+    PeerAddress,
+    PeerMessage,
+    StateChunk,
+)
 from ...raftstore.bootstrap import Bootstrap
 from ..loop import send
 from .keys import ClusterKey, CurveKeys, peer_port_keys
@@ -30,6 +37,9 @@ from .sockets import PEER_DOMAIN, Context, Socket, tcp_dealer
 
 RECEIVED_BYTES_MAX = 4_096
 """The message size limit of an outgoing connection, which only ever receives the ZMTP handshake."""
+
+BULK_MESSAGES = frozenset({AppendEntries, InstallSnapshot, StateChunk})
+"""These use a second connection, so that heartbeats and votes never queue behind data."""
 
 
 class PeerTransport:
@@ -73,8 +83,7 @@ class PeerTransport:
         )
         self._endpoints: dict[int, str] = {}
         self._connections: dict[int, Socket] = {}
-        # Snapshot chunks use separate connections, so that heartbeats never queue behind them.
-        self._snapshot_connections: dict[int, Socket] = {}
+        self._bulk_connections: dict[int, Socket] = {}
         self._seeds = dict(endpoints)
         self.set_endpoints({})
 
@@ -86,7 +95,7 @@ class PeerTransport:
         """
         desired = {**self._seeds, **endpoints}
         desired.pop(self._node, None)
-        for connections in (self._connections, self._snapshot_connections):
+        for connections in (self._connections, self._bulk_connections):
             for peer, _ in self._endpoints.items() - desired.items():
                 connections.pop(peer).close()
             for peer, endpoint in desired.items() - self._endpoints.items():
@@ -123,7 +132,7 @@ class PeerTransport:
             return [], NOBODY
 
     def send(self, messages: Iterable[PeerMessage]) -> set[int]:
-        """Send Raft messages in order, and return the IDs of servers whose send queue was full.
+        """Send Raft messages, and return the IDs of servers whose send queue was full.
 
         Messages to a server with no known address are dropped, and its ID is not returned.
         """
@@ -131,11 +140,11 @@ class PeerTransport:
             return set()
         by_connection: dict[tuple[bool, int], list[PeerMessage]] = {}
         for message in messages:
-            is_chunk = type(message) is InstallSnapshot or type(message) is StateChunk
-            by_connection.setdefault((is_chunk, message.target), []).append(message)
+            is_bulk = type(message) in BULK_MESSAGES
+            by_connection.setdefault((is_bulk, message.target), []).append(message)
         lost = set()
-        for (is_chunk, peer), batch in by_connection.items():
-            connections = self._snapshot_connections if is_chunk else self._connections
+        for (is_bulk, peer), batch in by_connection.items():
+            connections = self._bulk_connections if is_bulk else self._connections
             connection = connections.get(node_of(peer))
             incarnation = incarnation_of(peer, self._state.initial_members)
             if connection is None or incarnation is None:
@@ -211,5 +220,5 @@ class PeerTransport:
     def close(self) -> None:
         """Close the port and all connections."""
         self.listener.close()
-        for socket in [*self._connections.values(), *self._snapshot_connections.values()]:
+        for socket in [*self._connections.values(), *self._bulk_connections.values()]:
             socket.close()

@@ -10,6 +10,7 @@ from types import ModuleType
 
 from ...kv.commands import scan, transaction, watch
 from ...kv.state import leases, machine
+from ...raft import replication
 
 TINY_LIMITS: dict[ModuleType, dict[str, int]] = {
     transaction: {"RESULT_BYTES_MAX": 150, "SMALL_RESULT_BYTES": 8},
@@ -17,6 +18,7 @@ TINY_LIMITS: dict[ModuleType, dict[str, int]] = {
     watch: {"PAGE_EVENTS": 1},
     machine: {"SESSION_STEPS_MAX": 3, "ENTRY_STEPS_MAX": 5},
     leases: {"UNSAVED_RENEWALS_MAX": 0},
+    replication: {"PROBE_BYTES_MAX": 100},
 }
 
 

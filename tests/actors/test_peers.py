@@ -11,16 +11,16 @@ from kvorum.actors.net.keys import make_key, peer_port_keys
 from kvorum.actors.net.peers import PeerTransport
 from kvorum.messages.envelope import pack_hello, pack_messages, unpack_envelope, unpack_messages
 from kvorum.messages.hello import NODE_IDS, MemberStage, MemberState, PeerHello
-from kvorum.messages.peer import Heartbeat, InstallSnapshot, Membership, PeerMessage
+from kvorum.messages.peer import AppendEntries, Heartbeat, InstallSnapshot, Membership, PeerMessage
 from kvorum.raftstore.bootstrap import Bootstrap
 
 CHUNK = InstallSnapshot(0, 1, 2, 3, 9, 2, Membership((1, 2)), 0, b"chunk", done=True)
+APPEND = AppendEntries(0, 1, 2, 3, 0, 0, 0, ())
 HEARTBEAT = Heartbeat(0, 1, 2, 3, 4, 5)
 DEADLINE_S = 30.0
 
 
-def test_snapshot_chunks_use_a_separate_connection(tmp_path):
-    """A heartbeat must not queue behind chunks."""
+def test_heartbeats_do_not_share_a_connection_with_entries_or_snapshot_chunks(tmp_path):
     key = make_key(tmp_path)
     keys = peer_port_keys(key)
     bootstrap = Bootstrap(
@@ -37,13 +37,13 @@ def test_snapshot_chunks_use_a_separate_connection(tmp_path):
         connections: dict[bytes, list[PeerMessage]] = {}
         deadline = time.monotonic() + DEADLINE_S
         while len(connections) < 2 and time.monotonic() < deadline:
-            transport.send([CHUNK, HEARTBEAT])  # lost until both connections are open
+            transport.send([CHUNK, APPEND, HEARTBEAT])  # lost until both connections are open
             while other.poll(10):
                 connection, frame = other.recv_multipart()
                 connections[connection] = unpack_messages(unpack_envelope(frame))
         transport.close()
 
-    assert sorted(connections.values()) == [[HEARTBEAT], [CHUNK]]
+    assert sorted(connections.values(), key=len) == [[HEARTBEAT], [CHUNK, APPEND]]
 
 
 @pytest.fixture

@@ -18,9 +18,7 @@ KEY = b"k" * KEY_BYTES_LIMIT
 
 @pytest.mark.parametrize("size", [5 * 2**20, VALUE_BYTES_LIMIT])
 def test_the_largest_value_is_replicated_watched_and_backed_up(make_cluster, tmp_path, size):
-    settings = {"value_bytes_max": size, "disk_stall_ms": 10_000}
-    # Heartbeats wait behind an entry, so the election timeout must exceed its transfer time.
-    settings |= {"election_timeout_ms_min": size // 2**13, "election_timeout_ms_max": size // 2**12}
+    settings = {"value_bytes_max": size}
     cluster = make_cluster(
         3, log_trailing_entries=0, log_behind_bytes_max=2**20, flush_ms=200, **settings
     )

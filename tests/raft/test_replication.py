@@ -13,6 +13,7 @@ from kvorum.messages.peer import (
     InstallSnapshot,
 )
 from kvorum.raft import core
+from kvorum.raft.replication import PROBE_BYTES_MAX
 from kvorum.raft.state.log import ENTRY_OVERHEAD_BYTES
 from kvorum.raft.state.progress import ProgressState
 from kvorum.raft.state.record import RaftConfig
@@ -294,6 +295,18 @@ def test_lost_probe_is_repeated_after_a_heartbeat():
     leader.receive(HeartbeatReply, 2, read_round=1)
 
     assert len(appends_to_s2(leader)) == 1
+
+
+def test_a_large_entry_is_sent_once_the_logs_match_and_not_with_every_probe():
+    leader = leader_acked_by(2, 3)
+    core.unreachable(leader.raft, 2)
+    core.propose(leader.raft, (bytes(PROBE_BYTES_MAX + 1),))
+    leader.receive(HeartbeatReply, 2, read_round=1)
+    assert set(appends_to_s2(leader)) == {(1, 0)}
+
+    leader.receive(AppendEntriesReply, 2, success=True, match_index=1)
+
+    assert appends_to_s2(leader)[-1] == (1, 1)
 
 
 def test_follower_that_conflicts_before_the_log_gets_a_snapshot():
