@@ -1,6 +1,5 @@
 """`kvorum etcd`: serve the etcd API, and import data from etcd."""
 
-import asyncio
 import gc
 import socket
 import time
@@ -97,7 +96,7 @@ def gateway(
     report(f"serving the etcd API at {url}", url=url)
     cluster = cluster_at(target.endpoints, url, target.encryption)
     drops = _drop_reporter(config, "etcd-gateway")
-    asyncio.run(serve(listener, cluster, target, tls, None, drops))
+    serve(listener, cluster, target, tls, None, drops)
 
 
 @etcd.command(hidden=True, examples=["kvorum etcd sidecar node1 3 4"])
@@ -118,7 +117,7 @@ def sidecar(selector: Selector, name: str, listener_fd: int, stop_fd: int) -> No
     tls = _tls(config.etcd.cert, config.etcd.key, config.etcd.client_ca)
     listener, stopping = socket.socket(fileno=listener_fd), socket.socket(fileno=stop_fd)
     target, drops = operator_target(config), _drop_reporter(config, name)
-    asyncio.run(serve(listener, cluster, target, tls, stopping, drops))
+    serve(listener, cluster, target, tls, stopping, drops)
 
 
 @etcd.command("import", examples=["kvorum etcd import 10.0.0.5:2379"])

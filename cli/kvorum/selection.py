@@ -114,7 +114,7 @@ def select_existing(selector: Selector) -> ClusterHandle:
 
 def require_etcd_extra() -> None:
     """Raise `ConfigError` unless the etcd gateway's dependencies are installed."""
-    if not all(map(find_spec, ("ngh2", "cryptography", "google", "google.protobuf"))):
+    if not all(map(find_spec, ("ngh2", "uvloop", "cryptography", "google", "google.protobuf"))):
         raise ConfigError("the etcd gateway is not installed: run `pip install 'kvorum[etcd]'`")
 
 

@@ -9,6 +9,8 @@ from pathlib import Path
 from ssl import SSLContext
 from typing import NamedTuple
 
+import uvloop
+
 from ...client import AsyncClerk, Encryption, Target, poll_once
 from ...config import NodeAddress
 from ..connections import ConnectionTracker, DropReporter, connection_limit
@@ -60,7 +62,7 @@ def cluster_at(endpoints: list[str], url: str, encryption: Encryption) -> Served
     return ServedCluster(tuple(nodes), lambda _: url, None)
 
 
-async def serve(
+def serve(
     listener: socket.socket,
     cluster: ServedCluster,
     operator: Target,
@@ -81,6 +83,17 @@ async def serve(
         stopping: A socket that becomes readable when the parent node exits.
         report: Called when a limit refuses or closes a connection.
     """
+    uvloop.run(_serve(listener, cluster, operator, tls, stopping, report))
+
+
+async def _serve(
+    listener: socket.socket,
+    cluster: ServedCluster,
+    operator: Target,
+    tls: SSLContext | None,
+    stopping: socket.socket | None,
+    report: DropReporter | None,
+) -> None:
     stopped, loop = asyncio.Event(), asyncio.get_running_loop()
 
     def stop() -> None:

@@ -70,7 +70,7 @@ DISTRIBUTIONS = {
     "zmq": "pyzmq",
 }
 
-ETCD_EXTRA = {"cryptography", "ngh2", "protobuf"}
+ETCD_EXTRA = {"cryptography", "ngh2", "protobuf", "uvloop"}
 
 
 class Import(NamedTuple):
