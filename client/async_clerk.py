@@ -1104,7 +1104,7 @@ class AsyncClerk(hints.ClerkHints, Generic[V]):
         A proxy calls this repeatedly while it knows that the cluster is applying a large write.
         """
         if router := self._transport.router:
-            router.session().extend_timeouts(time.monotonic() + self._transport.timeout)
+            router.extend_timeouts(time.monotonic() + self._transport.timeout)
 
     async def aclose(self) -> None:
         """Close the connections, like `close`."""

@@ -110,7 +110,7 @@ class RenewalSchedule:
         """Return the leases to renew now, and the request that renews them."""
         leases = [lease for lease, at in self._renew_at.items() if at <= now][:RENEWAL_BATCH_MAX]
         timeout = min((lease.ttl for lease in leases), default=0.0) / RENEWALS_PER_TTL
-        return leases, op.keep_alive(*leases, timeout=timeout)
+        return leases, op.unordered(op.keep_alive(*leases, timeout=timeout))
 
     def on_renewed(
         self, leases: Sequence[BaseLease], alive: Sequence[bool], requested_at: float

@@ -160,7 +160,8 @@ class AsyncRunner:
         if isinstance(request, NodeRequest):
             self.router.request((future, request), request, deadline)
         elif request.consistency is None:
-            self.router.write((future, request), encode(request.command), deadline)
+            write = self.router.write_unordered if request.is_unordered else self.router.write
+            write((future, request), encode(request.command), deadline)
         else:
             read = ReadCall((future, request), encode(request.command), deadline)
             self.router.read(request.consistency, read)

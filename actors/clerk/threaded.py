@@ -259,7 +259,8 @@ class Runner:
         if isinstance(request, NodeRequest):
             self._enqueue(call, self.router.request, (call, request, deadline))
         elif request.consistency is None:
-            self._enqueue(call, self.router.write, (call, encode(request.command), deadline))
+            write = self.router.write_unordered if request.is_unordered else self.router.write
+            self._enqueue(call, write, (call, encode(request.command), deadline))
         else:
             read = ReadCall(call, encode(request.command), deadline)
             self._enqueue(call, self.router.read, (request.consistency, read))

@@ -232,6 +232,7 @@ class Request(NamedTuple, Generic[T]):
     recode: Callable[[Codec[Any]], Command] | None = None  # rebuilds `command` under a codec
     codec: Codec[Any] = BYTES
     wants_revision: bool = False
+    is_unordered: bool = False  # see `unordered`
 
     def returns(self, raw: Any, revision: int = 0) -> Any:  # noqa: ANN401 - a T
         """Convert the raw result from the server into the value that the caller receives."""
@@ -994,7 +995,18 @@ def alarms(
 
 def with_revision(request: Request[T]) -> Request[WithRevision[T]]:
     """Make a request also return the store's revision, for example to start a watch from it."""
-    return request._replace(wants_revision=True)  # type: ignore[return-value]
+    command, timeout, consistency, parse, recode, codec, _, is_unordered = request
+    fields = command, timeout, consistency, parse, recode, codec, True, is_unordered
+    return tuple.__new__(Request, fields)  # five times as fast as `_replace`
+
+
+def unordered(write: Request[T]) -> Request[T]:
+    """Let a write overtake the client's earlier writes if one of those may take long.
+
+    A client's writes are normally applied in the order of submission. A lease renewal must not wait
+    for several large range deletes, or the lease could expire.
+    """
+    return write._replace(is_unordered=True)
 
 
 def previous(write: Request[Any]) -> Request[Item[Any] | None]:
@@ -1035,8 +1047,8 @@ def bind(request: Request[T], space: bytes, codec: Codec[Any]) -> Request[T]:
         command = _set_space(command, space)
     if command is request.command and codec is request.codec:
         return request
-    _, timeout, consistency, parse, _, _, wants_revision = request
-    return Request(command, timeout, consistency, parse, None, codec, wants_revision)
+    _, timeout, consistency, parse, _, _, wants_revision, is_unordered = request
+    return Request(command, timeout, consistency, parse, None, codec, wants_revision, is_unordered)
 
 
 def check_request(request: object) -> None:

@@ -63,6 +63,7 @@ class Router:
         )
         self._has_unsent_follow_ups = False
         self._sessions: dict[int, Session] = {}  # by region
+        self._bypass_sessions: dict[int, Session] = {}  # by region, for `write_unordered`
         self._id_ranges: list[Session] = []
         if self._initial_endpoints:
             self.session(SYSTEM_REGION)
@@ -72,12 +73,7 @@ class Router:
         """Return a region's session, creating it on first use."""
         session = self._sessions.get(region)
         if session is None:
-            id_base = len(self._id_ranges) << ID_BITS
-            session = Session(
-                region, self.endpoints, self._shared, self._random, self._now, id_base
-            )
-            self._sessions[region] = session
-            self._id_ranges.append(session)
+            session = self._sessions[region] = self._new_session(region)
         return session
 
     @property
@@ -96,7 +92,8 @@ class Router:
     @property
     def revision(self) -> int:
         """The highest revision that this client has seen from the cluster's main Raft group."""
-        return self.session().revision
+        bypass = self._bypass_sessions.get(SYSTEM_REGION)
+        return max(self.session().revision, bypass.revision if bypass else 0)
 
     @property
     def secret(self) -> bytes:
@@ -116,6 +113,22 @@ class Router:
     ) -> None:
         """Submit a write. A region applies writes in the order of submission."""
         session = self._sessions.get(region) or self.session(region)
+        self._write(session, token, operation, deadline, region)
+
+    def write_unordered(
+        self, token: Token, operation: Operation, deadline: float, region: int = SYSTEM_REGION
+    ) -> None:
+        """Submit a write that uses a second session if it would have to wait for a long command."""
+        session = self.session(region)
+        if session.has_heavy_write:
+            if region not in self._bypass_sessions:
+                self._bypass_sessions[region] = self._new_session(region)
+            session = self._bypass_sessions[region]
+        self._write(session, token, operation, deadline, region)
+
+    def _write(
+        self, session: Session, token: Token, operation: Operation, deadline: float, region: int
+    ) -> None:
         if failure := _validate(self._write_validator, operation):
             self._completed.append((token, failure))
             return
@@ -143,6 +156,11 @@ class Router:
     def request(self, token: Token, request: NodeRequest[Any], deadline: float) -> None:
         """Submit a request for one specific node."""
         self._node_calls.submit(token, request, deadline)
+
+    def extend_timeouts(self, until: float) -> None:
+        """Let no read or write time out before the time `until`."""
+        for session in self._id_ranges:
+            session.extend_timeouts(until)
 
     def forget_node(self, endpoint: str) -> None:
         """Fail the pending per-node requests for one endpoint."""
@@ -252,6 +270,12 @@ class Router:
         for session in self._id_ranges:
             session.fail_all(ErrorCode.CLOSED)
         return completed + self.take_completed()
+
+    def _new_session(self, region: int) -> Session:
+        id_base = len(self._id_ranges) << ID_BITS
+        session = Session(region, self.endpoints, self._shared, self._random, self._now, id_base)
+        self._id_ranges.append(session)
+        return session
 
     def _on_write_reply(
         self, endpoint: str, reply: WriteResponse | ErrorResponse, now: float

@@ -593,6 +593,11 @@ class Session:
         return self._writes.pending > 0 or self._reads.pending > 0 or self._watches.pending > 0
 
     @property
+    def has_heavy_write(self) -> bool:
+        """Whether a write that may take long, such as a range delete, is queued."""
+        return self._writes.has_heavy
+
+    @property
     def endpoint(self) -> str:
         """The server that receives this session's requests."""
         return self._selector.endpoint

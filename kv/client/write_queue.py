@@ -99,6 +99,12 @@ class WriteQueue:
         self._transmissions: deque[Transmission] = deque()
         self._forgotten = 0  # the highest sequence number of a forgotten transmission
         self._servers_keep_results = False
+        self._heavy = 0  # the number of queued writes whose cost is HEAVY
+
+    @property
+    def has_heavy(self) -> bool:
+        """Whether a write that may take long, such as a range delete, is queued."""
+        return self._heavy > 0
 
     @property
     def has_unacknowledged(self) -> bool:
@@ -123,6 +129,8 @@ class WriteQueue:
             return False
         cost = _FIXED_COSTS.get(operation[0]) or cost_of(operation)
         self._calls.append(QueuedWrite(token, operation, deadline, size, cost))
+        if cost is _HEAVY:
+            self._heavy += 1
         self._bytes += size
         self.pending += 1
         if deadline < self.due:
@@ -186,6 +194,8 @@ class WriteQueue:
         for outcome in outcomes:
             call = popleft()
             size += call.size
+            if call.cost is _HEAVY:
+                self._heavy -= 1
             if call.token is not None:
                 completed.append((call.token, outcome))
         self._first += count
@@ -313,6 +323,7 @@ class WriteQueue:
         unsent = islice(self._calls, self._ever_sent, None)
         self._calls = deque(sent + [call for call in unsent if call.token is not None])
         self._bytes = sum(call.size for call in self._calls)
+        self._heavy = sum(call.cost is _HEAVY for call in self._calls)
 
 
 def _outcomes(executed: Sequence[BatchResult], first: int, last: int) -> list[Outcome]:

@@ -15,6 +15,13 @@ limits measured in megabytes, so a message per entry would be wasted."""
 OPERATION_STEPS = 3
 """The cost of applying a plain put, in steps. One step is the cost of visiting one key."""
 
+GRACE_DELAYS = 3
+"""How many long commands can delay one lease renewal.
+
+A client that has to open a session first waits until that request is logged, until it gets the
+response, and until the renewal is logged.
+"""
+
 GRACE_MS_MIN = 1_000
 """After a leader has delayed writes, it postpones lease expiry for at least this long."""
 
@@ -115,10 +122,9 @@ class Applier:
 class LeaseGrace:
     """Decides how long a leader postpones the expiry of leases after it has delayed writes.
 
-    A long command or a flush delays all writes, including lease renewals. A client can be delayed
-    twice between two renewals: before its renewal is logged, and before it gets the response. The
-    grace period is therefore twice the longest recent delay. Grace periods do not accumulate, so
-    the leases of dead clients expire even if long commands keep coming.
+    A long command or a flush delays all writes, including lease renewals. The grace period is
+    GRACE_DELAYS times the longest recent delay. Grace periods do not accumulate, so the leases of
+    dead clients expire even if long commands keep coming.
 
     Attributes:
         ms: The current grace period.
@@ -133,7 +139,7 @@ class LeaseGrace:
     def update(self, now_ms: int, *, is_blocked: bool) -> None:
         """Update the grace period, given whether writes are currently blocked."""
         if self._was_blocked and not is_blocked and self._unblocked_at_ms is not None:
-            grace_ms = 2 * (now_ms - self._unblocked_at_ms)
+            grace_ms = GRACE_DELAYS * (now_ms - self._unblocked_at_ms)
             # A shorter delay must not shorten the period that a longer one is still owed.
             if grace_ms >= self.ms or now_ms >= self._until_ms:
                 self.ms, self._until_ms = grace_ms, now_ms + max(GRACE_MS_MIN, grace_ms)

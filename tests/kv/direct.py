@@ -71,7 +71,9 @@ class DirectCluster:
         if client not in self.routers:
             self.routers[client] = Router([SERVER], Random(client), self.node.now_ms / 1000)
         call, operation = Call(request), encode_command(request.command)
-        if request.consistency is None:
+        if request.is_unordered:
+            self.routers[client].write_unordered(call, operation, NEVER)
+        elif request.consistency is None:
             self.routers[client].write(call, operation, NEVER)
         else:
             call.read = ReadCall(call, operation, NEVER)

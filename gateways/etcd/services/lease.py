@@ -106,7 +106,8 @@ class LeaseService:
         """
         try:
             async for request in requests:
-                result = self._callers.clerk.submit(op.with_revision(op.renew(max(0, request.ID))))
+                renewal = op.unordered(op.renew(max(0, request.ID)))
+                result = self._callers.clerk.submit(op.with_revision(renewal))
                 try:
                     await renewals.put((request.ID, result))
                 except asyncio.CancelledError:

@@ -780,7 +780,7 @@ def test_extended_timeouts_keep_pending_calls_alive_until_the_given_time():
     client = Harness()
     client.put("write")
     client.get("read")
-    client.router.session().extend_timeouts(20.0)
+    client.router.extend_timeouts(20.0)
     client.turn(19.0)
     assert client.completed == []
     assert client.now < client.router.due(client.now) <= 20.0

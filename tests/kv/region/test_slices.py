@@ -296,6 +296,22 @@ def test_under_continuous_long_commands_only_dead_clients_lose_their_leases(
     assert cluster.node.machine.leases.get(dead) is None
 
 
+@pytest.mark.parametrize("is_unordered", [True, False])
+def test_an_unordered_renewal_overtakes_the_long_commands_of_its_own_client(
+    monkeypatch, is_unordered
+):
+    monkeypatch.setattr(machine, "SESSION_STEPS_MAX", 30)  # so that each entry runs one of them
+    cluster = DirectCluster()
+    renewal = op.keep_alive(cluster.call(op.grant(TTL_S)))
+    cluster.turn_ms = 50
+    long = [cluster.submit(op.txn(then=[SLOW, op.delete_prefix("s")])) for _ in range(8)]
+
+    (is_alive,) = cluster.call(op.unordered(renewal) if is_unordered else renewal)
+
+    assert is_alive is is_unordered
+    assert (long[-1].outcome is None) is is_unordered
+
+
 def test_leases_expire_on_time_again_after_the_grace_period(cluster):
     cluster.turn_ms = 50
     cluster.call(SLOW)
