@@ -62,11 +62,11 @@ REQUEST_HEADER_BYTES = 1_024
 REPLY_BYTES_MAX = 2 * VALUE_BYTES_LIMIT + 8 * 1024 * 1024
 """The size limit for a response. A watch event can carry both a new and a previous value."""
 
-OPERATIONS_MAX = 4_096
-"""The most operations in one request."""
+OPERATIONS_MAX = 256
+"""The most operations in one request. A request is the unit in which clients take turns."""
 
-READS_MAX = 256
-"""The most operations in one read request. A server executes a request without interruption."""
+ARRAY_LENGTH_MAX = 4_096
+"""The most elements of any array in a request."""
 
 TEXT_BYTES_MAX = 1_024
 
@@ -113,10 +113,12 @@ def encode(message: ClientRequest | ClientReply) -> bytes:
 
 def decode_request(frame: bytes) -> ClientRequest:
     """Decode a client's request, or raise CodecError if it is malformed."""
-    array = _unpack(frame, REQUEST_BYTES_MAX, OPERATIONS_MAX)
+    array = _unpack(frame, REQUEST_BYTES_MAX, ARRAY_LENGTH_MAX)
     if array[0] >= _FIRST_REPLY_TAG:
         raise CodecError("expected a request, got a response")
     request: ClientRequest = _read_message(array)
+    if len(getattr(request, "operations", ())) > OPERATIONS_MAX:
+        raise CodecError(f"a request holds at most {OPERATIONS_MAX} operations")
     return request
 
 

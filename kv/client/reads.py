@@ -10,7 +10,7 @@ from itertools import islice
 from typing import Any
 
 from ...messages.client import STALE, WAIT, Operation, ReadRequest, ReadResponse
-from ...messages.client_codec import READS_MAX
+from ...messages.client_codec import OPERATIONS_MAX
 from ...messages.errors import ErrorCode
 from ...messages.peer import SYSTEM_REGION
 from ..commands import COMMANDS, OPCODES, Cost
@@ -143,7 +143,7 @@ class ReadQueue:
         requests = self._waiting_read_requests(first_id, lost_at)
         for consistency, unsent in self._unsent.items():
             while unsent and self.in_flight < calls_max:
-                calls = _next_batch(unsent[: min(calls_max - self.in_flight, READS_MAX)])
+                calls = _next_batch(unsent[: min(calls_max - self.in_flight, OPERATIONS_MAX)])
                 del unsent[: len(calls)]
                 request_id = first_id + len(requests)
                 self._sent[request_id] = SentRequest(consistency, calls)

@@ -12,6 +12,7 @@ user if authentication is enabled, and otherwise a connection.
 from collections import Counter
 from collections.abc import Collection, Iterator
 from heapq import heappop, heappush
+from math import inf
 from typing import Generic, NamedTuple, TypeVar
 
 from ...messages.payload import PAYLOAD_BYTES_MAX, REQUESTS_MAX, LogRequest
@@ -28,6 +29,15 @@ BATCH_COST_MAX = 1024 * 1024
 A whole batch is handled in one event loop iteration. Batches of 64 MiB kept leaders from sending
 heartbeats for longer than an election timeout.
 """
+
+SHARED_COST_MAX = BATCH_COST_MAX // 8
+"""While clients compete, each one with pending writes adds only this much to the batch limit.
+
+A write waits for the batch in flight, so one client's large batches would delay all the others.
+"""
+
+SMALL_COST_MAX = 8_192
+"""While clients compete, requests up to this cost may go ahead in a batch of their own."""
 
 OPERATION_COST = 512
 """The fixed cost of an operation, in bytes of value. About 1,600 small writes fill a batch."""
@@ -94,6 +104,7 @@ class Proposals:
         self._delay = BatchDelay()
         self._answered: set[bytes] = set()  # the clients of batches committed since the last one
         self._proposed_at_ms = 0
+        self._small_went_ahead = False
 
     @property
     def queued(self) -> int:
@@ -143,12 +154,12 @@ class Proposals:
             self.is_delayed = self._delay.should_wait(self._bytes, now_ms)
         return not self.is_delayed
 
-    def take_batches(self, now_ms: int) -> Iterator[Batch]:
+    def take_batches(self, now_ms: int, *, is_shared: bool = False) -> Iterator[Batch]:
         """Dequeue the requests that should be proposed now, and yield them in batches.
 
-        Each batch becomes one log entry.
+        Each batch becomes one log entry. `is_shared` says whether clients compete for the region.
         """
-        requests = self._dequeue()
+        requests = self._dequeue(is_shared=is_shared)
         if requests:
             self._proposed_at_ms = now_ms
             self._answered.clear()  # these clients had their chance to join
@@ -208,14 +219,20 @@ class Proposals:
         self._appended.clear()
         return self._release(tuple(pending for group in groups for pending in group))
 
-    def _dequeue(self) -> Batch:
+    def _dequeue(self, *, is_shared: bool) -> Batch:
         new, self._new = self._new, []
-        if self._cost <= BATCH_COST_MAX and not self._overflow:
+        cost_max = BATCH_COST_MAX
+        if is_shared:
+            cost_max = min(cost_max, SHARED_COST_MAX * len(self._count_by_client))
+        if self._cost <= cost_max and not self._overflow:
             return new
         for pending, request in new:
             self._overflow.add(pending.account or pending.client, pending.cost, (pending, request))
-        cost_in_flight = self._cost - self._overflow.cost
-        return self._overflow.take(BATCH_COST_MAX - cost_in_flight)
+        cost_max -= self._cost - self._overflow.cost  # the cost in flight
+        may_go_ahead = is_shared and not self._small_went_ahead  # or large requests could starve
+        small = self._overflow.take(cost_max, SMALL_COST_MAX) if may_go_ahead else []
+        self._small_went_ahead = bool(small)
+        return small or self._overflow.take(cost_max)
 
     def _release(self, requests: tuple[Pending, ...]) -> tuple[Pending, ...]:
         released_bytes = 0
@@ -259,13 +276,14 @@ class FairQueue(Generic[T]):
         self._last_rank[client] = rank
         heappush(self._heap, (rank, self._arrivals, cost, item))
 
-    def take(self, cost_max: int) -> list[T]:
+    def take(self, cost_max: int, item_cost_max: float = inf) -> list[T]:
         """Dequeue items until their total cost reaches `cost_max`.
 
-        The last item may exceed the limit, so that large items do not starve.
+        The last item may exceed the limit, so that large items do not starve. Dequeuing also stops
+        before an item that costs more than `item_cost_max`.
         """
         items: list[T] = []
-        while self._heap and cost_max > 0:
+        while self._heap and cost_max > 0 and self._heap[0][2] <= item_cost_max:
             rank, _, cost, item = heappop(self._heap)
             self._current_rank = max(self._current_rank, rank - cost)
             self.cost -= cost

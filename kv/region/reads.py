@@ -18,6 +18,7 @@ from ..auth import Guard
 from ..commands import Cost, cost_of, decode
 from ..commands.command import Command, Rejected, Sliced, View, approximate_size
 from ..commands.watch import Changes
+from .contention import Contention
 from .host import Host
 from .proposals import BATCH_MS_MAX, FairQueue
 from .watches import WATCHES_PER_TURN, WaitingWatch, Watches
@@ -55,18 +56,10 @@ LARGE_BYTES = 65_536
 PART_BYTES_MAX = 2_097_152
 """Results are split over several messages of at most this size, unless one value is larger."""
 
-SHARED_MS, SHARED_SLICES = 1_000, 5
+SHARED_SLICES = 5
 """While clients compete, reads get only 1/SHARED_SLICES of their budget per event loop iteration.
 
-Clients compete for SHARED_MS after requests from two connections. Shorter iterations reduce
-latency, because every request needs several of them.
-"""
-
-REST_MS_MAX = 50
-"""The longest time for which postponed reads are held back after an expensive request.
-
-If one request uses up a whole event loop iteration, they are held back for as long as it took.
-Other clients' requests can finish quickly in the meantime.
+Shorter iterations reduce latency, because every request needs several of them.
 """
 
 LOOKUP_STEPS = 20
@@ -102,6 +95,7 @@ class Reads:
 
     def __init__(self, region: "Region", host: Host, startup_index: int) -> None:
         self.watches = Watches()
+        self.contention = Contention()
         self.operations_served = 0
         self._region = region
         self._host = host
@@ -110,9 +104,7 @@ class Reads:
         self._startup_index = startup_index
         self._leader_seen_ms = 0
         self._now_ms = 0
-        self._last_client = b""
-        self._shared_until_ms = self._rest_until_ms = 0
-        self._was_long_turn = False
+        self._resting_watcher: bytes | None = None  # the account whose polls used up a turn
         self._slice_steps = host.limits.slice_steps
         self._views: dict[bytes | None, View] = {}  # by user, shared by the reads of one turn
 
@@ -134,16 +126,9 @@ class Reads:
         """Whether some reads are ready but were deferred to the next event loop iteration."""
         return self.watches.has_due or self._queue.has_postponed or bool(self._paused)
 
-    def on_client_active(self, client: bytes) -> None:
-        """Record a connection's read or write, to tell whether clients compete for the node."""
-        if client != self._last_client:
-            if self._last_client:
-                self._shared_until_ms = self._now_ms + SHARED_MS
-            self._last_client = client
-
     def submit(self, client: bytes, request: ReadRequest) -> None:
         """Queue a validated request, or refuse it if the queue is full."""
-        self.on_client_active(client)
+        self.contention.on_request(client)
         if request.consistency == WAIT:
             self._submit_watch(client, request)
         elif not self._queue.has_capacity(client):
@@ -166,10 +151,9 @@ class Reads:
 
     def turn(self, now_ms: int) -> None:
         """Request a read index for the next batch, and serve the reads that are ready."""
-        if self._was_long_turn and now_ms < self._shared_until_ms:
-            self._rest_until_ms = now_ms + min(REST_MS_MAX, now_ms - self._now_ms)
-        self._now_ms, self._was_long_turn = now_ms, False
-        slices = SHARED_SLICES if now_ms < self._shared_until_ms else 1
+        self._now_ms, contention = now_ms, self.contention
+        contention.start_turn(now_ms)
+        slices = SHARED_SLICES if contention.is_shared else 1
         self._slice_steps = self._host.limits.slice_steps // slices or 1
         if self._paused:
             self._continue_paused()
@@ -177,12 +161,10 @@ class Reads:
             for context, lease in self._queue.start_batches(now_ms):
                 self._host.outbox.to_raft.append(ReadIndexRequest(self._region.id, context, lease))
             applied_index = self._region.machine.applied_index
-            self._was_long_turn = self._queue.serve(
-                applied_index,
-                self._serve,
-                self._slice_steps,
-                is_resting=now_ms < self._rest_until_ms,
-            )
+            if self._queue.serve(
+                applied_index, self._serve, self._slice_steps, is_resting=contention.is_resting
+            ):
+                contention.on_turn_used_up()
             self._views.clear()
         if self._region.is_leader or self._region.leader_endpoint:
             self._leader_seen_ms = now_ms
@@ -206,7 +188,7 @@ class Reads:
         if user != OPERATOR and self.watches.count_of(user) >= quota:
             self._respond(client, request.request_id, ((ErrorCode.WATCH_QUOTA_EXCEEDED, quota),), 0)
         elif self.watches.has_capacity(client):
-            self.watches.add(client, request, self._now_ms, user)
+            self.watches.add(client, request, self._now_ms, self._host.account_of(client), user)
         else:
             self._refuse(client, request.request_id, ErrorCode.OVERLOADED)
 
@@ -277,8 +259,14 @@ class Reads:
         machine = self._region.machine
         results: dict[tuple[Guard | None, Changes], tuple[Any, int]] = {}  # with their sizes
         steps = 0
+        resting = self._resting_watcher if self.contention.is_resting else None
         for _ in range(WATCHES_PER_TURN):
-            if steps > 4 * self._slice_steps or (watch := self.watches.pop_due()) is None:
+            if steps > self._slice_steps:
+                self._resting_watcher = self.watches.only_due_account
+                if self._resting_watcher is not None:
+                    self.contention.on_turn_used_up()
+                return
+            if (watch := self.watches.pop_due(skipped=resting)) is None:
                 return
             user = self._host.user_of(watch.client)
             cache_key = machine.auth.guard(user), watch.command
@@ -416,7 +404,7 @@ class ReadQueue:
         each connection counts as a user.
 
         Returns:
-            Whether a single request exceeded the work limit.
+            Whether one request exceeded the work limit, or only one user's reads are left over.
         """
         if not (self._indexed or self._stale or self._postponed_counts):
             return False
@@ -443,7 +431,7 @@ class ReadQueue:
             work = execute(client, request) + OPERATION_STEPS * len(request.operations)
             steps += work
         self._postpone(ready)
-        return work > steps_max
+        return work > steps_max or (steps >= steps_max and len(self._postponed_counts) == 1)
 
     def _postpone(self, reads: deque[WaitingRead]) -> None:
         while reads:

@@ -282,7 +282,7 @@ class Region:
         may_propose = may_propose and not self.applier.has_work
         self._lease_grace.update(now_ms, is_blocked=not may_propose)
         if proposals.is_batch_due(now_ms) and proposals.queued and may_propose:
-            for batch in proposals.take_batches(now_ms):
+            for batch in proposals.take_batches(now_ms, is_shared=self.reads.contention.is_shared):
                 self._propose(batch)
         elif may_propose and self._needs_empty_entry():
             self._propose([])

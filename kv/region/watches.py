@@ -47,6 +47,7 @@ class WaitingWatch:
     command: Changes  # its `after` advances past revisions that did not touch the range
     deadline_ms: int
     requested_after: int  # the revision that the client would resume from
+    account: bytes  # whose share of the node it uses
     user: bytes | None = None  # whose quota it counts against
 
     @property
@@ -58,18 +59,22 @@ class WaitingWatch:
 OrderedSet = dict[WaitingWatch, None]
 """A `set` would iterate in an order that depends on memory addresses, and break seed replay."""
 
+OrderedQueue = OrderedDict[WaitingWatch, None]
+"""An ordered set from which the oldest element can be removed in constant time."""
+
 
 class Watches:
     """The long-poll requests of a region's watches.
 
     A poll is either due or suspended. A due poll is queued to be checked for new events. A
-    suspended poll found no events, and waits for a watched key to change.
+    suspended poll found no events, and waits for a watched key to change. Accounts take turns with
+    their due polls, so that a client with thousands of watches does not delay the others.
     """
 
     def __init__(self) -> None:
         self._by_request: dict[tuple[bytes, int], WaitingWatch] = {}
-        self._due: OrderedDict[WaitingWatch, None] = OrderedDict()
-        self._suspended: OrderedDict[WaitingWatch, None] = OrderedDict()  # oldest first
+        self._due: OrderedDict[bytes, OrderedQueue] = OrderedDict()  # by account
+        self._suspended: OrderedQueue = OrderedDict()  # oldest first
         self._indexes: dict[bytes, RangeIndex] = {}  # of the suspended polls, by space
         self._count_by_client = Counter[bytes]()
         self._count_by_user = Counter[bytes | None]()
@@ -82,6 +87,11 @@ class Watches:
         """Whether any long poll is queued to be checked for new events."""
         return bool(self._due)
 
+    @property
+    def only_due_account(self) -> bytes | None:
+        """The account that all due polls belong to, or None if there are none or several."""
+        return next(iter(self._due)) if len(self._due) == 1 else None
+
     def has_capacity(self, client: bytes) -> bool:
         """Return whether this client may add another long poll."""
         return len(self) < WATCHES_MAX and self._count_by_client[client] < WATCHES_PER_CLIENT_MAX
@@ -91,7 +101,7 @@ class Watches:
         return self._count_by_user[user]
 
     def add(
-        self, client: bytes, request: ReadRequest, now_ms: int, user: bytes | None = None
+        self, client: bytes, request: ReadRequest, now_ms: int, account: bytes, user: bytes | None
     ) -> None:
         """Add a watch's long-poll request, replacing the client's earlier one with the same ID.
 
@@ -104,9 +114,11 @@ class Watches:
         assert isinstance(command, Changes)
         self.cancel(client, request.request_id)
         deadline_ms = now_ms + POLL_MS_MAX
-        watch = WaitingWatch(client, request.request_id, command, deadline_ms, command.after, user)
+        watch = WaitingWatch(
+            client, request.request_id, command, deadline_ms, command.after, account, user
+        )
         self._by_request[client, request.request_id] = watch
-        self._due[watch] = None
+        self._add_due(watch)
         self._count_by_client[client] += 1
         self._count_by_user[user] += 1
 
@@ -118,7 +130,8 @@ class Watches:
     def remove(self, watch: WaitingWatch) -> None:
         """Remove a watch's long-poll request."""
         del self._by_request[watch.client, watch.request_id]
-        self._due.pop(watch, None)
+        if watch in self._due.get(watch.account, ()):
+            _discard(self._due, watch.account, watch)
         if watch in self._suspended:
             del self._suspended[watch]
             self._unindex(watch)
@@ -127,12 +140,21 @@ class Watches:
         if not self._count_by_client[watch.client]:
             del self._count_by_client[watch.client]
 
-    def pop_due(self) -> WaitingWatch | None:
+    def pop_due(self, skipped: bytes | None = None) -> WaitingWatch | None:
         """Return the next long poll to check for new events, or None if no poll is queued.
 
-        The caller must then pass the poll to `suspend` or `remove`.
+        The polls of the account `skipped` stay queued. The caller must pass the returned poll to
+        `suspend` or `remove`.
         """
-        return self._due.popitem(last=False)[0] if self._due else None
+        for account, watches in self._due.items():
+            if account != skipped:
+                watch, _ = watches.popitem(last=False)
+                if watches:
+                    self._due.move_to_end(account)
+                else:
+                    del self._due[account]
+                return watch
+        return None
 
     def suspend(self, watch: WaitingWatch, revision: int) -> None:
         """Suspend a long poll that found no events up to `revision`, the current one.
@@ -166,7 +188,7 @@ class Watches:
 
         The polls that are queued to be checked for new events come first.
         """
-        return list(islice(chain(self._due, self._suspended), count))
+        return list(islice(chain(*self._due.values(), self._suspended), count))
 
     def top_ranges(self) -> tuple[WatchedRange, ...]:
         """Return the most watched ranges, based on a sample if there are very many watches."""
@@ -198,7 +220,12 @@ class Watches:
                 watch.command = watch.command._replace(after=examined)
             del self._suspended[watch]
             self._unindex(watch)
-            self._due[watch] = None
+            self._add_due(watch)
+
+    def _add_due(self, watch: WaitingWatch) -> None:
+        if watch.account not in self._due:
+            self._due[watch.account] = OrderedDict()
+        self._due[watch.account][watch] = None
 
     def _unindex(self, watch: WaitingWatch) -> None:
         index = self._indexes[watch.space]
@@ -252,7 +279,9 @@ class RangeIndex:
         return chain(*self._by_key.values(), *self._by_range.values())
 
 
-def _discard(groups: dict[T, OrderedSet], key: T, watch: WaitingWatch) -> None:
+def _discard(
+    groups: dict[T, OrderedSet] | dict[T, OrderedQueue], key: T, watch: WaitingWatch
+) -> None:
     del groups[key][watch]
     if not groups[key]:
         del groups[key]

@@ -13,7 +13,6 @@ from ...messages.client import (
     ReadRequest,
     WriteRequest,
 )
-from ...messages.client_codec import READS_MAX
 from ...messages.errors import ErrorCode
 from ...messages.payload import SessionOpen, SessionWrite
 from ...messages.peer import SYSTEM_REGION
@@ -117,7 +116,7 @@ class Admission:
         operations, validator = request.operations, self._read_validator
         if self._auth.is_enabled and self.user_of(client) is None:
             region.refuse(client, 0, request.request_id, ErrorCode.UNAUTHENTICATED)
-        elif len(operations) > READS_MAX or validator.first_too_large(operations) is not None:
+        elif validator.first_too_large(operations) is not None:
             region.refuse(client, 0, request.request_id, ErrorCode.TOO_LARGE)
         else:
             region.reads.submit(client, request)

@@ -9,7 +9,7 @@ from kvorum import Clerk, TooLarge
 from kvorum.cli.clerk import main as clerk_cli
 from kvorum.client import KEY_BYTES_LIMIT, VALUE_BYTES_LIMIT
 from tests.cluster.backup.test_backup import run as run_backup
-from tests.cluster.harness.cluster import until
+from tests.cluster.harness.cluster import SLOW_ELECTIONS, until
 
 pytestmark = pytest.mark.slow
 
@@ -18,7 +18,7 @@ KEY = b"k" * KEY_BYTES_LIMIT
 
 @pytest.mark.parametrize("size", [5 * 2**20, VALUE_BYTES_LIMIT])
 def test_the_largest_value_is_replicated_watched_and_backed_up(make_cluster, tmp_path, size):
-    settings = {"value_bytes_max": size}
+    settings = {"value_bytes_max": size} | (SLOW_ELECTIONS if size == VALUE_BYTES_LIMIT else {})
     cluster = make_cluster(
         3, log_trailing_entries=0, log_behind_bytes_max=2**20, flush_ms=200, **settings
     )

@@ -27,7 +27,7 @@ from kvorum.kv.commands.get import Get
 from kvorum.kv.commands.scan import SORT_OPTIONS, Scan
 from kvorum.kv.commands.watch import Changes
 from kvorum.messages.client import LINEARIZABLE, WAIT, ReadRequest, ReadResponse, WriteRequest
-from kvorum.messages.client_codec import OPERATIONS_MAX, READS_MAX, encode
+from kvorum.messages.client_codec import ARRAY_LENGTH_MAX, OPERATIONS_MAX, encode
 from tests.cluster.harness.flooder import encode_frame, flood_until
 from tests.cluster.harness.raw_clerk import RawClerk
 from tests.cluster.stress.witness import anonymous_bytes
@@ -62,7 +62,9 @@ def malformed() -> bytes:
 
 def disguised() -> bytes:
     """Return a write request that is well-formed, except for the fields of its operations."""
-    return encode_frame(encode(WriteRequest(1, 1, 1, ((1, [[]] * 1_000),) * 2_000)), is_last=True)
+    return encode_frame(
+        encode(WriteRequest(1, 1, 1, ((1, [[]] * 4_000),) * OPERATIONS_MAX)), is_last=True
+    )
 
 
 def tiny() -> bytes:
@@ -136,14 +138,14 @@ def watch(endpoint: str, seconds: float, done: Progress) -> None:
             poll(revision)
 
 
-GETS: list[Command] = [Get(Key(b"key%d" % number)) for number in range(OPERATIONS_MAX)]
+GETS: list[Command] = [Get(Key(b"key%d" % number)) for number in range(ARRAY_LENGTH_MAX)]
 SCAN = Scan(Bound(b"key"), Bound(b"kez"), 0, 1_000, 0)
 ATTACKS: dict[str, Attack] = {
     **{
         frames.__name__: partial(flood, frames)
         for frames in (malformed, disguised, tiny, empty, multipart, endless)
     },
-    "gets": partial(pipeline_reads, GETS[:READS_MAX]),
+    "gets": partial(pipeline_reads, GETS[:OPERATIONS_MAX]),
     "too-many-gets": partial(pipeline_reads, GETS),
     "scans": partial(pipeline_reads, [SCAN]),
     "sorts": partial(pipeline_reads, [SCAN._replace(limit=10, options=SORT_OPTIONS["version"])]),

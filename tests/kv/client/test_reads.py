@@ -11,7 +11,7 @@ from kvorum.kv.commands import encode
 from kvorum.kv.commands.command import Key
 from kvorum.kv.commands.get import Get
 from kvorum.messages.client import LINEARIZABLE, STALE, WAIT, Operation, ReadRequest, ReadResponse
-from kvorum.messages.client_codec import READS_MAX
+from kvorum.messages.client_codec import OPERATIONS_MAX
 from kvorum.messages.errors import ErrorCode
 
 WINDOW = 8_192
@@ -95,10 +95,12 @@ def test_a_resent_read_gets_a_new_id_and_ignores_the_old_response():
 
 
 def test_requests_are_bounded_by_size_and_by_the_window():
-    reads = queue_with(*[b"k"] * (READS_MAX + 2))
+    reads = queue_with(*[b"k"] * (OPERATIONS_MAX + 2))
     assert [len(request.operations) for request in reads.requests(1, 3)] == [3]
     assert reads.requests(2, 3) == []
-    assert [len(request.operations) for request in reads.requests(2, WINDOW)] == [READS_MAX - 1]
+    assert [len(request.operations) for request in reads.requests(2, WINDOW)] == [
+        OPERATIONS_MAX - 1
+    ]
 
 
 def test_deadlines_apply_to_both_queued_and_sent_reads():

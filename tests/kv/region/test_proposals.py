@@ -4,7 +4,13 @@ from collections import Counter
 
 from kvorum.kv.commands import FEATURE_LEVEL
 from kvorum.kv.region.host import WriteBudget
-from kvorum.kv.region.proposals import BATCH_COST_MAX, BATCH_MS_MAX, Pending, Proposals
+from kvorum.kv.region.proposals import (
+    BATCH_COST_MAX,
+    BATCH_MS_MAX,
+    SHARED_COST_MAX,
+    Pending,
+    Proposals,
+)
 from kvorum.messages.client_codec import encode
 from kvorum.messages.errors import ErrorCode
 from kvorum.messages.payload import PAYLOAD_BYTES_MAX, REQUESTS_MAX, SessionWrite, decode_payload
@@ -123,7 +129,7 @@ def test_no_batch_waits_for_clients_whose_entry_was_replaced(node):
 
 def test_the_cost_in_flight_is_limited():
     node = Node(limits=LIMITS._replace(pending_bytes_max=10**8, value_bytes_max=10**7))
-    sessions = [node.session(bytes([number])) for number in range(6)]
+    sessions = [node.session(bytes([number])) for number in range(12)]
     for number, session in enumerate(sessions):
         value = bytes(BATCH_COST_MAX // 4)
         node.server.on_frame(bytes([number]), encode(put(session, 1, value=value)))
@@ -135,16 +141,17 @@ def test_the_cost_in_flight_is_limited():
 
     node.append()
     assert len(node.commit()) == 4
-    assert requests_proposed(node) == [1, 1]
-    node.append()
-    assert len(node.commit()) == 2
+    assert requests_proposed(node) == [1, 1, 1, 1]
+    while node.log:
+        node.append()
+        node.commit()
     assert node.server.backlog.write_bytes == 0
 
 
-def served(proposals, now_ms):
+def served(proposals, now_ms, *, is_shared=False):
     """Commit the next batch and return how many requests each client had in it."""
     assert proposals.is_batch_due(now_ms)
-    (entry,) = proposals.take_batches(now_ms)
+    (entry,) = proposals.take_batches(now_ms, is_shared=is_shared)
     proposals.on_appended(proposals.on_proposed(entry), 3, now_ms)
     return Counter(pending.client for pending in proposals.on_committed(now_ms, 3)[0])
 
@@ -173,6 +180,27 @@ def test_small_requests_overtake_large_ones_without_starving_them():
     for round_ in range(1, 4):
         proposals.add(Pending(b"small", 2, round_, 1, 1000), WRITE)
         assert served(proposals, round_) == {b"small": 1, b"large%d" % (round_ - 1): 1}
+
+
+def test_a_backlog_gets_small_batches_only_while_clients_compete():
+    proposals = Proposals(WriteBudget(10**9), 10**6)
+    for number in range(20):
+        proposals.add(Pending(b"greedy", 1, number, 65_536, SHARED_COST_MAX), WRITE)
+
+    assert served(proposals, 1, is_shared=True) == {b"greedy": 1}
+    assert served(proposals, 2) == {b"greedy": BATCH_COST_MAX // SHARED_COST_MAX}
+
+
+def test_while_clients_compete_small_requests_get_every_other_batch_to_themselves():
+    proposals = Proposals(WriteBudget(10**9), 10**6)
+    for number in range(20):
+        proposals.add(Pending(b"greedy", 1, number, 65_536, SHARED_COST_MAX), WRITE)
+    batches = []
+    for number in range(1, 5):
+        proposals.add(Pending(b"modest", 2, number, 1, 1_000), WRITE)
+        batches.append(set(served(proposals, number, is_shared=True)))
+
+    assert batches == [{b"modest"}, {b"modest", b"greedy"}] * 2
 
 
 def test_a_batch_is_split_into_entries_by_size():

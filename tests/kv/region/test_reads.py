@@ -5,7 +5,7 @@ from kvorum.kv.region import reads
 from kvorum.kv.region.proposals import BATCH_MS_MAX
 from kvorum.kv.region.reads import OPERATION_STEPS, SHARED_SLICES
 from kvorum.messages.client import LEASE, STALE, ErrorResponse, ReadResponse
-from kvorum.messages.client_codec import READS_MAX, encode
+from kvorum.messages.client_codec import encode
 from kvorum.messages.errors import ErrorCode
 from tests.kv.conftest import FOLLOWER, LIMITS, Node, get, open_session, put, refusals
 
@@ -61,14 +61,6 @@ def test_a_greedy_reader_does_not_starve_the_others():
 
     assert answered == [[9, 0, 1], [2, 3]]
     assert follower.server.system.reads.waiting == 0
-
-
-def test_a_request_with_too_many_reads_is_refused():
-    follower = Node(FOLLOWER)
-
-    ((_, reply),) = follower.send(b"clerk", get(7, *[b"k"] * (READS_MAX + 1), consistency=STALE))
-
-    assert reply.code == ErrorCode.TOO_LARGE
 
 
 def test_expensive_reads_end_the_turn_and_are_limited_per_client(monkeypatch):

@@ -1,5 +1,6 @@
 """The long polls behind watches."""
 
+from collections import Counter
 from typing import Any
 
 import pytest
@@ -17,6 +18,7 @@ from kvorum.kv.client.op import (
 )
 from kvorum.kv.commands import encode
 from kvorum.kv.region import reads, watches
+from kvorum.kv.region.contention import REST_FACTOR
 from kvorum.kv.region.region import PARKED_MS_MAX
 from kvorum.messages.client import (
     WAIT,
@@ -30,7 +32,7 @@ from kvorum.messages.client import (
 from kvorum.messages.errors import ErrorCode
 from kvorum.messages.local import RoleChanged
 from kvorum.messages.peer import SYSTEM_REGION
-from tests.kv.conftest import FOLLOWER, Node, get, refusals
+from tests.kv.conftest import FOLLOWER, LIMITS, Node, get, refusals
 
 COUNT = encode(count().command)
 
@@ -264,3 +266,21 @@ def test_a_cancelled_poll_is_not_answered_and_frees_its_slot(node, writer, monke
 
     assert [reply.request_id for _, reply in writer.do(put("a", "1"))] == [2, 4]
     assert len(node.region.reads.watches) == 0
+
+
+def test_a_client_with_many_watches_does_not_delay_another_clients_event():
+    node = Node(limits=LIMITS._replace(slice_steps=500))
+    writer = Writer(node)
+    node.send(b"greedy", *[poll(number, b"a%d" % number, b"z") for number in range(100)])
+    node.send(b"modest", poll(1, b"k", b"l"))
+    while node.server.needs_turn:
+        node.now_ms += 1
+        node.turn()
+
+    first = Counter(client for client, _ in writer.do(put("k", "v")))
+    node.now_ms += 5
+
+    assert first[b"modest"] == 1 and first[b"greedy"] < 10
+    assert node.turn() == []  # the backlog rests
+    node.now_ms += 5 * REST_FACTOR
+    assert node.turn()

@@ -4,6 +4,7 @@ import pytest
 
 from kvorum.kv.client import op
 from kvorum.kv.commands import encode
+from kvorum.kv.region.contention import SHARED_MS
 from kvorum.kv.server.admission import FAILED_LOGINS_MAX
 from kvorum.messages.access import (
     AUTH_ENABLED,
@@ -169,6 +170,9 @@ def test_the_user_name_counts_toward_the_entry_size(node):
     node.send(OTHER, Login(1, "", OPERATOR_SECRET.hex()))
     change(node, 1, 5, op.in_space(USERS, op.put(USER_PREFIX + name.encode(), user)), OTHER)
     node.send(ANN, Login(1, name, KEY.hex()))
+    node.run(ANN, WriteRequest(2**62, 2**62, 2**62, ()))
+    node.now_ms += SHARED_MS  # so that Ann gets a full batch
+    node.turn()
 
     node.send(ANN, *[WriteRequest(2**62, 2**62, 2**62, ())] * REQUESTS_MAX)
 

@@ -13,7 +13,7 @@ from kvorum.kv.commands import encode
 from kvorum.kv.commands.command import Bound
 from kvorum.kv.commands.scan import Scan
 from kvorum.kv.commands.validate import SizeLimits
-from kvorum.kv.region import host, proposals, reads
+from kvorum.kv.region import contention, host, proposals, reads
 from kvorum.kv.state.sessions import Sessions
 from kvorum.messages.access import (
     AUTH_ENABLED,
@@ -258,7 +258,7 @@ def test_heavy_reads_run_in_shorter_turns_while_another_client_is_active():
     shared = len(node.send(b"ann", *[scan] * 10))
     while node.server.needs_turn:
         node.turn()
-    node.now_ms += reads.SHARED_MS
+    node.now_ms += contention.SHARED_MS
 
     assert len(node.send(b"ann", *[scan] * 10)) > 2 * shared
 
@@ -270,7 +270,9 @@ def test_a_light_read_does_not_share_a_turn_with_a_backlog_of_long_ones():
     node.now_ms += 10  # the duration of that turn
 
     assert [to for to, _ in node.send(b"bob", get(1, b"b", consistency=STALE))] == [b"bob"]
-    node.now_ms += 10
+    node.now_ms += 10 * contention.REST_FACTOR - 1
+    assert node.turn() == []
+    node.now_ms += 1
     assert [to for to, _ in node.turn()] == [b"ann"]
 
 
