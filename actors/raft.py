@@ -1,7 +1,6 @@
 """The Raft actor: connects the `Store` to the other nodes, the KVServer and the LogWriter."""
 
 from ..messages import local_codec
-from ..messages.hello import node_of
 from ..messages.local import Committed, Proposed, ReadIndexResponse, ToServer
 from ..messages.peer import PeerMessage
 from ..raft.state.record import LEADER
@@ -173,15 +172,12 @@ class RaftActor(Actor):
             self._store.on_join_request(joining)
 
     def _send_to_peers(self, messages: list[PeerMessage]) -> None:
-        failed = self._transport.send(messages)
-        for server in failed:
+        for server in self._transport.send(messages):
             self._store.on_unreachable(server)
-        if failed or self._logged_unreachable:
-            self._log_reachability({message.target for message in messages}, failed)
-
-    def _log_reachability(self, tried: set[int], failed: set[int]) -> None:
-        for server in sorted(failed - self._logged_unreachable):
-            self._log.event("peer_unreachable", peer=node_of(server))
-        for server in sorted(self._logged_unreachable & tried - failed):
-            self._log.event("peer_reachable", peer=node_of(server))
-        self._logged_unreachable = self._logged_unreachable - tried | failed
+        unreachable = self._transport.unreachable
+        if unreachable != self._logged_unreachable:
+            for node in sorted(unreachable - self._logged_unreachable):
+                self._log.event("peer_unreachable", peer=node)
+            for node in sorted(self._logged_unreachable - unreachable):
+                self._log.event("peer_reachable", peer=node)
+            self._logged_unreachable = set(unreachable)

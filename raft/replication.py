@@ -11,8 +11,8 @@ from .roles import reset_to_follower
 from .state.progress import REPLICATE, Progress, ProgressState
 from .state.record import LEADER, Raft, RoleChangeCause, RoleChangeReason, header, send
 
-PROBE_BYTES_MAX = 1_048_576
-"""A larger append is not used as a probe, because a probe is repeated at every heartbeat."""
+PROBE_BYTES_MAX = 4_096
+"""A larger append is not used as a probe, because a probe is repeated until it is answered."""
 
 
 class LogRegressionError(Exception):
@@ -168,6 +168,9 @@ def on_heartbeat_reply(raft: Raft, message: HeartbeatReply) -> None:
     """Handle a follower's heartbeat reply: confirm pending reads, and resume replication."""
     reads.on_heartbeat_reply(raft, message)
     progress = raft.progress[message.source]
+    if progress.heartbeat_reply_at == raft.clock:
+        return  # reads cause hundreds of heartbeats per second, and probes would flood the follower
+    progress.heartbeat_reply_at = raft.clock
     # A follower that is behind may have lost an append. An up-to-date follower in PROBE needs an
     # append to leave that state; otherwise its next entry would wait for another heartbeat.
     if progress.match_index < raft.log.last_index or progress.state is ProgressState.PROBE:

@@ -28,6 +28,7 @@ from ...messages.peer import (
     PeerAddress,
     PeerMessage,
     StateChunk,
+    TimeoutNow,
 )
 from ...raftstore.bootstrap import Bootstrap
 from ..loop import send
@@ -38,8 +39,11 @@ from .sockets import PEER_DOMAIN, Context, Socket, tcp_dealer
 RECEIVED_BYTES_MAX = 4_096
 """The message size limit of an outgoing connection, which only ever receives the ZMTP handshake."""
 
-BULK_MESSAGES = frozenset({AppendEntries, InstallSnapshot, StateChunk})
-"""These use a second connection, so that heartbeats and votes never queue behind data."""
+BULK_MESSAGES = frozenset({AppendEntries, InstallSnapshot, StateChunk, TimeoutNow})
+"""These use a second connection, so that heartbeats and votes never queue behind data.
+
+TimeoutNow must follow the leader's last entries, or the successor would campaign without them.
+"""
 
 
 class PeerTransport:
@@ -76,6 +80,7 @@ class PeerTransport:
         self._bootstrap = bootstrap
         self._state = bootstrap.state
         self._server = server_of(node, bootstrap.state)
+        self.unreachable: set[int] = set()  # IDs of nodes whose last heartbeat or reply was lost
         self.foreign: set[int] = set()  # IDs of nodes from another cluster with the same key
 
         self._connect = partial(
@@ -151,8 +156,11 @@ class PeerTransport:
                 continue  # the peer's address or incarnation is unknown
             incarnations = (self._state.incarnation, incarnation)
             for frame in pack_messages(self._cluster, self._server, peer, incarnations, batch):
-                if not send(connection, [frame]):
+                is_sent = send(connection, [frame])
+                if not is_sent:
                     lost.add(peer)
+                if not is_bulk:
+                    (self.unreachable.discard if is_sent else self.unreachable.add)(node_of(peer))
         return lost
 
     def send_hellos(self, hellos: Iterable[PeerHello]) -> None:

@@ -73,6 +73,7 @@ class Progress:
     recent_active: bool = False  # the follower has responded since the last quorum check
     commit_sent: int = 0  # the highest commit index that the follower was sent
     read_round: int = 0  # the latest heartbeat round that the follower has acknowledged
+    heartbeat_reply_at: int = -1  # the leader's clock at the follower's last heartbeat reply
     inflight: deque[tuple[int, int]] = field(default_factory=deque)  # (last index, bytes)
     inflight_bytes: int = 0
     install: OutgoingSnapshot | None = None  # set in the SNAPSHOT state

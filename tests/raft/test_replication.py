@@ -297,6 +297,15 @@ def test_lost_probe_is_repeated_after_a_heartbeat():
     assert len(appends_to_s2(leader)) == 1
 
 
+def test_heartbeat_replies_cause_at_most_one_probe_per_tick():
+    leader = Server(1, log=(1,)).lead()
+
+    for read_round in (1, 1, 1):
+        leader.receive(HeartbeatReply, 2, read_round=read_round)
+
+    assert len(appends_to_s2(leader)) == 1
+
+
 def test_a_large_entry_is_sent_once_the_logs_match_and_not_with_every_probe():
     leader = leader_acked_by(2, 3)
     core.unreachable(leader.raft, 2)
