@@ -178,6 +178,7 @@ class HttpConnection:
         response.
         """
         await self._send_response(response)
+        self._check_open()
         self._writer.write_eof()
         async with asyncio.timeout(LINGER_S):
             while await self._reader.read(READ_BYTES):
@@ -226,11 +227,16 @@ class HttpConnection:
 
     async def _send(self, event: h11.Event) -> None:
         if data := self._protocol.send(event):
+            self._check_open()
             self._writer.write(data)
             self._report_buffered()
             async with asyncio.timeout(IDLE_S):
                 await self._writer.drain()
             self._report_buffered()
+
+    def _check_open(self) -> None:
+        if self._writer.is_closing():  # uvloop would raise RuntimeError on the next write
+            raise ConnectionResetError
 
     def _report_buffered(self) -> None:
         transport = self._writer.transport

@@ -7,6 +7,8 @@ from collections.abc import Sequence
 from contextlib import AsyncExitStack
 from typing import NamedTuple
 
+import uvloop
+
 from kvorum import AsyncClerk
 from kvorum.config import NodeAddress
 from kvorum.gateways.etcd.services.table import TXN_OPS_MAX, serving
@@ -90,7 +92,7 @@ def listener(port: int = 0) -> socket.socket:
 
 def run(nodes: Sequence[NodeAddress], operator: Credentials, flags: Flags) -> None:
     """Serve until EOF, following the stop and start commands on standard input."""
-    asyncio.run(_run(Gateways(nodes, operator, flags), nodes))
+    uvloop.run(_run(Gateways(nodes, operator, flags), nodes))
 
 
 async def _run(gateways: Gateways, nodes: Sequence[NodeAddress]) -> None:

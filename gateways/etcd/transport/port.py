@@ -62,19 +62,22 @@ class Port:
 
     async def open(self, listener: socket.socket, tls: ssl.SSLContext | None = None) -> None:
         """Start accepting connections on a bound socket."""
-        self._server = await asyncio.get_running_loop().create_server(
-            lambda: ProtocolDetector(self.connections, self._protocol_for),
-            sock=listener,
-            backlog=ACCEPT_BATCH,
-            ssl=tls,
-            ssl_handshake_timeout=HANDSHAKE_TIMEOUT_S if tls else None,
-        )
-        # asyncio uses `backlog` for both its batch size and the kernel's queue, which must be long.
-        listener.listen(socket.SOMAXCONN)
+        # uvloop accepts only one connection per socket and iteration, so use several duplicates.
+        self._servers = [
+            await asyncio.get_running_loop().create_server(
+                lambda: ProtocolDetector(self.connections, self._protocol_for),
+                sock=duplicate,
+                backlog=socket.SOMAXCONN,
+                ssl=tls,
+                ssl_handshake_timeout=HANDSHAKE_TIMEOUT_S if tls else None,
+            )
+            for duplicate in [listener, *(listener.dup() for _ in range(ACCEPT_BATCH - 1))]
+        ]
 
     async def close(self) -> None:
         """Stop accepting connections, and close the open ones after a short grace period."""
-        self._server.close()
+        for server in self._servers:
+            server.close()
         for connection in self.connections:
             connection.shutdown()
         with suppress(TimeoutError):

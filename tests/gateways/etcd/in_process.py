@@ -7,6 +7,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+import uvloop
 from google.protobuf.message import Message
 
 from kvorum import AsyncClerk, Cluster
@@ -79,4 +80,4 @@ def run(
             await scenario(Gateway(api, clerk))
 
     with Cluster(1, config=config) as cluster:
-        asyncio.run(main(cluster))
+        uvloop.run(main(cluster))

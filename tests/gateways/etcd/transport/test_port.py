@@ -7,6 +7,7 @@ from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from typing import Any
 
 import ngh2
+import uvloop
 from google.protobuf.message import Message
 from google.protobuf.wrappers_pb2 import BytesValue, Int64Value
 
@@ -153,7 +154,7 @@ def run_scenario(scenario: Scenario, tracker: ConnectionTracker | None = None) -
         finally:
             await port.close()
 
-    asyncio.run(run())
+    uvloop.run(run())
 
 
 @asynccontextmanager

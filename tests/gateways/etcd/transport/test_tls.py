@@ -9,6 +9,7 @@ from contextlib import suppress
 from pathlib import Path
 
 import pytest
+import uvloop
 
 from kvorum.gateways.etcd.calls import Api
 from kvorum.gateways.etcd.transport.port import Port, tls_context
@@ -62,4 +63,4 @@ def test_clients_need_a_trusted_certificate_and_http1_is_preferred(tmp_path: Pat
         assert (await probe(address, ["http/1.1"], None))[1] == b""
         await port.close()
 
-    asyncio.run(run())
+    uvloop.run(run())
