@@ -194,19 +194,19 @@ def _probing(client: Command) -> Iterator[list[int]]:
 def _measure(system: Server, command: Command) -> Result:
     pids = system.pids()
     started, cpu_s = time.monotonic(), system.cpu_s()
-    memory = peak = _anonymous_bytes(pids)
+    memory = peak = anonymous_bytes(pids)
     with subprocess.Popen(command, stderr=subprocess.PIPE, text=True) as process:  # noqa: S603
         errors = None
         while errors is None:
             with suppress(subprocess.TimeoutExpired):
                 _, errors = process.communicate(timeout=POLL_S)
-            peak = max(peak, _anonymous_bytes(pids))
+            peak = max(peak, anonymous_bytes(pids))
     error = (errors.strip() or "killed").splitlines()[-1] if process.returncode else ""
     seconds = time.monotonic() - started
     return Result(seconds, system.cpu_s() - cpu_s, 0, (peak - memory) / 1e6, error)
 
 
-def _anonymous_bytes(pids: list[int]) -> int:
+def anonymous_bytes(pids: list[int]) -> int:
     """Return the resident memory of some processes, without their mapped files."""
     kibibytes = 0
     for pid in pids:

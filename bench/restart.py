@@ -38,32 +38,36 @@ def main() -> int:
             cluster.kill(name)
             started = time.monotonic()
             cluster.start(name)
-            stale_s = _wait_for_read(endpoint, "stale") - started
-            read_s = _wait_for_read(endpoint, "linearizable") - started
+            stale_s = wait_for_read(endpoint, _key(0), "stale") - started
+            read_s = wait_for_read(endpoint, _key(0), "linearizable") - started
             print(f"{name}: first stale read {stale_s:.2f} s, linearizable {read_s:.2f} s")
     return 0
+
+
+def _key(number: int) -> bytes:
+    return b"key/%09d" % number
 
 
 def _fill(clerk: Clerk, keys: int) -> None:
     value = bytes(VALUE_BYTES)
     with clerk.pipeline() as pipeline:
         for number in range(keys):
-            pipeline.submit(op.put(b"key/%09d" % number, value))
+            pipeline.submit(op.put(_key(number), value))
 
 
-def _wait_for_read(endpoint: str, consistency: Consistency) -> float:
+def wait_for_read(endpoint: str, key: bytes, consistency: Consistency) -> float:
     """Retry a read on one node until it succeeds, and return `time.monotonic()` at that moment."""
     deadline = time.monotonic() + TIMEOUT_S
-    while not _try_read(endpoint, consistency):
+    while not _try_read(endpoint, key, consistency):
         if time.monotonic() > deadline:
             sys.exit(f"{endpoint} served no read within {TIMEOUT_S:g} s")
     return time.monotonic()
 
 
-def _try_read(endpoint: str, consistency: Consistency) -> bool:
+def _try_read(endpoint: str, key: bytes, consistency: Consistency) -> bool:
     with Clerk([endpoint], timeout=ATTEMPT_TIMEOUT_S) as clerk:
         try:
-            return clerk.lookup(b"key/%09d" % 0, consistency=consistency) is not None
+            return clerk.lookup(key, consistency=consistency) is not None
         except KvorumError:
             return False
 

@@ -91,3 +91,10 @@ def test_restart_runs(run):
 
     assert (code, errors) == (0, "")
     assert ", linearizable " in output
+
+
+def test_capacity_resyncs_every_key(run):
+    _, output, errors = run("kvorum.bench.capacity", "--keys", "100")
+
+    assert errors == ""
+    assert "the resynced node has 100 of 100 keys" in output
