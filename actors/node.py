@@ -41,7 +41,7 @@ from ..storage.state_writer import StateWriter
 from .bootstrap import BOOTSTRAP_TICK_S, BootstrapActor, MemberSearch, join_names
 from .host import affinity as cpu_affinity
 from .host.logging import EventLog
-from .host.resources import measure, raise_descriptor_limit, sizes
+from .host.resources import measure, raise_descriptor_limit, sizes, tune_garbage_collector
 from .kvserver import KVServerActor
 from .log_writer import LogWriterActor
 from .net.curve import port_keys
@@ -75,6 +75,7 @@ def run(config: Config, name: str, data: Path, partitioned: Event | None = None)
     """
     sys.setswitchinterval(SWITCH_INTERVAL_S)
     raise_descriptor_limit()
+    tune_garbage_collector()
     log = EventLog(name, config.logging.level, config.logging.format)
     try:
         process = NodeProcess(config, name, data, log, partitioned or Event())

@@ -1,6 +1,7 @@
 """Measures the node process's use of memory, CPU time, file descriptors and disk."""
 
 import ctypes
+import gc
 import os
 import resource
 import time
@@ -12,6 +13,10 @@ from ...messages.client import CounterList
 PAGE_BYTES = os.sysconf("SC_PAGE_SIZE")
 BLOCK_BYTES = 512
 """The unit of st_blocks, on every file system."""
+
+GC_ALLOCATIONS = 20_000
+"""The garbage collector's first threshold. At the default of 700, the objects of a batch of
+requests survive several collections, which then promote them to the older generations."""
 
 DESCRIPTORS_RESERVED = 256
 """The number of file descriptors reserved for peers and disk files. Clients cannot use them."""
@@ -56,6 +61,12 @@ def raise_descriptor_limit() -> None:
     """Raise the soft limit on open files, usually 1,024, to the hard limit."""
     _, hard_limit = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (hard_limit, hard_limit))
+
+
+def tune_garbage_collector() -> None:
+    """Make collections rare and cheap. Call this once the process has imported its modules."""
+    gc.freeze()
+    gc.set_threshold(GC_ALLOCATIONS)
 
 
 def has_descriptors_for_clients(reserved: int = DESCRIPTORS_RESERVED) -> bool:

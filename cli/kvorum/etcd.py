@@ -1,6 +1,5 @@
 """`kvorum etcd`: serve the etcd API, and import data from etcd."""
 
-import gc
 import socket
 import time
 from pathlib import Path
@@ -9,7 +8,7 @@ from ssl import SSLContext
 import click
 
 from ...actors.host.logging import EventLog
-from ...actors.host.resources import raise_descriptor_limit
+from ...actors.host.resources import raise_descriptor_limit, tune_garbage_collector
 from ...actors.net.sockets import PortUnavailable, listen
 from ...client.clerk import Clerk
 from ...client.errors import KvorumError
@@ -154,7 +153,7 @@ def _prepare_process() -> None:
 
     exit_on_stop_signals()
     raise_descriptor_limit()
-    gc.freeze()  # the loaded modules are permanent, so garbage collections can skip them
+    tune_garbage_collector()
 
 
 def _drop_reporter(config: Config, name: str) -> DropReporter:
