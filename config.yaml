@@ -56,7 +56,7 @@ storage:  # durability comes from the log; flushing only limits memory use and r
 quotas:  # 0: no quota; exceeding one fails with QuotaExceeded; see docs/security.md
   bytes_per_space: 0    # total size of a space's current keys and values
   leases_per_user: 0    # leases that one user owns
-  sessions_per_user: 0  # each clerk that writes has one; a new one displaces the user's oldest
+  sessions_per_user: 0  # a clerk that writes has one or two; a new one displaces the oldest
   watches_per_user: 0   # watches of one user on each node
 
 security:  # encryption between clients and nodes; see docs/security.md

@@ -119,7 +119,7 @@ def unpack_hello(envelope: Envelope) -> PeerHello | None:
         return None
     hello = decode_hello(envelope.messages[0])
     if (hello.source, hello.target) != (envelope.source, envelope.target):
-        raise CodecError("source or target differs from the envelope")
+        raise CodecError("the message's sender or recipient ID differs from the envelope's")
     return hello
 
 
@@ -133,7 +133,7 @@ def unpack_messages(envelope: Envelope) -> list[PeerMessage]:
     for data in envelope.messages:
         message = decode(data)
         if message.source != envelope.source or message.target != envelope.target:
-            raise CodecError("source or target differs from the envelope")
+            raise CodecError("the message's sender or recipient ID differs from the envelope's")
         messages.append(message)
     return messages
 

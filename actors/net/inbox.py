@@ -189,7 +189,7 @@ class Inbox:
                 connection.is_expelled = True
 
     def _cut_off(self, descriptor: int, received_bytes_min: int) -> bool:
-        """Make libzmq drop a client's connection, and keep its socket open for HOLD_S.
+        """Stop receiving from a client, without telling it for HOLD_S, so that it cannot retry.
 
         Return False, and do nothing, if the descriptor is not a connection to the client port that
         has received at least `received_bytes_min` bytes.

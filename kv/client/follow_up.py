@@ -68,7 +68,7 @@ def is_complete(operation: Operation, result: Any) -> bool:  # noqa: ANN401 - an
 
 
 def follow_up(operation: Operation, result: Any) -> FollowUpReads:  # noqa: ANN401
-    """Fetch the missing parts of an operation's result."""
+    """Read the remaining pages of a result that was too large for one response."""
     return _complete(decode(operation), result)
 
 

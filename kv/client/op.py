@@ -279,8 +279,8 @@ class Page(NamedTuple, Generic[V]):
         revision: The revision that was read.
         items: The keys in order.
         rest: The `(start, end)` of the remaining range, or None after the last page.
-        offset: For a page that a transaction read after some of its own writes, their number. Pass
-            it along with `revision` to read the remaining range as the transaction saw it.
+        offset: If the page was read inside a transaction, how many writes the transaction had made
+            before. Pass it with `revision` to read the remaining range as the transaction saw it.
     """
 
     revision: int

@@ -123,6 +123,7 @@ class Router:
         if session.has_heavy_write:
             if region not in self._bypass_sessions:
                 self._bypass_sessions[region] = self._new_session(region)
+            self._bypass_sessions[region].follow(session)
             session = self._bypass_sessions[region]
         self._write(session, token, operation, deadline, region)
 

@@ -159,7 +159,7 @@ class Observer:
 
 
 class SharedState(NamedTuple):
-    """The state that all sessions of one client share. A client has one session per Raft group."""
+    """The state that all sessions of one client share."""
 
     authenticator: Authenticator
     completed: list[Completion]  # sessions append, the router drains
@@ -621,6 +621,12 @@ class Session:
 
     def cancel(self, call: ReadCall) -> None:
         self._watches.cancel(call)
+
+    def follow(self, other: "Session") -> None:
+        """If idle, switch to the server that another session of the same region is using."""
+        if not self.has_work and self.endpoint != other.endpoint:
+            self._selector.learn(other.endpoints)
+            self._switch("not the leader", other.endpoint)
 
     def extend_timeouts(self, until: float) -> None:
         """Let no call time out before the time `until`."""

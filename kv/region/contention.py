@@ -1,45 +1,63 @@
-"""Detects when several clients use a region, so that a busy one can be held back for the others."""
+"""Detects when several clients use a region, so that a busy one can be slowed for the others."""
 
 SHARED_MS = 1_000
-"""Clients count as competing for this long after requests from two different connections."""
+"""Clients count as competing for this long after requests from two different clients."""
 
 REST_FACTOR, REST_MS_MAX = 2, 50
-"""A rest lasts REST_FACTOR times as long as the turn that caused it, up to REST_MS_MAX."""
+"""A rest lasts REST_FACTOR times as long as the work that caused it, up to REST_MS_MAX."""
 
 
-class Contention:
-    """Tracks whether clients compete for a region, and when a busy client's backlog has to wait.
-
-    A request needs several turns of several threads. If each of those turns were filled with
-    another client's reads, its latency would rise tenfold. After one client has used up a turn, its
-    backlog therefore *rests*, and other clients' requests run on an idle node.
+class Rest:
+    """A short pause in serving a busy client's queued requests.
 
     Attributes:
-        is_shared: Whether clients are competing.
-        is_resting: Whether backlogs have to wait in this turn.
+        is_active: Whether those requests must wait in the current event loop iteration.
     """
 
     def __init__(self) -> None:
-        self.is_shared = self.is_resting = False
-        self._last_client = b""
-        self._now_ms = self._shared_until_ms = self._rest_until_ms = 0
-        self._needs_rest = False
+        self.is_active = self._is_requested = False
+        self._until_ms = 0
 
-    def on_request(self, client: bytes) -> None:
-        """Record a request from a connection."""
-        if client != self._last_client:
-            if self._last_client:
+    def request(self) -> None:
+        """Start a pause after this iteration. An active pause is never extended."""
+        self._is_requested = not self.is_active
+
+    def update(self, now_ms: int, worked_ms: int) -> None:
+        """Begin an iteration. The pause, if one was requested, is proportional to `worked_ms`."""
+        if self._is_requested:
+            self._until_ms = now_ms + min(REST_MS_MAX, REST_FACTOR * worked_ms)
+        self._is_requested, self.is_active = False, now_ms < self._until_ms
+
+
+class Contention:
+    """Keeps latency low for other clients while one client sends as many reads as it can.
+
+    When a client's reads or watches fill a whole event loop iteration and another client is active,
+    the busy client's queued requests are paused briefly. A client is a user if authentication is
+    enabled, and otherwise a connection.
+
+    Attributes:
+        is_shared: Whether more than one client has sent a request recently.
+        reads: The pause for postponed reads.
+        watches: The pause for the busy client's watches.
+    """
+
+    def __init__(self) -> None:
+        self.is_shared = False
+        self.reads, self.watches = Rest(), Rest()
+        self._last_account = b""
+        self._now_ms = self._shared_until_ms = 0
+
+    def on_request(self, account: bytes) -> None:
+        """Record a request from the client whose ID is `account`."""
+        if account != self._last_account:
+            if self._last_account:
                 self._shared_until_ms = self._now_ms + SHARED_MS
-            self._last_client = client
-
-    def on_turn_used_up(self) -> None:
-        """Record that one client has used up this turn's budget."""
-        self._needs_rest = True
+            self._last_account = account
 
     def start_turn(self, now_ms: int) -> None:
         """Update the attributes for a new event loop iteration."""
         self.is_shared = now_ms < self._shared_until_ms
-        if self._needs_rest and self.is_shared:
-            self._rest_until_ms = now_ms + min(REST_MS_MAX, REST_FACTOR * (now_ms - self._now_ms))
-        self._now_ms, self._needs_rest = now_ms, False
-        self.is_resting = now_ms < self._rest_until_ms
+        worked_ms, self._now_ms = now_ms - self._now_ms if self.is_shared else 0, now_ms
+        self.reads.update(now_ms, worked_ms)
+        self.watches.update(now_ms, worked_ms)

@@ -223,7 +223,8 @@ class Proposals:
         new, self._new = self._new, []
         cost_max = BATCH_COST_MAX
         if is_shared:
-            cost_max = min(cost_max, SHARED_COST_MAX * len(self._count_by_client))
+            clients = len(self._count_by_account or self._count_by_client)
+            cost_max = min(cost_max, SHARED_COST_MAX * clients)
         if self._cost <= cost_max and not self._overflow:
             return new
         for pending, request in new:
@@ -239,6 +240,8 @@ class Proposals:
         for client, _, _, size, cost, account in requests:
             if account:
                 self._count_by_account[account] -= 1
+                if not self._count_by_account[account]:
+                    del self._count_by_account[account]
             released_bytes += size
             self._cost -= cost
             if remaining := self._count_by_client[client] - 1:

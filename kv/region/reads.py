@@ -128,7 +128,7 @@ class Reads:
 
     def submit(self, client: bytes, request: ReadRequest) -> None:
         """Queue a validated request, or refuse it if the queue is full."""
-        self.contention.on_request(client)
+        self.contention.on_request(self._host.account_of(client))
         if request.consistency == WAIT:
             self._submit_watch(client, request)
         elif not self._queue.has_capacity(client):
@@ -161,10 +161,9 @@ class Reads:
             for context, lease in self._queue.start_batches(now_ms):
                 self._host.outbox.to_raft.append(ReadIndexRequest(self._region.id, context, lease))
             applied_index = self._region.machine.applied_index
-            if self._queue.serve(
-                applied_index, self._serve, self._slice_steps, is_resting=contention.is_resting
-            ):
-                contention.on_turn_used_up()
+            rest, steps = contention.reads, self._slice_steps
+            if self._queue.serve(applied_index, self._serve, steps, is_resting=rest.is_active):
+                rest.request()
             self._views.clear()
         if self._region.is_leader or self._region.leader_endpoint:
             self._leader_seen_ms = now_ms
@@ -259,12 +258,13 @@ class Reads:
         machine = self._region.machine
         results: dict[tuple[Guard | None, Changes], tuple[Any, int]] = {}  # with their sizes
         steps = 0
-        resting = self._resting_watcher if self.contention.is_resting else None
+        rest = self.contention.watches
+        resting = self._resting_watcher if rest.is_active else None
         for _ in range(WATCHES_PER_TURN):
             if steps > self._slice_steps:
-                self._resting_watcher = self.watches.only_due_account
-                if self._resting_watcher is not None:
-                    self.contention.on_turn_used_up()
+                if resting is None and (account := self.watches.only_due_account):
+                    self._resting_watcher = account
+                    rest.request()
                 return
             if (watch := self.watches.pop_due(skipped=resting)) is None:
                 return

@@ -209,9 +209,9 @@ class Region:
 
     @property
     def unlogged_ms(self) -> int:
-        """The milliseconds that this leader has yet to add to the replicated clock.
+        """The milliseconds since this leader last proposed a log entry, or 0 on a follower.
 
-        The leader's next log entry adds them. The value is 0 on a follower.
+        Each entry records this time, so that all replicas expire leases at the same point.
         """
         return self._clock.unlogged_ms if self.is_leader else 0
 

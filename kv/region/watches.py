@@ -143,8 +143,8 @@ class Watches:
     def pop_due(self, skipped: bytes | None = None) -> WaitingWatch | None:
         """Return the next long poll to check for new events, or None if no poll is queued.
 
-        The polls of the account `skipped` stay queued. The caller must pass the returned poll to
-        `suspend` or `remove`.
+        `skipped` names a user or connection whose polls must stay queued. The caller must pass the
+        returned poll to `suspend` or `remove`.
         """
         for account, watches in self._due.items():
             if account != skipped:

@@ -142,7 +142,7 @@ class Server:
                 return True
             region.proposals.on_request(client)
             if isinstance(request, WriteRequest):
-                region.reads.contention.on_request(client)
+                region.reads.contention.on_request(self._admission.account_of(client))
                 self._admission.admit_write(region, client, request, len(frame))
             elif isinstance(request, ReadRequest):
                 self._admission.admit_read(region, client, request)

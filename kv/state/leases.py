@@ -139,5 +139,5 @@ class LeaseTable:
         return None
 
     def dump(self) -> tuple[Any, ...]:
-        """Return the lease state that the index database lacks. It is equal on all replicas."""
+        """Return the last lease ID and the recent renewals, for saving with the metadata."""
         return self._all_renewed_ms, self.last_id, self._unsaved

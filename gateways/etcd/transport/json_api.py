@@ -50,7 +50,7 @@ class JsonApi:
         self._probes = Probes(self._call)
 
     async def handle(self, request: HttpRequest) -> HttpResponse:
-        """Serve an API method, `/version` or a health check. Failed calls become errors."""
+        """Respond to an HTTP request for an etcd API method, `/version` or a health check."""
         if "origin" in request.headers:
             return _text(403, "browser requests (with an Origin header) are not allowed")
         if request.path == "/version":

@@ -5,7 +5,7 @@ from random import Random
 import pytest
 
 from kvorum.kv.client.admin import NodeRequest
-from kvorum.kv.client.op import changes
+from kvorum.kv.client.op import changes, delete_prefix, keep_alive
 from kvorum.kv.client.outcomes import NEVER, Completion, Failed, Ok, Unknown
 from kvorum.kv.client.reads import ReadCall
 from kvorum.kv.client.router import Router
@@ -761,6 +761,17 @@ def test_a_waiting_read_that_is_cancelled_before_the_turn_is_never_sent():
     client.router.cancel(call)
 
     assert client.turn() == []
+
+
+def test_an_unordered_write_opens_a_second_session_at_the_current_leader():
+    client = Harness()
+    leader = client.open()
+    client.router.write("long", encode(delete_prefix("k").command), NEVER)
+    client.turn()
+
+    client.router.write_unordered("renewal", encode(keep_alive(1).command), NEVER)
+
+    assert client.turn_types() == [(leader, Hello)]
 
 
 def test_a_request_for_one_node_is_retried_there_until_its_deadline():
