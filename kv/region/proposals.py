@@ -52,9 +52,17 @@ FEW_MISSING_SHARE = 1 / 8
 """If at most this share is missing, it is proposed after one millisecond without a request."""
 
 CLIENTS_PER_MS = 16
-"""Otherwise it tolerates one more millisecond of silence per this many expected clients."""
+"""Otherwise it tolerates one more millisecond of silence per this many expected clients, or the
+previous batch's commit latency if that is longer."""
 
-DELAY_MS_MAX = 10
+DELAY_MS = 10
+"""A batch is delayed for at most this long, or for twice the previous batch's commit latency.
+
+A write that misses the batch waits for a whole commit, so slow commits justify a longer delay.
+"""
+
+COMMIT_MS_MAX = 20
+"""A higher commit latency does not lengthen the delay further."""
 
 LARGE_BATCH_BYTES = 65_536
 """A batch of this size is never delayed, because its per-entry overhead is already negligible."""
@@ -148,7 +156,8 @@ class Proposals:
         if self._proposed or self._appended:
             return now_ms - self._proposed_at_ms >= BATCH_MS_MAX
         if self._answered:
-            self._delay.start(self._answered, self._count_by_client, now_ms)
+            commit_ms = min(now_ms - self._proposed_at_ms, COMMIT_MS_MAX)
+            self._delay.start(self._answered, self._count_by_client, now_ms, commit_ms)
             self._answered = set()
         if self.queued:
             self.is_delayed = self._delay.should_wait(self._bytes, now_ms)
@@ -315,12 +324,15 @@ class BatchDelay:
         self._expected = 0
         self._is_waiting = False
         self._has_new_request = False
-        self._started_ms = self._last_request_ms = 0
+        self._deadline_ms = self._last_request_ms = self._silence_ms_max = 0
 
-    def start(self, answered: set[bytes], queued: Collection[bytes], now_ms: int) -> None:
+    def start(
+        self, answered: set[bytes], queued: Collection[bytes], now_ms: int, commit_ms: int
+    ) -> None:
         """Start delaying the next batch until the clients that were just `answered` write again.
 
-        Clients that already have a request in `queued` are not waited for.
+        Clients that already have a request in `queued` are not waited for. `commit_ms` is how long
+        the previous batch took to commit.
         """
         previous, before_previous = self._recent
         self._recent = answered, previous
@@ -337,7 +349,8 @@ class BatchDelay:
         self._expected = len(self._missing) + len(queued)
         self._is_waiting = bool(self._missing) and self._expected > 1
         self._has_new_request = False
-        self._started_ms = self._last_request_ms = now_ms
+        self._last_request_ms, self._deadline_ms = now_ms, now_ms + max(DELAY_MS, 2 * commit_ms)
+        self._silence_ms_max = max(self._expected // CLIENTS_PER_MS, commit_ms)
 
     def on_request(self, client: bytes) -> None:
         """Stop delaying the next batch for this client, whose request has arrived."""
@@ -351,7 +364,7 @@ class BatchDelay:
         if not self._is_waiting:
             return False
         missing, silence_ms = len(self._missing), now_ms - self._last_request_ms
-        silence_ms_max = self._expected // CLIENTS_PER_MS
+        silence_ms_max = self._silence_ms_max
         if self._has_new_request and silence_ms <= silence_ms_max + 1:  # else it came too late
             self._last_request_ms, silence_ms = now_ms, 0
         self._has_new_request = False
@@ -359,7 +372,7 @@ class BatchDelay:
             silence_ms_max = 0
         if missing <= MISSING_SHARE_MAX * self._expected or size >= LARGE_BATCH_BYTES:
             self._is_waiting = False
-        elif silence_ms > silence_ms_max or now_ms - self._started_ms >= DELAY_MS_MAX:
+        elif silence_ms > silence_ms_max or now_ms >= self._deadline_ms:
             self._is_waiting = False
             self._mark_missing_as_slow()
         if not self._is_waiting:

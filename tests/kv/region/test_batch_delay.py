@@ -4,7 +4,7 @@ import pytest
 
 from kvorum.kv.region.proposals import (
     CLIENTS_PER_MS,
-    DELAY_MS_MAX,
+    DELAY_MS,
     FEW_MISSING_SHARE,
     LARGE_BATCH_BYTES,
     MISSING_SHARE_MAX,
@@ -28,7 +28,7 @@ class Batches:
 
     def commit(self, *clients: bytes) -> None:
         """Commit a batch that contained these clients."""
-        self.delay.start(set(clients), self.queued, self.now_ms)
+        self.delay.start(set(clients), self.queued, self.now_ms, commit_ms=0)
 
     def commit_long_ago(self, *clients: bytes) -> None:
         """Record that these clients were in an earlier batch."""
@@ -158,7 +158,7 @@ def test_steady_requests_extend_the_delay_up_to_a_limit(batches):
     while batches.is_delayed:
         batches.now_ms += 1
         batches.send(clients.pop())
-    assert batches.now_ms - started_ms == DELAY_MS_MAX
+    assert batches.now_ms - started_ms == DELAY_MS
 
 
 def test_a_late_request_is_not_delayed(batches):
@@ -226,3 +226,14 @@ def test_the_record_of_slow_clients_is_bounded(batches):
     batches.send(b"x")
     batches.commit(*clients)
     assert batches.is_delayed
+
+
+@pytest.mark.parametrize(("commit_ms", "is_waiting"), [(1, False), (8, True)])
+def test_the_delay_grows_with_the_commit_latency(commit_ms, is_waiting):
+    delay, clients = BatchDelay(), {b"a", b"b", b"c", b"d"}
+    for _ in range(2):
+        delay.start(clients, (), 0, commit_ms)
+    delay.on_request(b"a")
+
+    assert delay.should_wait(1, 0)
+    assert delay.should_wait(1, 5) is is_waiting
