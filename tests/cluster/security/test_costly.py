@@ -19,7 +19,7 @@ from kvorum.messages.errors import ErrorCode
 from tests.cluster.harness.raw_clerk import APPEND, RawClerk
 
 TIMEOUT_S = 60.0
-LONG = b"1" * 2**20
+LONG = b"1" * 1_450_000
 COUNT = op.count("key")
 SORT = op.sort("key", by="version", limit=1)
 
@@ -56,11 +56,11 @@ def greedy(cluster):
 )
 def test_an_expensive_request_is_applied_in_parts(greedy, costly):
     """Otherwise every node would spend seconds applying it, and again after each restart."""
-    reply = greedy.write(1, *[encode(costly.command)] * 400)
+    reply = greedy.write(1, *[encode(costly.command)] * OPERATIONS_MAX)
 
     assert isinstance(reply, ErrorResponse)
     assert reply.code == ErrorCode.OUT_OF_ORDER
-    assert 1 < reply.number <= 400
+    assert 1 < reply.number <= OPERATIONS_MAX
 
 
 def test_a_clerk_completes_expensive_writes_exactly_once(cluster):
