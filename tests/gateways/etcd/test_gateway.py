@@ -1,5 +1,6 @@
 """The gateway process, as a sidecar and standalone: startup, shutdown and connection limits."""
 
+import atexit
 import json
 import signal
 import socket
@@ -19,16 +20,16 @@ from kvorum.actors.host.resources import raise_descriptor_limit
 from kvorum.gateways.etcd.protobuf.etcdserverpb_pb2 import WatchCreateRequest, WatchRequest
 from kvorum.gateways.etcd.transport.grpc import framed
 from tests import ROOT
-from tests.cluster.harness.cluster import until
+from tests.cluster.harness.cluster import Ports, until
 
 TIMEOUT_S = 30
 COMMAND = [sys.executable, str(ROOT / "launcher.py"), "etcd"]
 
 
-def free_port() -> int:
-    with socket.create_server(("127.0.0.1", 0)) as probe:
-        port: int = probe.getsockname()[1]
-        return port
+# An ephemeral port could be taken by any outgoing connection before a test listens on it.
+_PORTS = Ports()
+atexit.register(_PORTS.close)
+free_port = _PORTS.take
 
 
 def call(port: int, path: str, **fields: object) -> dict[str, Any]:

@@ -9,6 +9,7 @@ import pytest
 import yaml
 
 from kvorum import Cluster
+from kvorum.config import PEER_PORT_OFFSET
 from tests import ROOT
 from tests.cluster.harness.cluster import until
 from tests.gateways.etcd.test_gateway import call, free_port
@@ -40,10 +41,10 @@ def test_learner_is_added_by_peer_url_then_started_promoted_and_removed(
     until(list_members, what="the gateway is up")
     port = int(cluster.endpoints[0].rpartition(":")[2])
     nodes = [
-        {"name": f"node{node}", "id": node, "host": "127.0.0.1"}
-        | {"client_port": port + node - 1, "peer_port": port + 99 + node}
-        for node in (1, 2)
+        {"name": "node1", "id": 1, "client_port": port, "peer_port": port + PEER_PORT_OFFSET},
+        {"name": "node2", "id": 2, "client_port": free_port(), "peer_port": free_port()},
     ]
+    nodes = [node | {"host": "127.0.0.1"} for node in nodes]
     peer = f"http://127.0.0.1:{nodes[1]['peer_port']}"
     request = {"peerURLs": [peer], "isLearner": True}
     added = call(ETCD_PORT, "/v3/cluster/member/add", **request)
@@ -53,7 +54,8 @@ def test_learner_is_added_by_peer_url_then_started_promoted_and_removed(
     assert "in sync" in call(ETCD_PORT, "/v3/cluster/member/promote", ID="2")["error"]
 
     config = tmp_path / "both.yaml"
-    config.write_text(yaml.safe_dump({"nodes": nodes, "etcd": {"port": ETCD_PORT}}))
+    etcd = {"port": ETCD_PORT, "node_ports": {"node2": free_port()}}
+    config.write_text(yaml.safe_dump({"nodes": nodes, "etcd": etcd, "web": {"access": "none"}}))
     command = [sys.executable, str(ROOT / "launcher.py"), "node", "run", "node2"]
     command += ["--config", str(config), "--data", str(cluster.directory)]
     with subprocess.Popen(command) as process:

@@ -200,7 +200,7 @@ def test_an_error_names_the_setting_in_both_protocols(code, setting):
 
 
 def crowd(node: Tenants) -> list[bytes]:
-    """Open nine connections as the user ann. Return their IDs, and then that of bob's."""
+    """Open nine connections as the user ann. Return their IDs, followed by bob's connection ID."""
     clients = [b"ann%d" % number for number in range(9)]
     for client in clients:
         node.connect(client, "ann")
