@@ -115,17 +115,18 @@ def encode_item(item: tuple[bytes, bytes, int, int, int, int, int]) -> bytes:
     """Serialize the fields of an `Item` as a KeyValue message, without creating an object."""
     key, value, version, created, modified, lease, _ = item
     n = VARINTS
+    revision = n[modified]
     # Empty fields must be left out, because Go tells an empty value from a missing one.
-    return b"\x0a%b%b\x10%b\x18%b\x20%b%b%b%b" % (
-        n[len(key)],
-        key,
-        n[created],
-        n[modified],
-        n[version],
-        value and b"\x2a" + n[len(value)],
-        value,
+    # fmt: off
+    return b"".join((
+        b"\x0a", n[len(key)], key,
+        b"\x10", revision if created == modified else n[created],
+        b"\x18", revision,
+        b"\x20", n[version],
+        value and b"\x2a", value and n[len(value)], value,
         b"\x30" + n[lease] if lease else b"",
-    )
+    ))
+    # fmt: on
 
 
 def encode_events(events: Iterable[Event]) -> list[bytes]:
@@ -139,6 +140,7 @@ def encode_events(events: Iterable[Event]) -> list[bytes]:
             kind = b""
             kv = encode_item((key, value, version, created, revision, lease, 0))
         prev_kv = b"" if previous is None else encode_items(b"\x1a", [previous])
-        event = b"%b\x12%b%b%b" % (kind, n[len(kv)], kv, prev_kv)
-        entries.append(b"\x5a%b%b" % (n[len(event)], event))
+        kv_size = n[len(kv)]
+        size = n[len(kind) + 1 + len(kv_size) + len(kv) + len(prev_kv)]
+        entries.append(b"".join((b"\x5a", size, kind, b"\x12", kv_size, kv, prev_kv)))
     return entries
