@@ -13,7 +13,7 @@ from ..messages.meta import DATABASES
 from .errors import Damaged, DiskFailed, OutOfSpace, StorageUnusable
 from .identity import Identity
 from .mapping import Mapping
-from .page_check import META_PAGES, check_pages
+from .page_check import META_PAGES, check_pages, claimed_bytes
 from .tail import replay_lost_appends, sync_meta_pages
 
 MAP_BYTES = 1 << 40
@@ -277,6 +277,9 @@ def _open(path: Path, readers_max: int, *, metasync: bool) -> lmdb.Environment:
                 raise OutOfSpace(f"not enough disk space to open {path}: {error}") from error
             if _is_damage(error):
                 raise Damaged(path.name, error) from error
+            # LMDB maps at least as many pages as the file claims to have.
+            if claimed_bytes(path / "data.mdb") > MAP_BYTES:
+                raise Damaged(path.name, f"{path} claims an impossible size") from error
             if not _mentions(error, _MAP_TOO_LARGE_MESSAGES) or map_bytes <= MAP_BYTES_MIN:
                 raise StorageUnusable(f"cannot open {path}: {error}") from error
             map_bytes //= 2

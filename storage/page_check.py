@@ -3,9 +3,11 @@
 Damage there is invisible until a later write frees or reuses the wrong page, and so destroys rows.
 """
 
+import mmap
 import os
 import struct
 from collections.abc import Iterator
+from contextlib import suppress
 from pathlib import Path
 from struct import Struct
 
@@ -44,6 +46,14 @@ def check_pages(file: Path, page_bytes: int) -> None:
             walk.tree(free_root, is_free_list=True)
         except struct.error as error:
             raise ValueError("an LMDB page or row is truncated") from error
+
+
+def claimed_bytes(file: Path) -> int:
+    """Return the size that an LMDB file has according to its meta pages, or 0 if it has none."""
+    with suppress(OSError, struct.error), file.open("rb") as stream:
+        metas = [_META.unpack_from(stream.read(mmap.PAGESIZE)) for _ in range(META_PAGES)]
+        return max(int(meta[-2]) + 1 for meta in metas) * mmap.PAGESIZE
+    return 0
 
 
 class _Walk:

@@ -305,3 +305,14 @@ def test_a_crash_is_blamed_on_the_environment_that_was_in_use(part, directory):
 
     damage = damage_behind((directory / CRASH_REPORT).read_text())
     assert (damage.part if damage else "other") == part
+
+
+@pytest.mark.parametrize("bit", [20, 35, 51])
+def test_a_file_that_claims_too_many_pages_is_damaged(tmp_path, bit):
+    open_environment(tmp_path / STATE, IDENTITY).close()
+    with (tmp_path / STATE / "data.mdb").open("r+b") as file:
+        for meta_page in range(2):
+            os.pwrite(file.fileno(), pack("=Q", 1 << bit), meta_page * PAGE_BYTES + 136)
+
+    with pytest.raises(Damaged):
+        open_environment(tmp_path / STATE, IDENTITY)
