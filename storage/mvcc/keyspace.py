@@ -54,6 +54,9 @@ RECENT_BATCHES_MAX = 20
 With more changes, a count scans the keys instead, and all watches are woken.
 """
 
+FLUSHED_VERSION_COST = 2
+"""A change on disk counts as this many towards that limit."""
+
 NARROW_KEYS_MAX = 64
 """A watch on at most this many keys checks each key's history instead of reading all changes."""
 
@@ -371,10 +374,16 @@ class Keyspace:
             return 0, None, 1
         memtables = self._memtables
         later = sum(len(memtable.versions) - memtable.index_of(before) for memtable in memtables)
-        if before <= self._disk.status.last or later > RECENT_BATCHES_MAX * self._layout.batch:
+        if before <= self._disk.status.last:
+            later += FLUSHED_VERSION_COST * self._disk.count_versions_from(before)
+        if later > RECENT_BATCHES_MAX * self._layout.batch:
             heads, rest, work = self._heads(start, end, before, reverse=False)
             return len(heads), rest, work
         count, high = self._disk.live.count(start, end)
+        position = before
+        while b"" < position <= self._disk.status.last:
+            versions, position = self._disk.versions_from(position)
+            count -= sum([version[DELTA] for version in _in_range(versions, start, high)])
         for memtable in memtables:
             count += memtable.growth(start, high)
             undone = _in_range(memtable.versions[memtable.index_of(before) :], start, high)
