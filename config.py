@@ -34,6 +34,10 @@ PEER_PORT_OFFSET = 100
 LAG_MAX = 1_000
 """A learner has caught up, and can be promoted, once it is at most this many entries behind."""
 
+LARGE_VALUE_BYTES, ELECTION_MS_PER_MIB = 5 * MIB, 40
+"""A node copies and encrypts a value in one step. If values may be larger than this, the election
+timeouts are raised in proportion to their size."""
+
 LAUNCHER_RECORD = "launcher.json"
 """The file in the data directory in which `kvorum up` records how it started the cluster."""
 
@@ -361,9 +365,12 @@ def raft_config(config: Config) -> RaftConfig:
     def ticks(milliseconds: int) -> int:
         return max(1, milliseconds // raft.tick_ms)
 
+    needed_ms = ELECTION_MS_PER_MIB * config.limits.value_bytes_max // MIB
+    is_large = config.limits.value_bytes_max > LARGE_VALUE_BYTES
+    extra_ms = max(0, needed_ms - raft.election_timeout_ms_min) if is_large else 0
     return RaftConfig(
-        election_ticks_min=ticks(raft.election_timeout_ms_min),
-        election_ticks_max=ticks(raft.election_timeout_ms_max),
+        election_ticks_min=ticks(raft.election_timeout_ms_min + extra_ms),
+        election_ticks_max=ticks(raft.election_timeout_ms_max + 2 * extra_ms),
         heartbeat_ticks=ticks(raft.heartbeat_ms),
         transfer_ticks_max=ticks(raft.transfer_timeout_ms),
         disk_stall_ticks_max=ticks(raft.disk_stall_ms),

@@ -215,3 +215,10 @@ def test_every_accepted_config_passes_the_assertions_of_raft(data):
     except ConfigError:
         return
     raft_config(config).check()
+
+
+@pytest.mark.parametrize(("mebibytes", "timeout_ms"), [(5, 150), (16, 640)])
+def test_election_timeouts_grow_with_very_large_values(mebibytes, timeout_ms):
+    config = _parse(f"limits: {{value_bytes_max: {mebibytes * 2**20}}}", Path())
+
+    assert raft_config(config).election_ticks_min * config.raft.tick_ms == timeout_ms
