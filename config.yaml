@@ -48,7 +48,7 @@ storage:  # durability comes from the log; flushing only limits memory use and r
   flush_keys: 100000            # ... or when this many keys have changed
   flush_ms: 5000                # ... or this long after the last flush
   history_ms: 600000            # how long old revisions stay readable by scans, watches and backups
-  history_bytes: 268435456      # compact earlier if the history grows beyond this size
+  history_bytes: 268435456      # compact earlier if the replaced values exceed this size
   disk_reserve_bytes: 67108864  # reserved so that a node with a full disk can still vote and delete
   quota_bytes: 0                # raise a NOSPACE alarm when the data exceeds this size; 0: no quota
   verify_interval_ms: 3600000   # check all stored data for damage at startup, and then this often
@@ -56,7 +56,7 @@ storage:  # durability comes from the log; flushing only limits memory use and r
 quotas:  # 0: no quota; exceeding one fails with QuotaExceeded; see docs/security.md
   bytes_per_space: 0    # total size of a space's current keys and values
   leases_per_user: 0    # leases that one user owns
-  sessions_per_user: 0  # a clerk that writes has one or two; a new one displaces the oldest
+  sessions_per_user: 0  # a clerk that writes has one; a new one displaces the oldest
   watches_per_user: 0   # watches of one user on each node
 
 security:  # encryption between clients and nodes; see docs/security.md

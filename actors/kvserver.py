@@ -35,6 +35,9 @@ CHARGED_FRAME_BYTES_MIN = LARGE_BYTES // 16
 The budget counts a response's `approximate_size`, which is at most 16 times its encoded size.
 """
 
+TIMED_FRAME_BYTES_MIN = 2_048
+"""Smaller frames cannot be slow to decode. Writes are exempt, because they are queued fairly."""
+
 LARGE_RESPONSE_POLL_MS = 10
 """How often to check whether ZeroMQ has sent large responses, so that their budget is released."""
 
@@ -161,8 +164,12 @@ class KVServerActor(Actor):
     def _on_client(self, frames: list[bytes]) -> None:
         self._metrics.on_frame(time.monotonic_ns)
         client, frame = frames
-        if not self._server.on_frame(client, frame):
+        server, is_timed = self._server, len(frame) >= TIMED_FRAME_BYTES_MIN
+        writes, started_s = server.admitted_writes, time.thread_time() if is_timed else 0.0
+        if not server.on_frame(client, frame):
             self._inbox.on_malformed(client, len(frame))
+        if is_timed and server.admitted_writes == writes:
+            self._inbox.on_decoded(client, time.thread_time() - started_s)
 
     def _notice_disconnection(self) -> None:
         """Switch to the listener's new socket if it has closed all connections."""

@@ -3,7 +3,6 @@
 import asyncio
 import math
 import random
-import time
 from asyncio import Future
 from collections import deque
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping
@@ -82,7 +81,8 @@ class AsyncClerk(hints.ClerkHints, Generic[V]):
             more `host:port` addresses, or the path of a config file. The default is
             `KVORUM_ENDPOINTS`, or else the local cluster that `kvorum up` starts.
         codec: "bytes", "text", "json", "msgpack", or your own `Codec`.
-        timeout: The default timeout of a request, in seconds. None waits forever.
+        timeout: The default timeout of a request, in seconds. It restarts whenever the cluster
+            reports progress on a long command. None waits forever.
         login: A `(user, password)` pair or the path of a user's key file. The default is the URL's
             login, or else `KVORUM_USER` and `KVORUM_PASSWORD`.
         public_key: The cluster's public key, as printed by `kvorum key show`. Without it,
@@ -1097,14 +1097,6 @@ class AsyncClerk(hints.ClerkHints, Generic[V]):
         """The cluster's size limit for values, or the highest possible limit until it is known."""
         router = self._transport.router
         return router.limits.value_bytes_max if router else VALUE_BYTES_LIMIT
-
-    def extend_timeouts(self) -> None:
-        """Give all pending requests at least the default timeout, counted from now.
-
-        A proxy calls this repeatedly while it knows that the cluster is applying a large write.
-        """
-        if router := self._transport.router:
-            router.extend_timeouts(time.monotonic() + self._transport.timeout)
 
     async def aclose(self) -> None:
         """Close the connections, like `close`."""

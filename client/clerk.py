@@ -82,7 +82,8 @@ class Clerk(hints.ClerkHints, Generic[V]):
             more `host:port` addresses, or the path of a config file. The default is
             `KVORUM_ENDPOINTS`, or else the local cluster that `kvorum up` starts.
         codec: "bytes", "text", "json", "msgpack", or your own `Codec`.
-        timeout: The default timeout of a request, in seconds. None waits forever.
+        timeout: The default timeout of a request, in seconds. It restarts whenever the cluster
+            reports progress on a long command. None waits forever.
         login: A `(user, password)` pair or the path of a user's key file. The default is the URL's
             login, or else `KVORUM_USER` and `KVORUM_PASSWORD`.
         public_key: The cluster's public key, as printed by `kvorum key show`. Without it,

@@ -110,7 +110,7 @@ class RenewalSchedule:
         """Return the leases to renew now, and the request that renews them."""
         leases = [lease for lease, at in self._renew_at.items() if at <= now][:RENEWAL_BATCH_MAX]
         timeout = min((lease.ttl for lease in leases), default=0.0) / RENEWALS_PER_TTL
-        return leases, op.unordered(op.keep_alive(*leases, timeout=timeout))
+        return leases, op.keep_alive(*leases, timeout=timeout)
 
     def on_renewed(
         self, leases: Sequence[BaseLease], alive: Sequence[bool], requested_at: float
@@ -132,8 +132,7 @@ class RenewalSchedule:
         for lease in leases:
             if lease not in self._renew_at:
                 continue
-            # The cluster keeps a lease alive while its renewal waits for an election or a long
-            # command, so keep trying unless the application has already given up on it.
+            # A new leader renews all leases, so keep trying unless the application has given up.
             if lease._was_reported_lost:  # noqa: SLF001
                 logger.warning("lease %d is lost: it could not be renewed: %s", lease.id, error)
                 del self._renew_at[lease]

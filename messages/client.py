@@ -18,9 +18,10 @@ KEY_BYTES_LIMIT = 16 * 1024
 VALUE_BYTES_LIMIT = 16 * 1024 * 1024
 """The highest allowed `value_bytes_max`. A value has to fit into one log entry."""
 
-LINEARIZABLE, LEASE, STALE, WAIT = 0, 1, 2, 3
+LINEARIZABLE, LEASE, STALE, WAIT, RENEW = 0, 1, 2, 3, 4
 """Read consistency: confirmed by a quorum, confirmed by the leader's lease, or unconfirmed. WAIT is
-an unconfirmed read that the server holds back until it has events to report."""
+an unconfirmed read that the server holds back until it has events to report. RENEW marks a request
+that consists of lease renewals, which the leader serves like linearizable reads."""
 
 SENT, RECEIVED, ROLE_CHANGED = 0, 1, 2
 """The kinds of rows in a Raft trace."""
@@ -173,6 +174,13 @@ class CancelRead(NamedTuple):
 
     request_id: int  # of the read to cancel
     region: int = SYSTEM_REGION
+
+
+class Busy(NamedTuple):
+    """The server is making progress on a long command, so the client should keep waiting."""
+
+    request_id: int  # of a long read; 0 if a write delays all of the client's requests
+    region: int
 
 
 # Status and monitoring. These need no login, except for ClientsRequest.
@@ -342,6 +350,7 @@ ClientReply = (
     | SessionOpened
     | WriteResponse
     | ReadResponse
+    | Busy
     | Status
     | ErrorResponse
     | Counters

@@ -11,6 +11,7 @@ import msgpack
 from .client import (
     VALUE_BYTES_LIMIT,
     BatchResult,
+    Busy,
     CancelRead,
     ClientList,
     ClientReply,
@@ -95,6 +96,7 @@ TAGS: dict[type, int] = {  # part of the wire format: never reuse a tag
     LoginResponse: 73,
     Samples: 75,
     ClientList: 76,
+    Busy: 77,
 }
 _FIRST_REPLY_TAG = 65
 

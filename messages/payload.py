@@ -73,6 +73,10 @@ class Payload(NamedTuple):
     ends_sessions: bool = False  # expire all sessions before executing the requests
     lease_grace_ms: int = 0  # only leases that are overdue by at least this long expire
     quotas: Quotas = NO_QUOTAS  # the leader's settings
+    renewed: tuple[int, ...] = ()  # these leases are renewed before any lease expires
+
+
+_QUOTAS = Payload._fields.index("quotas") - Payload._fields.index("value_bytes_max")
 
 
 class UnsupportedFeatureLevel(Exception):  # noqa: N818 - mirrors ErrorCode.UNSUPPORTED
@@ -102,9 +106,9 @@ def decode_payload(data: bytes, supported_level: int) -> Payload:
                 f"the log requires feature level {feature_level}, but this version supports only"
                 f" {supported_level}; install the version the other nodes run"
             )
-        elapsed_ms, compact, tagged, *settings, quotas = rest
+        elapsed_ms, compact, tagged, *settings = rest
         requests = tuple([_TYPES[request[0]]._make(request[1:]) for request in tagged])
-        settings.append(Quotas._make(quotas))
-        return Payload._make((feature_level, elapsed_ms, compact, requests, *settings))
+        settings[_QUOTAS] = Quotas._make(settings[_QUOTAS])
+        return Payload(feature_level, elapsed_ms, compact, requests, *settings)
     except (ValueError, TypeError, LookupError) as error:
         raise CodecError("malformed command payload") from error

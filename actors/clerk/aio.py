@@ -27,6 +27,7 @@ from ...kv.commands.command import Command
 from ...kv.commands.validate import SizeLimits
 from ...messages.client import WAIT
 from ...messages.errors import ErrorCode
+from ...messages.peer import SYSTEM_REGION
 from .connections import AnyRequest, Connections, ErrorFactory, Target, abandon, check_public_key
 
 TIMER_S_MIN = 0.001
@@ -153,17 +154,18 @@ class AsyncRunner:
 
     def submit(self, request: Request[T] | NodeRequest[T]) -> Future[T]:
         future: Future[T] = self.loop.create_future()
-        timeout = (
-            self._timeout if request.timeout is None else to_seconds(request.timeout, "timeout")
-        )
+        if request.timeout is None:
+            timeout = patience_s = self._timeout
+        else:
+            timeout, patience_s = to_seconds(request.timeout, "timeout"), 0
         deadline = time.monotonic() + timeout
         if isinstance(request, NodeRequest):
             self.router.request((future, request), request, deadline)
         elif request.consistency is None:
-            write = self.router.write_unordered if request.is_unordered else self.router.write
-            write((future, request), encode(request.command), deadline)
+            operation = encode(request.command)
+            self.router.write((future, request), operation, deadline, SYSTEM_REGION, patience_s)
         else:
-            read = ReadCall((future, request), encode(request.command), deadline)
+            read = ReadCall((future, request), encode(request.command), deadline, patience_s)
             self.router.read(request.consistency, read)
             if request.consistency == WAIT:
                 future.add_done_callback(partial(self._cancel_if_cancelled, read))

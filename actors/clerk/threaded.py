@@ -29,6 +29,7 @@ from ...kv.commands import encode
 from ...kv.commands.validate import SizeLimits
 from ...messages.client import WAIT
 from ...messages.errors import ErrorCode
+from ...messages.peer import SYSTEM_REGION
 from .connections import AnyRequest, Connections, ErrorFactory, Target, abandon, check_public_key
 
 CLOSE_S = 5.0
@@ -252,17 +253,18 @@ class Runner:
         request = call.request
         if self._is_closing:
             raise self._connections.error(self._make_error, Failed(ErrorCode.CLOSED), request)
-        timeout = (
-            self._timeout if request.timeout is None else to_seconds(request.timeout, "timeout")
-        )
+        if request.timeout is None:
+            timeout = patience_s = self._timeout
+        else:
+            timeout, patience_s = to_seconds(request.timeout, "timeout"), 0
         deadline = time.monotonic() + timeout
         if isinstance(request, NodeRequest):
             self._enqueue(call, self.router.request, (call, request, deadline))
         elif request.consistency is None:
-            write = self.router.write_unordered if request.is_unordered else self.router.write
-            self._enqueue(call, write, (call, encode(request.command), deadline))
+            arguments = call, encode(request.command), deadline, SYSTEM_REGION, patience_s
+            self._enqueue(call, self.router.write, arguments)
         else:
-            read = ReadCall(call, encode(request.command), deadline)
+            read = ReadCall(call, encode(request.command), deadline, patience_s)
             self._enqueue(call, self.router.read, (request.consistency, read))
             return read
         return None

@@ -30,6 +30,10 @@ connections round-robin, so all others have been served once by then.
 MALFORMED_BYTES_MAX = 1_048_576
 """A connection is cut off after this many malformed bytes. Each frame counts as 1 KiB extra."""
 
+SLOW_FRAME_S, SLOW_MS_MAX, SLOW_SHARE = 0.001, 250, 0.02
+"""A connection is cut off once frames that each took SLOW_FRAME_S or longer to decode have used
+SLOW_MS_MAX more than SLOW_SHARE of the node's time."""
+
 BACKLOG_REQUESTS_MAX = 4
 """A connection is cut off if its unhandled bytes exceed this many requests of the largest size."""
 
@@ -66,6 +70,8 @@ class _Connection:
     frames: int = 0
     payload_bytes: int = 0
     malformed_bytes: int = 0
+    slow_s: float = 0.0
+    slow_at_s: float = 0.0
     last_turn: int = 0
     is_expelled: bool = False
 
@@ -122,12 +128,19 @@ class Inbox:
         """Record a malformed frame, and cut off the client if it has sent too many such bytes."""
         connection = self._connections[client]
         connection.malformed_bytes += MESSAGE_BYTES + size
-        if connection.malformed_bytes < MALFORMED_BYTES_MAX or connection.is_expelled:
+        if connection.malformed_bytes >= MALFORMED_BYTES_MAX:
+            self._expel(client)
+
+    def on_decoded(self, client: bytes, cpu_s: float) -> None:
+        """Record a frame's cost, and cut off a client that keeps sending expensive frames."""
+        if cpu_s < SLOW_FRAME_S:
             return
-        connection.is_expelled = True
-        # The frame may have waited while its connection closed and another took the descriptor.
-        if self._latest.get(connection.descriptor) == client:
-            self._cut_off(connection.descriptor, connection.payload_bytes)
+        connection, now_s = self._connections[client], time.monotonic()
+        forgiven_s = SLOW_SHARE * (now_s - connection.slow_at_s)
+        connection.slow_s = max(0.0, connection.slow_s - forgiven_s) + cpu_s
+        connection.slow_at_s = now_s
+        if connection.slow_s >= SLOW_MS_MAX / 1_000:
+            self._expel(client)
 
     def tick(self, now_s: float) -> None:
         """Cut off the connections that are filling the heap, and close those cut off earlier."""
@@ -161,6 +174,13 @@ class Inbox:
         self._latest[descriptor] = client
         connection = self._connections[client] = _Connection(descriptor)
         return connection
+
+    def _expel(self, client: bytes) -> None:
+        connection = self._connections[client]
+        was_expelled, connection.is_expelled = connection.is_expelled, True
+        # The frame may have waited while its connection closed and another took the descriptor.
+        if not was_expelled and self._latest.get(connection.descriptor) == client:
+            self._cut_off(connection.descriptor, connection.payload_bytes)
 
     def _discard_parts(self, client: bytes) -> None:
         self.multipart_messages += 1

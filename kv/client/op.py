@@ -17,7 +17,7 @@ from operator import eq, gt, index, lt, ne
 from typing import TYPE_CHECKING, Any, Generic, Literal, NamedTuple, SupportsIndex, overload
 
 from ...messages.client import LEASE as LEASE_READ
-from ...messages.client import LINEARIZABLE, STALE, VALUE_BYTES_LIMIT, WAIT
+from ...messages.client import LINEARIZABLE, RENEW, STALE, VALUE_BYTES_LIMIT, WAIT
 from ...messages.codec import INTEGER_MAX
 from ...messages.history import Row
 from ...messages.meta import Alarm
@@ -232,7 +232,6 @@ class Request(NamedTuple, Generic[T]):
     recode: Callable[[Codec[Any]], Command] | None = None  # rebuilds `command` under a codec
     codec: Codec[Any] = BYTES
     wants_revision: bool = False
-    is_unordered: bool = False  # see `unordered`
 
     def returns(self, raw: Any, revision: int = 0) -> Any:  # noqa: ANN401 - a T
         """Convert the raw result from the server into the value that the caller receives."""
@@ -866,15 +865,18 @@ def grant(ttl: Duration, *, lease: int = 0, timeout: float | None = None) -> Req
 
 
 def keep_alive(*leases: SupportsIndex, timeout: float | None = None) -> Request[list[bool]]:
-    """Renew leases. The result has False for each lease that no longer exists."""
+    """Renew leases. The result has False for each lease that no longer exists.
+
+    Like a read, a renewal can overtake earlier writes, unless it is part of a transaction.
+    """
     command = Renew(tuple(map(index, leases)))
-    return Request(command, timeout, None, lambda raw, _: list(map(bool, raw)))
+    return Request(command, timeout, RENEW, lambda raw, _: list(map(bool, raw)))
 
 
 def renew(*leases: SupportsIndex, timeout: float | None = None) -> Request[list[float]]:
     """Like `keep_alive`, but the result has each lease's TTL in seconds, or 0 if it has expired."""
     command = Renew(tuple(map(index, leases)))
-    return Request(command, timeout, None, lambda raw, _: [ttl_ms / 1000 for ttl_ms in raw])
+    return Request(command, timeout, RENEW, lambda raw, _: [ttl_ms / 1000 for ttl_ms in raw])
 
 
 def revoke(lease: SupportsIndex, *, timeout: float | None = None) -> Request[bool]:
@@ -995,18 +997,9 @@ def alarms(
 
 def with_revision(request: Request[T]) -> Request[WithRevision[T]]:
     """Make a request also return the store's revision, for example to start a watch from it."""
-    command, timeout, consistency, parse, recode, codec, _, is_unordered = request
-    fields = command, timeout, consistency, parse, recode, codec, True, is_unordered
+    command, timeout, consistency, parse, recode, codec, _ = request
+    fields = command, timeout, consistency, parse, recode, codec, True
     return tuple.__new__(Request, fields)  # five times as fast as `_replace`
-
-
-def unordered(write: Request[T]) -> Request[T]:
-    """Let a write overtake the client's earlier writes if one of those may take long.
-
-    A client's writes are normally applied in the order of submission. A lease renewal must not wait
-    for several large range deletes, or the lease could expire.
-    """
-    return write._replace(is_unordered=True)
 
 
 def previous(write: Request[Any]) -> Request[Item[Any] | None]:
@@ -1047,8 +1040,8 @@ def bind(request: Request[T], space: bytes, codec: Codec[Any]) -> Request[T]:
         command = _set_space(command, space)
     if command is request.command and codec is request.codec:
         return request
-    _, timeout, consistency, parse, _, _, wants_revision, is_unordered = request
-    return Request(command, timeout, consistency, parse, None, codec, wants_revision, is_unordered)
+    _, timeout, consistency, parse, _, _, wants_revision = request
+    return Request(command, timeout, consistency, parse, None, codec, wants_revision)
 
 
 def check_request(request: object) -> None:

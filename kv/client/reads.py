@@ -9,11 +9,11 @@ from dataclasses import dataclass
 from itertools import islice
 from typing import Any
 
-from ...messages.client import STALE, WAIT, Operation, ReadRequest, ReadResponse
+from ...messages.client import RENEW, STALE, WAIT, Operation, ReadRequest, ReadResponse
 from ...messages.client_codec import OPERATIONS_MAX
 from ...messages.errors import ErrorCode
 from ...messages.peer import SYSTEM_REGION
-from ..commands import COMMANDS, OPCODES, Cost
+from ..commands import COMMANDS, OPCODES, Cost, revision_of
 from ..commands.scan import Count, Scan
 from .outcomes import NEVER, Completion, Failed, Ok, Outcome, Token, new_ok, rejected
 
@@ -39,6 +39,7 @@ class ReadCall:
     token: Token | None
     operation: Operation
     deadline: float
+    patience_s: float = 0  # if set, the deadline moves this far ahead whenever there is progress
     request_id: int = 0  # for a waiting read: the latest request that carried it
 
 
@@ -155,10 +156,13 @@ class ReadQueue:
     def is_stale(self, response: ReadResponse, revision: int) -> bool:
         """Return whether a response is older than `revision`, the highest that the client has seen.
 
-        Always return False if the caller asked for a stale read.
+        Always return False for stale reads, reads of past revisions and lease renewals.
         """
         request = self._sent.get(response.request_id)
-        return request is not None and request.consistency != STALE and response.revision < revision
+        if request is None or request.consistency in (STALE, RENEW):
+            return False
+        is_historical = all(revision_of(call.operation) for call in request.calls)
+        return response.revision < revision and not is_historical
 
     def on_response(self, response: ReadResponse) -> list[Completion]:
         """Complete the reads of a request once all parts of its response have arrived."""
@@ -204,6 +208,14 @@ class ReadQueue:
                 self.resend(request_id)
         earliest = min((request.lost_at for request in self._sent.values()), default=NEVER)
         self.lost_at = max(earliest, now + LOST_CHECK_S)
+
+    def extend(self, now: float, request_id: int = 0) -> None:
+        """Restart the timeouts of one request's reads, or of all reads, if they allow it."""
+        groups = [sent.calls for each, sent in self._sent.items() if request_id in (0, each)]
+        for calls in groups if request_id else (*groups, *self._unsent.values()):
+            for call in calls:
+                if call.patience_s:
+                    call.deadline = now + call.patience_s
 
     def expire(self, now: float, code: ErrorCode) -> list[Completion]:
         """Fail the reads whose deadline has passed."""

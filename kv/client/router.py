@@ -6,6 +6,8 @@ from typing import Any
 
 from ...messages.client import (
     LINEARIZABLE,
+    RENEW,
+    Busy,
     ClientReply,
     ErrorResponse,
     Operation,
@@ -63,7 +65,6 @@ class Router:
         )
         self._has_unsent_follow_ups = False
         self._sessions: dict[int, Session] = {}  # by region
-        self._bypass_sessions: dict[int, Session] = {}  # by region, for `write_unordered`
         self._id_ranges: list[Session] = []
         if self._initial_endpoints:
             self.session(SYSTEM_REGION)
@@ -92,8 +93,7 @@ class Router:
     @property
     def revision(self) -> int:
         """The highest revision that this client has seen from the cluster's main Raft group."""
-        bypass = self._bypass_sessions.get(SYSTEM_REGION)
-        return max(self.session().revision, bypass.revision if bypass else 0)
+        return self.session().revision
 
     @property
     def secret(self) -> bytes:
@@ -109,44 +109,42 @@ class Router:
         return self._id_ranges[0].endpoints if self._id_ranges else self._initial_endpoints
 
     def write(
-        self, token: Token, operation: Operation, deadline: float, region: int = SYSTEM_REGION
+        self,
+        token: Token,
+        operation: Operation,
+        deadline: float,
+        region: int = SYSTEM_REGION,
+        patience_s: float = 0,
     ) -> None:
-        """Submit a write. A region applies writes in the order of submission."""
+        """Submit a write. A region applies writes in the order of submission.
+
+        Whenever the server reports progress, the deadline moves to at least `patience_s` later.
+        """
         session = self._sessions.get(region) or self.session(region)
-        self._write(session, token, operation, deadline, region)
-
-    def write_unordered(
-        self, token: Token, operation: Operation, deadline: float, region: int = SYSTEM_REGION
-    ) -> None:
-        """Submit a write that uses a second session if it would have to wait for a long command."""
-        session = self.session(region)
-        if session.has_heavy_write:
-            if region not in self._bypass_sessions:
-                self._bypass_sessions[region] = self._new_session(region)
-            self._bypass_sessions[region].follow(session)
-            session = self._bypass_sessions[region]
-        self._write(session, token, operation, deadline, region)
-
-    def _write(
-        self, session: Session, token: Token, operation: Operation, deadline: float, region: int
-    ) -> None:
         if failure := _validate(self._write_validator, operation):
             self._completed.append((token, failure))
             return
         if operation[0] in PARTIAL_OPCODES:
-            token = FollowedCall(token, operation, LINEARIZABLE, deadline, region)
-        session.write(token, operation, deadline)
+            token = FollowedCall(token, operation, LINEARIZABLE, deadline, patience_s, region)
+        session.write(token, operation, deadline, patience_s)
 
     def read(self, consistency: int, call: ReadCall, region: int = SYSTEM_REGION) -> None:
         """Submit a read. It may overtake writes that were submitted earlier."""
         session = self._sessions.get(region) or self.session(region)
-        if failure := _validate(self._read_validator, call.operation):
+        validator = self._write_validator if consistency == RENEW else self._read_validator
+        if failure := _validate(validator, call.operation):
             self._completed.append((call.token, failure))
             call.token = None
             return
         if call.operation[0] in PARTIAL_OPCODES:
             call.token = FollowedCall(
-                call.token, call.operation, consistency, call.deadline, region, call
+                call.token,
+                call.operation,
+                consistency,
+                call.deadline,
+                call.patience_s,
+                region,
+                call,
             )
         session.read(consistency, call)
 
@@ -158,11 +156,6 @@ class Router:
         """Submit a request for one specific node."""
         self._node_calls.submit(token, request, deadline)
 
-    def extend_timeouts(self, until: float) -> None:
-        """Let no read or write time out before the time `until`."""
-        for session in self._id_ranges:
-            session.extend_timeouts(until)
-
     def forget_node(self, endpoint: str) -> None:
         """Fail the pending per-node requests for one endpoint."""
         self._node_calls.fail(ErrorCode.CLOSED, endpoint)
@@ -172,6 +165,9 @@ class Router:
         self._now = now
         if isinstance(reply, WriteResponse) or (isinstance(reply, ErrorResponse) and reply.session):
             self._on_write_reply(endpoint, reply, now)
+        elif type(reply) is Busy:
+            if session := self._sessions.get(reply.region):
+                session.on_reply(endpoint, reply, now)
         else:
             request_id = reply.number if isinstance(reply, ErrorResponse) else reply.request_id
             id_range = request_id >> ID_BITS
@@ -237,8 +233,10 @@ class Router:
         except StopIteration as stop:
             return Ok(stop.value, call.revision)
         # Reusing the caller's handle lets `cancel` stop the follow-up reads too.
-        read = call.read or ReadCall(None, operation, call.deadline)
+        read = call.read or ReadCall(None, operation, call.deadline, call.patience_s)
         read.token, read.operation = call, operation
+        if read.patience_s:
+            read.deadline = self._now + read.patience_s
         self._has_unsent_follow_ups = True
         self.session(call.region).read(call.consistency, read)
         return None

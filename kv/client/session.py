@@ -14,6 +14,7 @@ from ...messages.client import (
     STALE,
     VERSION,
     WAIT,
+    Busy,
     CancelRead,
     ClientReply,
     ClientRequest,
@@ -576,7 +577,6 @@ class Session:
         self._members_at = now + MEMBERS_S if len(self.endpoints) > 1 else now
         self._is_at_follower = False  # stayed there because all reads were stale reads
         self._result_from = ""
-        self._no_timeouts_before = -NEVER
         self._now = now
         # A random start keeps responses meant for an earlier client from matching.
         self._request_id = id_base + random.getrandbits(40)
@@ -593,11 +593,6 @@ class Session:
         return self._writes.pending > 0 or self._reads.pending > 0 or self._watches.pending > 0
 
     @property
-    def has_heavy_write(self) -> bool:
-        """Whether a write that may take long, such as a range delete, is queued."""
-        return self._writes.has_heavy
-
-    @property
     def endpoint(self) -> str:
         """The server that receives this session's requests."""
         return self._selector.endpoint
@@ -607,8 +602,8 @@ class Session:
         """All known servers."""
         return tuple(self._selector.endpoints)
 
-    def write(self, token: Token, operation: Operation, deadline: float) -> None:
-        if not self._writes.submit(token, operation, deadline):
+    def write(self, token: Token, operation: Operation, deadline: float, patience_s: float) -> None:
+        if not self._writes.submit(token, operation, deadline, patience_s):
             self._completed.append((token, Failed(ErrorCode.QUEUE_FULL)))
 
     def read(self, consistency: int, call: ReadCall) -> None:
@@ -621,16 +616,6 @@ class Session:
 
     def cancel(self, call: ReadCall) -> None:
         self._watches.cancel(call)
-
-    def follow(self, other: "Session") -> None:
-        """If idle, switch to the server that another session of the same region is using."""
-        if not self.has_work and self.endpoint != other.endpoint:
-            self._selector.learn(other.endpoints)
-            self._switch("not the leader", other.endpoint)
-
-    def extend_timeouts(self, until: float) -> None:
-        """Let no call time out before the time `until`."""
-        self._no_timeouts_before = until
 
     def fail_oversized_writes(self, size: int) -> None:
         """Fail the pending writes that would not fit into a request of `size` bytes."""
@@ -660,12 +645,11 @@ class Session:
         """Fail the requests whose deadline has passed, and return the messages to send."""
         self._now = now
         watches = self._watches
-        if now >= self._no_timeouts_before:
-            if now >= self._writes.due:
-                self._completed += self._writes.expire(now, self._writer.flow_control.code)
-            for queue in (self._reads, watches):
-                if now >= queue.due:
-                    self._completed += queue.expire(now, self._read_flow_control.code)
+        if now >= self._writes.due:
+            self._completed += self._writes.expire(now, self._writer.flow_control.code)
+        for queue in (self._reads, watches):
+            if now >= queue.due:
+                self._completed += queue.expire(now, self._read_flow_control.code)
         if now >= watches.lost_at:
             watches.resend_lost(now)
         messages: list[Outgoing] = []
@@ -684,8 +668,7 @@ class Session:
         if not self.has_work:
             return due
         writes, reads, watches = self._writes, self._reads, self._watches
-        timeout_at = max(self._no_timeouts_before, min(writes.due, reads.due, watches.due))
-        due = min(due, timeout_at, watches.lost_at)
+        due = min(due, writes.due, reads.due, watches.due, watches.lost_at)
         if writes.pending or reads.pending or self._greeting.is_unanswered or watches.has_unsent:
             due = min(due, self._selector.due(now))
         else:
@@ -818,6 +801,14 @@ class Session:
         else:
             self._selector.on_result(self._now)  # a partial response must not widen the window
 
+    def _on_busy(self, endpoint: str, reply: Busy) -> None:
+        if endpoint != self.endpoint:
+            return
+        self._selector.on_result(self._now)  # resending would only add to the server's work
+        self._reads.extend(self._now, reply.request_id)
+        if not reply.request_id:
+            self._writes.extend(self._now)
+
     def _on_members(self, _: str, reply: MemberList) -> None:
         members = [member for member in reply.members if member.kind != "removed"]
         self._selector.learn(member.client for member in members if member.client)
@@ -911,6 +902,7 @@ class Session:
         SessionOpened: _on_session_opened,
         WriteResponse: _on_write_response,
         ReadResponse: _on_read_response,
+        Busy: _on_busy,
         MemberList: _on_members,
         ErrorResponse: _on_error,
     }

@@ -50,6 +50,7 @@ class QueuedWrite:
     token: Token | None
     operation: Operation
     deadline: float
+    patience_s: float  # if set, the deadline moves this far ahead whenever there is progress
     size: int
     cost: Cost
     doubts: int = 0  # transmissions that may have been executed, or may still be
@@ -99,12 +100,6 @@ class WriteQueue:
         self._transmissions: deque[Transmission] = deque()
         self._forgotten = 0  # the highest sequence number of a forgotten transmission
         self._servers_keep_results = False
-        self._heavy = 0  # the number of queued writes whose cost is HEAVY
-
-    @property
-    def has_heavy(self) -> bool:
-        """Whether a write that may take long, such as a range delete, is queued."""
-        return self._heavy > 0
 
     @property
     def has_unacknowledged(self) -> bool:
@@ -121,16 +116,16 @@ class WriteQueue:
         # could be mistaken for an error for the next write.
         return WriteRequest(self.session, self._first - 1, self._first, (), self._region)
 
-    def submit(self, token: Token, operation: Operation, deadline: float) -> bool:
+    def submit(
+        self, token: Token, operation: Operation, deadline: float, patience_s: float = 0
+    ) -> bool:
         """Queue a write that times out at `deadline`. Return False if the queue is full."""
         size = approximate_size(operation)
         bounds = self._bounds
         if len(self._calls) >= bounds.calls_max or self._bytes + size > bounds.bytes_max:
             return False
         cost = _FIXED_COSTS.get(operation[0]) or cost_of(operation)
-        self._calls.append(QueuedWrite(token, operation, deadline, size, cost))
-        if cost is _HEAVY:
-            self._heavy += 1
+        self._calls.append(QueuedWrite(token, operation, deadline, patience_s, size, cost))
         self._bytes += size
         self.pending += 1
         if deadline < self.due:
@@ -194,8 +189,6 @@ class WriteQueue:
         for outcome in outcomes:
             call = popleft()
             size += call.size
-            if call.cost is _HEAVY:
-                self._heavy -= 1
             if call.token is not None:
                 completed.append((call.token, outcome))
         self._first += count
@@ -264,6 +257,12 @@ class WriteQueue:
     def abandon_larger_than(self, size: int) -> list[Completion]:
         return self.abandon([call for call in self._calls if call.size > size], ErrorCode.TOO_LARGE)
 
+    def extend(self, now: float) -> None:
+        """Restart the timeouts of the writes that allow it."""
+        for call in self._calls:
+            if call.patience_s:
+                call.deadline = now + call.patience_s
+
     def expire(self, now: float, code: ErrorCode) -> list[Completion]:
         """Abandon the writes whose deadline has passed."""
         if now < self.due:
@@ -323,7 +322,6 @@ class WriteQueue:
         unsent = islice(self._calls, self._ever_sent, None)
         self._calls = deque(sent + [call for call in unsent if call.token is not None])
         self._bytes = sum(call.size for call in self._calls)
-        self._heavy = sum(call.cost is _HEAVY for call in self._calls)
 
 
 def _outcomes(executed: Sequence[BatchResult], first: int, last: int) -> list[Outcome]:

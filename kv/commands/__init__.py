@@ -104,6 +104,8 @@ OPCODES = {spec.command: opcode for opcode, spec in COMMANDS.items()}
 
 PUT, TRANSACTION = OPCODES[Put], OPCODES[Transaction]
 
+_HISTORICAL_OPCODES = {OPCODES[command] for command in (Get, Lookup, Scan, Count)}
+
 _new: Any = tuple.__new__  # three times as fast as calling a NamedTuple class
 
 
@@ -136,6 +138,14 @@ def decode(operation: Operation) -> Command:
 def is_write(operation: Operation) -> bool:
     """Return whether the operation goes through the log."""
     return COMMANDS[operation[0]].kind is Kind.WRITE
+
+
+def revision_of(read: Operation) -> int:
+    """Return the latest revision that a validated read can see, or 0 for the current one."""
+    if read[0] not in _HISTORICAL_OPCODES:
+        return 0
+    command: Any = decode(read)
+    return command.revision + bool(command.offset) if command.revision else 0
 
 
 def specs_in(operation: Operation) -> Iterator[Spec]:

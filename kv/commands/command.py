@@ -101,6 +101,9 @@ class KeyReader(Protocol):
         unread.
         """
 
+    def retain(self, revision: int) -> None:
+        """Ask the leader not to compact `revision` yet, because a scan is going to continue."""
+
     def count(self, keys: KeyRange, revision: int, offset: int) -> tuple[int, KeyRange | None, int]:
         """Count the keys in a range, stopping early if that takes too much work.
 

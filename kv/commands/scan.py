@@ -62,6 +62,8 @@ class Scan(NamedTuple):
         read = self._sorted_page if self.options & SORT_BITS else self._page
         next_key, rows = yield from read(view, keys)
         view.steps += _size(rows) // STEP_BYTES
+        if next_key:
+            keys.retain(self.revision or keys.revision)
         if self.revision:
             return self.revision, next_key, tuple(rows), self.offset
         return keys.revision, next_key, tuple(rows), keys.offset

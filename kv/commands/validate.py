@@ -159,7 +159,8 @@ class Validator:
                 raise CodecError("an operation has a field of the wrong type")
             size = field if exact_type is int else len(field)
             if size < minimum:
-                raise CodecError("an operation has an empty key, or a number that is too small")
+                unit = "a number" if exact_type is int else "a length"
+                raise CodecError(f"opcode {opcode} has {unit} of {size}; the minimum is {minimum}")
             if size > maximum:
                 return False
             if exact_type is tuple and opcode != TRANSACTION and set(map(type, field)) - {int}:

@@ -16,10 +16,9 @@ OPERATION_STEPS = 3
 """The cost of applying a plain put, in steps. One step is the cost of visiting one key."""
 
 GRACE_DELAYS = 3
-"""How many long commands can delay one lease renewal.
+"""How many long commands can come between granting a lease and its first renewal in a transaction.
 
-A client that has to open a session first waits until that request is logged, until it gets the
-response, and until the renewal is logged.
+They can delay the grant's response, the proposal of the renewal, and the entry that has it.
 """
 
 GRACE_MS_MIN = 1_000
@@ -58,7 +57,7 @@ class Applier:
         self._machine = machine
         self._entries: deque[tuple[int, Entry]] = deque()
         self._slices: Sliced[list[Response]] | None = None  # of the first entry, once it has begun
-        self._stored_bytes_before = 0
+        self._stored_bytes_before = self._live_bytes_before = 0
         self._unreported_bytes: int | None = None  # None if Raft knows the applied index
 
     @property
@@ -104,6 +103,7 @@ class Applier:
             if self._slices is None:
                 self._slices = machine.apply_in_slices(index, entry)
                 self._stored_bytes_before = machine.keyspaces.stored_bytes
+                self._live_bytes_before = machine.keyspaces.live_bytes
             executed_before = machine.operations_executed
             try:
                 while self._steps_left > 0:
@@ -115,16 +115,21 @@ class Applier:
                     machine.operations_executed - executed_before
                 )
                 self._unreported_bytes = (self._unreported_bytes or 0) + len(entry.payload)
-                stored_bytes = machine.keyspaces.stored_bytes - self._stored_bytes_before
-                self._on_applied(index, entry, stop.value, stored_bytes)
+                self._on_applied(index, entry, stop.value, self._history_growth(entry))
+
+    def _history_growth(self, entry: Entry) -> int:
+        """Estimate how many more bytes a compaction could free because of the entry."""
+        keyspaces = self._machine.keyspaces
+        written = max(len(entry.payload), keyspaces.stored_bytes - self._stored_bytes_before)
+        return max(0, written - max(0, keyspaces.live_bytes - self._live_bytes_before))
 
 
 class LeaseGrace:
     """Decides how long a leader postpones the expiry of leases after it has delayed writes.
 
-    A long command or a flush delays all writes, including lease renewals. The grace period is
-    GRACE_DELAYS times the longest recent delay. Grace periods do not accumulate, so the leases of
-    dead clients expire even if long commands keep coming.
+    A long command or a flush delays all writes, so a client may learn of its new lease only after
+    the TTL. The grace period is GRACE_DELAYS times the longest recent delay. Grace periods do not
+    accumulate, so the leases of dead clients expire even if long commands keep coming.
 
     Attributes:
         ms: The current grace period.
@@ -135,6 +140,10 @@ class LeaseGrace:
         self._until_ms = 0
         self._unblocked_at_ms: int | None = None  # the last time that writes could be proposed
         self._was_blocked = False
+
+    def blocked_ms(self, now_ms: int) -> int:
+        """Return for how long writes have been blocked, or 0 if they are not."""
+        return now_ms - (self._unblocked_at_ms or 0) if self._was_blocked else 0
 
     def update(self, now_ms: int, *, is_blocked: bool) -> None:
         """Update the grace period, given whether writes are currently blocked."""

@@ -7,6 +7,11 @@ CHECKPOINTS = 64
 """The history is discarded in about this many increments per retention period."""
 
 
+SCAN_IDLE_MS, SCAN_BYTES_FACTOR = 10_000, 16
+"""A paginated scan keeps its revision readable for this long after each page, even beyond
+`history_bytes`, until the history reaches this multiple of that limit."""
+
+
 class Checkpoint(NamedTuple):
     """The store's revision, and the total bytes applied, at one point in time."""
 
@@ -23,7 +28,7 @@ class AutoCompaction:
 
     Args:
         history_ms: A revision may be compacted once it is this old.
-        history_bytes: A revision may also be compacted once this many newer bytes were written.
+        history_bytes: A revision may also be compacted once this many bytes were replaced since.
 
     Attributes:
         revision: The revision to compact to.
@@ -35,10 +40,17 @@ class AutoCompaction:
         self._history_bytes = history_bytes
         self._checkpoints: deque[Checkpoint] = deque()
         self._applied_bytes = 0
+        self._scans: deque[tuple[int, int]] = deque()  # (expiry, revision), ascending in both
 
     def on_applied(self, size: int) -> None:
         """Account for `size` bytes of new history."""
         self._applied_bytes += size
+
+    def on_scan(self, now_ms: int, revision: int) -> None:
+        """Keep `revision` readable for a client that is in the middle of a scan."""
+        while self._scans and self._scans[-1][1] >= revision:
+            self._scans.pop()
+        self._scans.append((now_ms + SCAN_IDLE_MS, revision))
 
     def update(self, now_ms: int, revision: int) -> None:
         """Recompute `self.revision`, the revision up to which the history can be compacted.
@@ -46,10 +58,9 @@ class AutoCompaction:
         The `revision` argument is the store's current revision.
         """
         checkpoints = self._checkpoints
-        while checkpoints and (
-            now_ms - checkpoints[0].at_ms > self._history_ms
-            or self._applied_bytes - checkpoints[0].applied_bytes > self._history_bytes
-        ):
+        while self._scans and self._scans[0][0] <= now_ms:
+            self._scans.popleft()
+        while checkpoints and self._is_due(checkpoints[0], now_ms):
             # A watch may start with that revision's events, which need the state before it.
             self.revision = max(0, checkpoints.popleft().revision - 1)
         if (
@@ -59,3 +70,9 @@ class AutoCompaction:
             >= self._history_bytes // CHECKPOINTS
         ):
             checkpoints.append(Checkpoint(now_ms, revision, self._applied_bytes))
+
+    def _is_due(self, checkpoint: Checkpoint, now_ms: int) -> bool:
+        is_scanned = self._scans and self._scans[0][1] < checkpoint.revision
+        bytes_max = self._history_bytes * (SCAN_BYTES_FACTOR if is_scanned else 1)
+        is_old = now_ms - checkpoint.at_ms > self._history_ms
+        return is_old or self._applied_bytes - checkpoint.applied_bytes > bytes_max

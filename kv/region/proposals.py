@@ -88,6 +88,10 @@ class Pending(NamedTuple):
 Batch = list[tuple[Pending, LogRequest]]
 
 
+_Appended = tuple[int, int, tuple[Pending, ...]]
+"""A proposal's term, its number and its requests."""
+
+
 class Proposals:
     """A region's pending write requests, from when they are queued until they are answered.
 
@@ -98,13 +102,13 @@ class Proposals:
 
     def __init__(self, budget: WriteBudget, client_requests_max: int) -> None:
         self.is_delayed = False  # the next batch is waiting briefly for more requests
+        self.last_proposed = self.last_applied = 0  # proposal numbers
         self._budget = budget
         self._client_requests_max = client_requests_max
         self._new: Batch = []
         self._overflow: FairQueue[tuple[Pending, LogRequest]] = FairQueue()  # from earlier turns
         self._proposed: dict[int, tuple[Pending, ...]] = {}  # by proposal number
-        self._appended: dict[int, tuple[int, tuple[Pending, ...]]] = {}  # by index, with the term
-        self._number = 0
+        self._appended: dict[int, _Appended] = {}  # by index
         self._bytes = 0
         self._cost = 0
         self._count_by_client: dict[bytes, int] = {}
@@ -118,6 +122,16 @@ class Proposals:
     def queued(self) -> int:
         """The number of requests that have not been proposed yet."""
         return len(self._new) + len(self._overflow)
+
+    @property
+    def in_flight(self) -> bool:
+        """Whether a proposal has not been applied yet."""
+        return bool(self._proposed or self._appended)
+
+    @property
+    def clients(self) -> Collection[bytes]:
+        """The connections that are waiting for a response."""
+        return self._count_by_client.keys()
 
     @property
     def is_idle(self) -> bool:
@@ -185,14 +199,14 @@ class Proposals:
 
     def on_proposed(self, batch: Batch) -> int:
         """Record that a batch of writes is being proposed to Raft, and return an ID for it."""
-        self._number += 1
-        self._proposed[self._number] = tuple([pending for pending, _ in batch])
-        return self._number
+        self.last_proposed += 1
+        self._proposed[self.last_proposed] = tuple([pending for pending, _ in batch])
+        return self.last_proposed
 
     def on_appended(self, number: int, term: int, index: int) -> None:
         """Record where Raft appended a proposal."""
         if number in self._proposed:
-            self._appended[index] = term, self._proposed.pop(number)
+            self._appended[index] = term, number, self._proposed.pop(number)
 
     def on_refused(self, number: int) -> tuple[Pending, ...]:
         """Remove and return the requests of a proposal that Raft refused."""
@@ -206,8 +220,9 @@ class Proposals:
         """
         if index not in self._appended:
             return (), True
-        our_term, requests = self._appended.pop(index)
+        our_term, number, requests = self._appended.pop(index)
         if our_term == term:
+            self.last_applied = number
             self._answered.update([pending.client for pending in requests])
         return self._release(requests), our_term == term
 
@@ -223,7 +238,7 @@ class Proposals:
 
         The outcome of these requests is unknown.
         """
-        groups = [*self._proposed.values(), *(group for _, group in self._appended.values())]
+        groups = [*self._proposed.values(), *(group for *_, group in self._appended.values())]
         self._proposed.clear()
         self._appended.clear()
         return self._release(tuple(pending for group in groups for pending in group))

@@ -10,14 +10,15 @@ from types import GeneratorType
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from ...messages.access import OPERATOR, USERS
-from ...messages.client import LEASE, STALE, WAIT, ReadRequest, ReadResponse
+from ...messages.client import LEASE, RENEW, STALE, WAIT, ReadRequest, ReadResponse
 from ...messages.errors import ErrorCode
 from ...messages.local import ReadIndexRequest, ReadIndexResponse
 from ...messages.payload import UnsupportedFeatureLevel
 from ..auth import Guard
-from ..commands import Cost, cost_of, decode
+from ..commands import Cost, cost_of, decode, revision_of
 from ..commands.command import Command, Rejected, Sliced, View, approximate_size
 from ..commands.watch import Changes
+from ..state.txn import ReadView
 from .contention import Contention
 from .host import Host
 from .proposals import BATCH_MS_MAX, FairQueue
@@ -106,7 +107,7 @@ class Reads:
         self._now_ms = 0
         self._resting_watcher: bytes | None = None  # the account whose polls used up a turn
         self._slice_steps = host.limits.slice_steps
-        self._views: dict[bytes | None, View] = {}  # by user, shared by the reads of one turn
+        self._views: dict[bytes | None, ReadView] = {}  # by user, shared by the reads of one turn
 
     @property
     def waiting(self) -> int:
@@ -131,6 +132,8 @@ class Reads:
         self.contention.on_request(self._host.account_of(client))
         if request.consistency == WAIT:
             self._submit_watch(client, request)
+        elif request.consistency == STALE and self._region.is_joining:
+            self._refuse(client, request.request_id, ErrorCode.NOT_LEADER)
         elif not self._queue.has_capacity(client):
             self._refuse(client, request.request_id, ErrorCode.OVERLOADED)
         elif request.consistency == STALE:
@@ -141,7 +144,10 @@ class Reads:
     def on_read_index(self, message: ReadIndexResponse) -> None:
         """Handle Raft's response for one batch of reads."""
         if message.read_index is not None:
-            self._queue.on_read_index(message.context, message.read_index)
+            region = self._region
+            is_behind = region.machine.applied_index < message.read_index
+            may_overtake = self._may_overtake if is_behind and region.is_current_leader else None
+            self._queue.on_read_index(message.context, message.read_index, may_overtake)
             return
         for client, request in self._queue.on_refused(message.context):
             if self._region.is_leader:  # Raft has too many pending reads, so clients must back off
@@ -174,6 +180,14 @@ class Reads:
             if self.watches.has_due:
                 self._serve_watches()
 
+    def waiting_clients(self) -> set[bytes]:
+        """Return the connections whose reads wait for an entry to be applied."""
+        return self._queue.indexed_clients()
+
+    def paused_requests(self) -> list[tuple[bytes, int]]:
+        """Return the connection and the request ID of each long read in progress."""
+        return [read[:2] for reads in self._paused.values() for read in reads]
+
     def abandon_paused(self) -> None:
         """Make clients retry their long reads, because a snapshot has replaced the state."""
         paused, self._paused = self._paused, {}
@@ -191,13 +205,26 @@ class Reads:
         else:
             self._refuse(client, request.request_id, ErrorCode.OVERLOADED)
 
+    def _may_overtake(self, request: ReadRequest) -> bool:
+        """Return whether a request need not wait for the long command that is being applied.
+
+        This is for a leader, which has acknowledged no write that it has not applied.
+        """
+        revision = self._region.machine.revision
+        return request.consistency == RENEW or all(
+            0 < revision_of(operation) <= revision and operation[-1] != USERS
+            for operation in request.operations
+        )
+
     def _serve(self, client: bytes, request: ReadRequest) -> int:
         """Execute a read, send the response, and return the work done, roughly in keys visited."""
+        if request.consistency == RENEW:
+            return self._region.renewals.serve(client, request, self._now_ms)
         region, user = self._region, self._host.user_of(client)
         view = self._views.get(user)
         if view is None:
             view = self._views[user] = region.machine.read_view(user, region.unlogged_ms)
-        view.steps = 0
+        view.reset_steps()
         values: list[Any] = []
         size = 0
         for operation in request.operations:
@@ -375,12 +402,26 @@ class ReadQueue:
         self._unbatched.clear()
         return started
 
-    def on_read_index(self, context: int, read_index: int) -> None:
+    def on_read_index(
+        self,
+        context: int,
+        read_index: int,
+        may_overtake: Callable[[ReadRequest], bool] | None = None,
+    ) -> None:
         """Record Raft's read index for the batch of reads whose ID is `context`.
 
-        The reads are served once the state machine has applied that index.
+        The reads are served once the state machine has applied that index, except for those that
+        satisfy `may_overtake`, which are served at once.
         """
-        self._indexed.append((read_index, self._batches.pop(context)))
+        reads = self._batches.pop(context)
+        if may_overtake is not None:
+            self._stale.append((0, [read for read in reads if may_overtake(read.request)]))
+            reads = [read for read in reads if not may_overtake(read.request)]
+        self._indexed.append((read_index, reads))
+
+    def indexed_clients(self) -> set[bytes]:
+        """Return the connections whose reads have a read index but have not been served."""
+        return {read.client for _, reads in self._indexed for read in reads}
 
     def on_refused(self, context: int) -> list[WaitingRead]:
         """Remove and return the reads of batch `context`, because Raft refused it a read index."""

@@ -1,9 +1,10 @@
 """One region on one node: proposes writes, applies committed entries and responds to clients."""
 
 from collections.abc import Callable, Mapping
+from dataclasses import dataclass
 from typing import Any, NamedTuple, Protocol
 
-from ...messages.client import ErrorResponse, SessionOpened, WriteResponse
+from ...messages.client import Busy, ErrorResponse, SessionOpened, WriteResponse
 from ...messages.errors import ErrorCode
 from ...messages.hello import node_of
 from ...messages.local import (
@@ -29,6 +30,7 @@ from .hash_check import CHECK_INTERVAL_MS, HashCheck
 from .host import Host
 from .proposals import Batch, Pending, Proposals
 from .reads import Reads
+from .renewals import Renewals
 
 PARKED_MAX = 4_096
 """While there is no leader, up to this many requests are parked, so that their clients learn of the
@@ -43,6 +45,12 @@ PAUSE_MS = 1_000
 """The event loop runs at least every 50 ms, so a longer gap than this means a process pause.
 
 That time is not logged: a paused leader must not expire sessions and leases when it resumes.
+"""
+
+BUSY_INTERVAL_MS, BUSY_MS_MAX = 250, 600_000
+"""Clients that wait for a long command are told so this often, which keeps them from timing out.
+
+The messages stop after BUSY_MS_MAX, because the disk may have hung.
 """
 
 MachineFactory = Callable[[Keyspaces, Snapshot, bytes], StateMachine]
@@ -173,6 +181,21 @@ class LeaderClock:
             self.unlogged_ms += elapsed_ms
 
 
+@dataclass(slots=True)
+class _Times:
+    now_ms: int = 0
+    timers_due_ms: int = 0
+    busy_due_ms: int = 0
+
+
+@dataclass(slots=True)
+class _FlushStatus:
+    is_wanted: bool = False  # at the end of the entry that is being applied
+    is_requested: bool = False  # unlike `state.is_flushing`, it outlasts an install
+    had_alarm: bool = False
+    quota_index: int = 0  # if set, the quota cannot be checked until this index is flushed
+
+
 class Region:
     """The state machine of one region, and the requests in progress against it."""
 
@@ -183,6 +206,7 @@ class Region:
         self.role = RoleChanged(setup.id, "follower", 0, 0)
         self.proposals = Proposals(host.write_budget, host.limits.client_requests_max)
         self.reads = Reads(self, host, setup.commit_index)
+        self.renewals = Renewals(self, host)
         self.hash_check = HashCheck(setup.id, setup.server_id, setup.hash_check_ms)
         self.applier = Applier(setup.id, self.machine, host.limits.slice_steps, self._on_applied)
         self.unflushed_log_bytes = 0  # what a restart would have to replay
@@ -191,16 +215,29 @@ class Region:
         self._feature_level = FeatureLevelNegotiation(setup.id, setup.server_id)
         self._compaction = AutoCompaction(host.limits.history_ms, host.limits.history_bytes)
         self._parked: list[_Parked] = []
-        self._now_ms = self._timers_due_ms = 0
+        self._times = _Times()
         self._clock = LeaderClock()
         self._lease_grace = LeaseGrace()
-        self._wants_flush = False
-        self._is_flush_requested = False  # unlike `state.is_flushing`, it outlasts an install
+        self._flush = _FlushStatus(had_alarm=self.machine.catalog.is_out_of_space)
 
     @property
     def is_leader(self) -> bool:
         """Whether this node believes that it leads the region."""
         return self.role.role == "leader"
+
+    @property
+    def is_current_leader(self) -> bool:
+        """Whether this node leads the region, and has applied all entries of earlier terms."""
+        return self.is_leader and self.machine.applied.last_included_term == self.role.term
+
+    @property
+    def is_joining(self) -> bool:
+        """Whether this node's state predates its admission, and may lack acknowledged writes."""
+        membership = self.machine.membership
+        server = self._setup.server_id
+        return not (
+            server in membership.voters or server in {*membership.servers(), *membership.removed}
+        )
 
     @property
     def leader_endpoint(self) -> str:
@@ -254,7 +291,7 @@ class Region:
         if self.leader_endpoint or len(self._parked) >= PARKED_MAX:
             self.refuse(client, session, number, ErrorCode.NOT_LEADER)
         else:
-            self._parked.append(_Parked(self._now_ms, client, session, number))
+            self._parked.append(_Parked(self._times.now_ms, client, session, number))
 
     def turn(self, now_ms: int, *, may_propose: bool) -> None:
         """Propose the next batch of writes, and serve the reads that are ready.
@@ -263,15 +300,17 @@ class Region:
             now_ms: A monotonic clock.
             may_propose: False while writes have to wait for a flush to free memory.
         """
-        self._now_ms = now_ms
+        self._times.now_ms = now_ms
         # The clock stops on a full disk, because leases cannot be renewed then.
         self._clock.advance(now_ms, is_running=self._host.disk.has_space)
-        is_timer_due = now_ms >= self._timers_due_ms
+        is_timer_due = now_ms >= self._times.timers_due_ms
         if is_timer_due:
             self._run_timers(now_ms)
         if is_timer_due or not (self.proposals.is_idle and self.applier.is_idle):
             self._advance_writes(now_ms, may_propose=may_propose)
         self.reads.turn(now_ms)
+        if self.renewals.needs_entry and self.proposals.is_idle and not self.applier.has_work:
+            self._advance_writes(now_ms, may_propose=may_propose)
         while self._parked and self._parked[0].since_ms <= now_ms - PARKED_MS_MAX:
             self.refuse(*self._parked.pop(0)[1:], ErrorCode.NOT_LEADER)
 
@@ -280,6 +319,8 @@ class Region:
         to_raft += self.applier.turn(now_ms)
         # While an entry is being applied, more entries would only lengthen the wait behind it.
         may_propose = may_propose and not self.applier.has_work
+        if self._flush.quota_index and self._flush_for_quota():
+            may_propose = False
         self._lease_grace.update(now_ms, is_blocked=not may_propose)
         if proposals.is_batch_due(now_ms) and proposals.queued and may_propose:
             for batch in proposals.take_batches(now_ms, is_shared=self.reads.contention.is_shared):
@@ -291,36 +332,64 @@ class Region:
             to_raft.append(TransferLeadership(self.id, target, "requested by an operator"))
 
     def _run_timers(self, now_ms: int) -> None:
-        self._timers_due_ms = now_ms + TIMER_INTERVAL_MS
+        self._times.timers_due_ms = now_ms + TIMER_INTERVAL_MS
         machine, to_raft = self.machine, self._host.outbox.to_raft
+        if scanned := machine.take_unfinished_scan():
+            self._compaction.on_scan(now_ms, scanned)
         self._compaction.update(now_ms, machine.revision)
+        self.renewals.send_responses(now_ms)
+        if now_ms >= self._times.busy_due_ms:
+            self._report_progress(now_ms)
         to_raft += self.hash_check.turn(now_ms, machine)
         to_raft += self._feature_level.turn(now_ms, machine, self.role.leader_id)
+
+    def _report_progress(self, now_ms: int) -> None:
+        self._times.busy_due_ms = now_ms + BUSY_INTERVAL_MS
+        requests = self.reads.paused_requests()
+        if BUSY_INTERVAL_MS <= self._lease_grace.blocked_ms(now_ms) <= BUSY_MS_MAX:
+            clients = self.reads.waiting_clients().union(self.proposals.clients)
+            requests += [(client, 0) for client in sorted(clients)]
+        self._host.outbox.replies += [(client, Busy(each, self.id)) for client, each in requests]
+
+    def _flush_for_quota(self) -> bool:
+        """Flush after a NOSPACE alarm was disarmed, and return whether writes must still wait.
+
+        Compacted data counts against the quota until a flush has deleted it.
+        """
+        is_flushed = self.state.applied_index >= self._flush.quota_index
+        if (is_flushed and not self.state.has_garbage) or not self._host.disk.has_space:
+            self._flush.quota_index = 0
+            return False
+        self.flush()
+        return True
 
     def _needs_empty_entry(self) -> bool:
         """Return whether the leader must append a log entry even though no client is writing.
 
-        That is the case when a lease, key or session is due to expire, when all members support a
-        newer log format, or when old revisions can be compacted to free a full disk.
+        That is the case when a lease was renewed, when a lease, key or session is due to expire,
+        when all members support a newer log format, or when a compaction can free a full disk.
         """
         machine, disk = self.machine, self._host.disk
         if not (self.is_leader and self.proposals.is_idle):
             return False
         if not disk.has_space:
             return machine.has_history and disk.has_space_for_deletions
+        if self.renewals.needs_entry:
+            return True
         timeout_ms = machine.next_timeout_ms(self._lease_grace.ms)
         if timeout_ms is not None and self._clock.unlogged_ms >= timeout_ms:
             return True
-        return self._feature_level.agreed_level(self._now_ms, machine) > machine.feature_level
+        return self._feature_level.agreed_level(self._times.now_ms, machine) > machine.feature_level
 
     def _propose(self, batch: Batch) -> None:
         machine, disk, limits = self.machine, self._host.disk, self._host.limits
         requests = tuple([request for _, request in batch])
         # On a full disk, compact all history, because it keeps deleted data on disk.
         compact = self._compaction.revision if disk.has_space else machine.revision
+        renewed = self.renewals.for_entry(self._clock.unlogged_ms, self._lease_grace.ms)
         number = self.proposals.on_proposed(batch)
         payload = Payload(
-            self._feature_level.agreed_level(self._now_ms, machine),
+            self._feature_level.agreed_level(self._times.now_ms, machine),
             self._clock.take(number),
             compact,
             requests,
@@ -328,6 +397,7 @@ class Region:
             bool(limits.quota_bytes) and self._exceeds_quota(batch),
             lease_grace_ms=self._lease_grace.ms,
             quotas=limits.quotas,
+            renewed=renewed,
         )
         fits_reserve = not disk.has_space and all(map(disk.accepts, requests))
         proposal = Propose(self.id, number, encode_payload(payload), fits_reserve)
@@ -360,7 +430,7 @@ class Region:
         self.applier.add(message.first_index, message.entries)
 
     def _on_applied(
-        self, index: int, entry: Entry, responses: list[Response], stored_bytes: int
+        self, index: int, entry: Entry, responses: list[Response], history_bytes: int
     ) -> None:
         """Respond to the write requests in an entry that has just been applied."""
         requests, is_ours = self.proposals.on_committed(index, entry.term)
@@ -368,9 +438,15 @@ class Region:
             self._respond(requests, responses)
         else:  # another leader overwrote the entry that was proposed here
             self._refuse_all(requests, ErrorCode.NOT_LEADER)
-        self._compaction.on_applied(max(len(entry.payload), stored_bytes))
+        self.renewals.on_applied(self._times.now_ms)
+        self._compaction.on_applied(history_bytes)
+        if self._host.limits.quota_bytes:
+            has_alarm = self.machine.catalog.is_out_of_space
+            if self._flush.had_alarm and not has_alarm:
+                self._flush.quota_index = index
+            self._flush.had_alarm = has_alarm
         self.unflushed_log_bytes += len(entry.payload)
-        if self._wants_flush:
+        if self._flush.is_wanted:
             self.flush()
 
     def on_role_changed(self, message: RoleChanged) -> None:
@@ -383,6 +459,7 @@ class Region:
         if self.is_leader and not was_leader:
             self._clock = LeaderClock()
         if was_leader and not self.is_leader:
+            self.renewals.on_deposed()
             self._refuse_all(self.proposals.drop_queued(), ErrorCode.NOT_LEADER)
             self._refuse_all(self.proposals.drop_in_flight(), ErrorCode.LEADERSHIP_LOST)
         if self.leader_endpoint:
@@ -391,7 +468,7 @@ class Region:
             self._parked.clear()
 
     def on_supported_level(self, message: SupportedLevel) -> None:
-        self._feature_level.on_report(message, self._now_ms)
+        self._feature_level.on_report(message, self._times.now_ms)
 
     def _respond(self, requests: tuple[Pending, ...], responses: list[Response]) -> None:
         replies = self._host.outbox.replies
@@ -419,18 +496,18 @@ class Region:
         If an entry is partly applied, the flush starts at the end of that entry.
         """
         machine, state = self.machine, self.state
-        self._wants_flush = self.applier.is_mid_entry
+        self._flush.is_wanted = self.applier.is_mid_entry
         is_needed = machine.applied_index > state.applied_index or state.has_garbage
         # A request writes whichever memtables are frozen, so two could write the same ones twice.
-        is_busy = state.is_flushing or self._is_flush_requested
-        if is_needed and not is_busy and not self._wants_flush:
-            self.unflushed_log_bytes, self._is_flush_requested = 0, True
+        is_busy = state.is_flushing or self._flush.is_requested
+        if is_needed and not is_busy and not self._flush.is_wanted:
+            self.unflushed_log_bytes, self._flush.is_requested = 0, True
             state.freeze(machine.meta(), machine.applied, machine.retention_by_database())
             self._host.outbox.to_state_writer.append(FlushState(self.id))
 
     def on_flushed(self) -> None:
         """Drop the memtables that were written to disk, and let Raft compact its log."""
-        self._is_flush_requested = False
+        self._flush.is_requested = False
         was_flushing = self.state.is_flushing
         self.state.release()
         # `release` does nothing if the leader's snapshot was installed during the flush. Raft must
@@ -440,7 +517,7 @@ class Region:
 
     def on_flush_failed(self) -> None:
         """Make the frozen memtables active again, because the disk was too full to flush them."""
-        self._is_flush_requested = False
+        self._flush.is_requested = False
         self.state.thaw()
 
     def on_installed(self) -> None:

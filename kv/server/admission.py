@@ -5,6 +5,7 @@ from collections.abc import Mapping
 
 from ...messages.access import OPERATOR, PASSWORD_BYTES, SALT_DIGITS, digest_of, matches_any
 from ...messages.client import (
+    RENEW,
     ErrorResponse,
     Login,
     LoginResponse,
@@ -13,12 +14,13 @@ from ...messages.client import (
     ReadRequest,
     WriteRequest,
 )
+from ...messages.codec import CodecError
 from ...messages.errors import ErrorCode
 from ...messages.payload import SessionOpen, SessionWrite
 from ...messages.peer import SYSTEM_REGION
 from ..auth import Authorizer
-from ..commands import COMMANDS, decode, specs_in
-from ..commands.leases import Revoke
+from ..commands import COMMANDS, OPCODES, decode, specs_in
+from ..commands.leases import Renew, Revoke
 from ..commands.validate import SizeLimits, UnknownOperation, Validator
 from ..region.host import Limits
 from ..region.proposals import OPERATION_COST, Pending
@@ -88,24 +90,30 @@ class Admission:
     def _auth(self) -> Authorizer:
         return self._regions[SYSTEM_REGION].machine.auth
 
-    def admit_write(self, region: Region, client: bytes, request: WriteRequest, size: int) -> None:
-        """Submit a write request of `size` bytes to its region, or refuse it.
+    def admit_write(self, region: Region, client: bytes, request: WriteRequest, size: int) -> bool:
+        """Submit a write request of `size` bytes to its region. Return False if it is refused.
+
+        A request that the region refuses because of its load still counts as submitted.
 
         Raises:
             CodecError: An operation is malformed.
         """
         session, first_sequence, acknowledged_below, operations, _ = request
+        if not region.is_leader:  # validating a large request takes longer than decoding it
+            region.redirect(client, session, first_sequence)
+            return False
         user = self.user_of(client)
         if (problem := self._check_write(region, user, operations)) is not None:
             index, code = problem
             region.refuse(client, session, first_sequence + index, code)
-            return
+            return False
         size += len(user or b"")  # the log entry includes the user's name
         cost = size + OPERATION_COST * len(operations)
         size += OPERATION_OVERHEAD_BYTES * len(operations)
         write = SessionWrite(session, first_sequence, acknowledged_below, operations, user)
         account = b"" if user is None else self._user_account(user)
         region.submit(Pending(client, session, first_sequence, size, cost, account), write)
+        return True
 
     def admit_read(self, region: Region, client: bytes, request: ReadRequest) -> None:
         """Submit a read request to its region, or refuse it.
@@ -114,6 +122,10 @@ class Admission:
             CodecError: An operation is malformed.
         """
         operations, validator = request.operations, self._read_validator
+        if request.consistency == RENEW:
+            validator = self._write_validator
+            if any(operation[0] != OPCODES[Renew] for operation in operations):
+                raise CodecError("a renewal request may contain only Renew operations")
         if self._auth.is_enabled and self.user_of(client) is None:
             region.refuse(client, 0, request.request_id, ErrorCode.UNAUTHENTICATED)
         elif validator.first_too_large(operations) is not None:
@@ -163,6 +175,8 @@ class Admission:
     def log_in(self, client: bytes, request: Login, now_ms: int) -> LoginResponse | ErrorResponse:
         """Authenticate a connection, or return the user's salt if the request has no secret."""
         name, request_id = request.user.encode(), request.request_id
+        if self._regions[SYSTEM_REGION].is_joining and name != OPERATOR:  # it may not know the user
+            return ErrorResponse(0, request_id, ErrorCode.OVERLOADED, "")
         if not request.secret:
             return LoginResponse(request_id, "", self._salt(name))
         try:
@@ -223,8 +237,7 @@ class Admission:
         entry of its own term.
         """
         system, guard = self._regions[SYSTEM_REGION], self._auth.guard(user)
-        is_current = system.machine.applied.last_included_term == system.role.term
-        if guard is None or not (system.is_leader and is_current):
+        if guard is None or not system.is_current_leader:
             return None
         for index, operation in enumerate(operations):
             command = decode(operation)

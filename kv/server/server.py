@@ -79,7 +79,7 @@ class Server:
         self.limits = limits
         self.metrics = ServerMetrics()
         self.disk = DiskStatus()
-        self.bad_frames = 0
+        self.bad_frames = self.admitted_writes = 0
         self._outbox = Outbox()
         self._write_budget = WriteBudget(limits.pending_bytes_max)
         self._admission = Admission(self.regions, limits, info.operator_digest)
@@ -143,7 +143,8 @@ class Server:
             region.proposals.on_request(client)
             if isinstance(request, WriteRequest):
                 region.reads.contention.on_request(self._admission.account_of(client))
-                self._admission.admit_write(region, client, request, len(frame))
+                is_admitted = self._admission.admit_write(region, client, request, len(frame))
+                self.admitted_writes += is_admitted
             elif isinstance(request, ReadRequest):
                 self._admission.admit_read(region, client, request)
             elif isinstance(request, OpenSession):

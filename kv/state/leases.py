@@ -9,6 +9,7 @@ the row on every renewal would be slow, so recent renewals are saved with the me
 """
 
 from collections import Counter
+from collections.abc import Iterable, Mapping
 from heapq import heappop, heappush, heapreplace
 from itertools import islice
 from typing import Any
@@ -80,7 +81,7 @@ class LeaseTable:
         deadline: int = max(renewed_ms, self._all_renewed_ms) + ttl_ms
         return deadline
 
-    def commit(self, changes: dict[int, Lease | None], last_id: int) -> None:
+    def commit(self, changes: Mapping[int, Lease | None], last_id: int) -> None:
         """Apply a transaction's grants, renewals and revocations. None revokes a lease."""
         self.last_id = last_id
         for lease, state in changes.items():
@@ -102,6 +103,12 @@ class LeaseTable:
                 heappush(self._heap, (deadline, lease))
         if len(self._heap) > 2 * len(self._scheduled) + 1_000:  # mostly revoked leases
             self._heap = sorted((due, lease) for lease, due in self._scheduled.items())
+
+    def renew(self, leases: Iterable[int], now_ms: int) -> None:
+        """Restart the TTLs of these leases. Those that no longer exist are ignored."""
+        states = {lease: state for lease in leases if (state := self.get(lease))}
+        renewed = {lease: (ttl_ms, now_ms, owner) for lease, (ttl_ms, _, owner) in states.items()}
+        self.commit(renewed, self.last_id)
 
     def take_unsaved(self, limit: int) -> dict[int, Lease]:
         """Return up to `limit` renewed leases, which the caller must write to the index database.

@@ -5,7 +5,8 @@ visible atomically when it commits. The state is flushed only between two entrie
 crashes in the middle of an entry applies it again from the start.
 """
 
-from collections.abc import Collection
+from collections.abc import Collection, Sequence
+from dataclasses import dataclass
 from types import GeneratorType
 from typing import Any, NamedTuple
 
@@ -94,6 +95,14 @@ class LeaderSettings(NamedTuple):
     quotas: Quotas = NO_QUOTAS
 
 
+@dataclass(slots=True)
+class LeaderHints:
+    """What commands have asked of the leader. This is neither replicated nor stored."""
+
+    transfer_to: int | None = None
+    scanned_revision: int | None = None
+
+
 class StateMachine:
     """The replicated state of one region.
 
@@ -141,7 +150,7 @@ class StateMachine:
         self.hashes = HashChain(scrub_interval_ms, self.applied_index)
         self.auth = Authorizer(self._read_users_space)
         self.operations_executed = 0
-        self._leader_transfer: int | None = None
+        self._hints = LeaderHints()
         if meta:
             self._restore(decode_meta(meta), session_idle_ms, scrub_interval_ms)
         else:
@@ -271,8 +280,17 @@ class StateMachine:
 
         Return None if no applied command has requested a transfer.
         """
-        target, self._leader_transfer = self._leader_transfer, None
+        target, self._hints.transfer_to = self._hints.transfer_to, None
         return target
+
+    def take_unfinished_scan(self) -> int | None:
+        """Return the oldest revision passed to `on_unfinished_scan` since the last call, if any."""
+        revision, self._hints.scanned_revision = self._hints.scanned_revision, None
+        return revision
+
+    def on_unfinished_scan(self, revision: int) -> None:
+        """Record that a client is going to read more pages at `revision`."""
+        self._hints.scanned_revision = min(revision, self._hints.scanned_revision or revision)
 
     def apply(self, log_index: int, entry: Entry) -> list[Response]:
         """Like `apply_in_slices`, but without pausing."""
@@ -303,7 +321,7 @@ class StateMachine:
         payload = decode_payload(encoded, self.supported_level)
         self.feature_level = max(self.feature_level, payload.feature_level)
         self.settings = LeaderSettings(payload.value_bytes_max, payload.quotas)
-        yield from self.advance_clock(payload.elapsed_ms, payload.lease_grace_ms)
+        yield from self.advance_clock(payload.elapsed_ms, payload.lease_grace_ms, payload.renewed)
         if payload.compact:
             self.compact(payload.compact, keep_events=False)
         if payload.is_over_quota and not self.catalog.is_out_of_space:
@@ -320,15 +338,23 @@ class StateMachine:
         # Expire one extra key for each TTL that this entry set, so that expiry keeps up.
         if added := self.deadlines.added - deadlines_before:
             yield from self._expire_keys(added)
-        if budget.total:  # only then can the entry have renewed a lease
+        if budget.total or payload.renewed:  # only then can the entry have renewed a lease
             yield from self._save_renewals()
         yield from self._update_hash(revisions_before, payload.elapsed_ms, budget.total)
         return responses
 
-    def advance_clock(self, elapsed_ms: int, lease_grace_ms: int = 0) -> Sliced[None]:
-        """Advance the replicated clock and expire sessions, leases and keys whose time is up."""
+    def advance_clock(
+        self, elapsed_ms: int, lease_grace_ms: int = 0, renewed: Sequence[int] = ()
+    ) -> Sliced[None]:
+        """Advance the replicated clock and expire sessions, leases and keys whose time is up.
+
+        The leases in `renewed` are renewed first.
+        """
         self.sessions.advance(elapsed_ms)
         now_ms, deleted = self.sessions.clock_ms, 0
+        for start in range(0, len(renewed), EXPIRED_KEYS_MAX):
+            self.leases.renew(leases := renewed[start : start + EXPIRED_KEYS_MAX], now_ms)
+            yield len(leases)
         while deleted < EXPIRED_KEYS_MAX:
             lease = self.leases.next_expired(now_ms - lease_grace_ms)
             if lease is None:
@@ -392,7 +418,7 @@ class StateMachine:
 
         The request is kept only in memory, until `take_leader_transfer` returns it.
         """
-        self._leader_transfer = node
+        self._hints.transfer_to = node
 
     def _open(self, request: SessionOpen) -> SessionOpened | ErrorResponse:
         quota = 0 if request.user == OPERATOR else self.settings.quotas.sessions_per_user

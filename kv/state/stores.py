@@ -104,6 +104,10 @@ class Keyspaces(Protocol):
     def stored_bytes(self) -> int:
         """The bytes of keys and values that the unflushed changes will add to the history."""
 
+    @property
+    def live_bytes(self) -> int:
+        """The total size of the current keys and values."""
+
     def __getitem__(self, database: int, /) -> Keyspace: ...
 
     def clear(self, database: int, /) -> None:

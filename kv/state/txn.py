@@ -77,6 +77,10 @@ class ReadView:
     def alarms(self) -> tuple[Alarm, ...]:
         return self.catalog.alarms
 
+    def reset_steps(self) -> None:
+        """Start counting the cost of another request that shares this view."""
+        self.steps = 0
+
     def keys(self, space: bytes | None) -> "SpaceReader":
         if self._last_used is None or self._last_used[0] != space:
             self._last_used = space, SpaceReader(self, self._space(space))
@@ -305,6 +309,10 @@ class SpaceReader:
         self._check_range(READ, keys)
         before = self._position(revision, offset)
         return self._keyspace.scan(*keys, before, reverse=reverse, values=values, limit=limit)
+
+    def retain(self, revision: int) -> None:
+        if self._space.name != USERS:  # it has its own revisions
+            self._view.machine.on_unfinished_scan(revision)
 
     def count(self, keys: KeyRange, revision: int, offset: int) -> tuple[int, KeyRange | None, int]:
         self._check_range(READ, keys)

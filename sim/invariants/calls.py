@@ -6,9 +6,10 @@ calls are executed in order, and each response matches its one execution.
 """
 
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
 from dataclasses import dataclass
+from math import inf
 from typing import Any
 
 from ...kv.client.follow_up import follow_up, is_complete
@@ -80,6 +81,9 @@ class ClientCalls:
         self._effects: list[tuple[ClientCall, Any, Any]] = []  # (call, single-key command, result)
         self._latest: dict[str, int] = {}  # each clerk's most recently executed call number
         self._time = 0
+        # On the replicated clock, by lease ID and the number of times that ID was granted.
+        self._promised_ms: dict[tuple[int, int], int] = {}
+        self._expired_ms: dict[tuple[int, int], int] = {}
 
     def begin(self, clerk: str, command: Any, *, stale: bool = False) -> ClientCall:  # noqa: ANN401
         """Record that a clerk has started a call, and return the record.
@@ -163,14 +167,19 @@ class ClientCalls:
         if result.code == ErrorCode.OK:
             self._effects += _effects(call, before, self.model.state)
 
-    def advance_clock(self, elapsed_ms: int, lease_grace_ms: int = 0) -> None:
+    def advance_clock(
+        self, elapsed_ms: int, lease_grace_ms: int = 0, renewed: Iterable[int] = ()
+    ) -> None:
         """Advance the reference model's clock, expiring keys.
 
         For the linearizability check, each expiry is recorded as a delete that was called but never
         returned, so it may take effect at any later time.
         """
-        before = self.model.state
-        self.model.advance_clock(elapsed_ms, lease_grace_ms)
+        before, leases = self.model.state, set(self.model.contents.leases)
+        self.model.advance_clock(elapsed_ms, lease_grace_ms, renewed)
+        for lease in leases - self.model.contents.leases.keys():
+            self._expired_ms[lease, self.model.grants[lease]] = self.model.clock_ms
+            self._check_promise((lease, self.model.grants[lease]))
         for key in before.keys() - self.model.state.keys():
             self._stats["keys expired by " + ("lease" if before[key].lease else "TTL")] += 1
             # No client observes when a key expires. The linearizability checker therefore gets
@@ -178,6 +187,25 @@ class ClientCalls:
             command = Delete(Key(key))
             call = ClientCall("expiry", 0, command, encode(command), self._next_time())
             self._effects.append((call, command, True))
+
+    def begin_renewal(self, lease: int) -> Callable[[Outcome], None]:
+        """Return a callback for a renewal, which checks that the lease then lasts for its TTL."""
+        grant, requested_ms = (lease, self.model.grants[lease]), self.model.clock_ms
+
+        def on_outcome(outcome: Outcome) -> None:
+            is_same_grant = grant[1] == self.model.grants[lease]
+            if isinstance(outcome, Ok) and (ttl_ms := outcome.value[0]) and is_same_grant:
+                self._stats["leases renewed"] += 1
+                earlier_ms = self._promised_ms.get(grant, 0)
+                self._promised_ms[grant] = max(earlier_ms, requested_ms + ttl_ms)
+                self._check_promise(grant)
+
+        return on_outcome
+
+    def _check_promise(self, grant: tuple[int, int]) -> None:
+        expired_ms, promised_ms = self._expired_ms.get(grant, inf), self._promised_ms.get(grant, 0)
+        message = f"lease {grant[0]} expired at {expired_ms}, but was renewed until {promised_ms}"
+        assert expired_ms >= promised_ms, f"renewal: {message}"
 
     def check_read(self, operation: Operation, revisions: range, value: Any) -> None:  # noqa: ANN401
         """Check a read's result against the model.

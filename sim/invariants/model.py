@@ -3,7 +3,8 @@
 It implements the interfaces of kv/commands/command.py, so the production commands run against it.
 """
 
-from collections.abc import Mapping
+from collections import Counter
+from collections.abc import Iterable, Mapping
 from copy import copy
 from typing import Any, Self
 
@@ -73,6 +74,7 @@ class Model:
         self.quotas = NO_QUOTAS
         self.clock_ms = 0
         self.steps = 0
+        self.grants = Counter[int]()  # by lease ID, including rejected writes
         self.deadlines_added = 0  # in the current entry, including rejected writes
         self.write: _Write | None = None  # set while a write is executing
         self._all_renewed_ms = 0
@@ -116,12 +118,17 @@ class Model:
         self.compacted = max(self.compacted, revision)
         self.history_start = max(self.history_start, revision)
 
-    def advance_clock(self, elapsed_ms: int, lease_grace_ms: int = 0) -> None:
+    def advance_clock(
+        self, elapsed_ms: int, lease_grace_ms: int = 0, renewed: Iterable[int] = ()
+    ) -> None:
         """Advance the model's clock, and expire the leases and keys whose TTL has run out.
 
         Like the real store, the model expires only a limited number of keys per log entry.
         """
         self.clock_ms += elapsed_ms
+        for lease in renewed:
+            self.contents = self.contents.copy()
+            self.renew(lease)
         deleted = 0
         for deadline, lease in sorted(
             (self._deadline(each), each) for each in self.contents.leases
@@ -234,6 +241,7 @@ class Model:
         if 0 < self.quotas.leases_per_user <= len(contents.leases):  # the model has one user
             raise Rejected(ErrorCode.LEASE_QUOTA_EXCEEDED, self.quotas.leases_per_user)
         lease = lease or contents.last_lease + 1
+        self.grants[lease] += 1
         contents.last_lease = max(contents.last_lease, lease)
         contents.leases[lease] = max(1, ttl_ms), self.clock_ms
         return lease
@@ -382,6 +390,9 @@ class ModelKeys:
             if _in_range(key, *keys)
         ]
         return Chunk(rows, None, 1)
+
+    def retain(self, revision: int) -> None:
+        pass
 
     def count(self, keys: KeyRange, revision: int, offset: int) -> tuple[int, None, int]:
         return len(self.scan(keys, revision, offset).rows), None, 1

@@ -235,7 +235,9 @@ class ReferenceMachine(StateMachine):
             model.renew_all()
         if entry.kind == COMMAND:
             payload = decode_payload(entry.payload, self.supported_level)
-            invariants.calls.advance_clock(payload.elapsed_ms, payload.lease_grace_ms)
+            invariants.calls.advance_clock(
+                payload.elapsed_ms, payload.lease_grace_ms, payload.renewed
+            )
             model.discard_history(payload.compact)
             model.value_bytes_max = payload.value_bytes_max
             model.quotas = payload.quotas

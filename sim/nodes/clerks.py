@@ -20,7 +20,7 @@ from ...kv.commands.alarms import ListAlarms, SetAlarm
 from ...kv.commands.command import Bound, Command, Key, Name, Noop, Signed, SpaceName, Value
 from ...kv.commands.delete import Delete
 from ...kv.commands.increment import Increment
-from ...kv.commands.leases import LeaseIds, ListLeases, TimeToLive
+from ...kv.commands.leases import LeaseIds, ListLeases, Renew, TimeToLive
 from ...kv.commands.members import MoveLeader, RemoveMember, SetLearner, SetMember
 from ...kv.commands.put import Append, Put
 from ...kv.commands.scan import Scan
@@ -31,6 +31,7 @@ from ...kv.state.sessions import SESSION_IDLE_MS
 from ...messages.client import (
     LEASE,
     LINEARIZABLE,
+    RENEW,
     STALE,
     WAIT,
     CancelRead,
@@ -82,6 +83,9 @@ SPACE_CHANCE = 0.15
 
 NESTING_CHANCE = 0.2
 """The chance that an operation in a transaction is itself a transaction."""
+
+RENEWAL_CHANCE = 0.2
+"""The chance that a burst of calls also renews any one lease."""
 
 TTL_MS_MAX = 1_000
 """The longest random TTL. It is long enough to outlast a leader, but expires within a run."""
@@ -248,6 +252,14 @@ class SimulatedClerk:
         self._wake()
         return call
 
+    def renew(self, lease: int) -> None:
+        """Renew a lease outside the log, as `keep_alive` does."""
+        deadline = self._now() + self._timeline.random.choice(self._env.plan.timeouts_s)
+        operation = encode_operation(Renew((lease,)))
+        call = ReadCall(self._calls.begin_renewal(lease), operation, deadline)
+        self._router.read(RENEW, call, self._region)
+        self._wake()
+
     def poll(self, request: Request[Any], on_outcome: Callable[[Outcome], None]) -> ReadCall:
         """Submit a long-poll read on behalf of a watch. The read has no timeout."""
         consistency = WAIT if request.consistency == WAIT else LINEARIZABLE
@@ -321,7 +333,8 @@ class SimulatedClerk:
         elif isinstance(request, ReadRequest):
             is_stale = request.consistency in (STALE, WAIT)
             floor = 0 if is_stale else self._calls.acknowledged_revision
-            self._reads[request.request_id] = floor, request.operations
+            operations = () if request.consistency == RENEW else request.operations
+            self._reads[request.request_id] = floor, operations
         elif isinstance(request, OpenSession):
             self._check_session_rate()
         elif isinstance(request, CancelRead):
@@ -428,6 +441,9 @@ class Workload:
             command_type = self._draw_command_type(clerk)
             key = self._random.choice(self._keys)
             clerk.call_random(command_type, key, self._draw_consistency(command_type))
+        for lease in self.calls.model.contents.leases:
+            if self._random.random() < RENEWAL_CHANCE:
+                clerk.renew(lease)
         self._timeline.after(self._until_next_burst(), self._burst, clerk)
 
     def _draw_command_type(self, clerk: SimulatedClerk) -> type[Command]:

@@ -56,6 +56,14 @@ class Keyspaces:
         return size
 
     @property
+    def live_bytes(self) -> int:
+        """The total size of the current keys and values in the keyspaces used so far."""
+        size = 0
+        for keyspace in self._keyspaces.values():
+            size += keyspace.live_bytes
+        return size
+
+    @property
     def unflushed_bytes(self) -> int:
         """The estimated size of all memtables, including frozen ones."""
         frozen = (keyspace.frozen for keyspace in self._keyspaces.values())

@@ -143,3 +143,15 @@ def test_a_flooding_connection_cannot_prolong_a_turn(port, monkeypatch):
 
     assert port.listener.router.poll(DEADLINE_S * 1_000)
     assert 1 <= len(list(port.inbox.receive())) <= 2
+
+
+def test_a_connection_is_expelled_once_its_slow_frames_have_used_up_its_budget(port):
+    routing_id = port.deliver(port.connect(), bytes(100))
+    for _ in range(10_000):
+        port.inbox.on_decoded(routing_id, inbox.SLOW_FRAME_S / 2)
+    port.inbox.on_decoded(routing_id, inbox.SLOW_MS_MAX / 2_000)
+    assert port.inbox.expelled == 0
+
+    port.inbox.on_decoded(routing_id, inbox.SLOW_MS_MAX / 1_000)
+
+    assert port.inbox.expelled == 1

@@ -16,7 +16,6 @@ TWINS = ["Admin", "Clerk", "Pipeline", "Transaction"]
 
 NOT_COROUTINES = {"as_user", "close", "lease", "pipeline", "scan", "space", "submit"}
 NOT_COROUTINES |= {"transaction", "watch", "with_codec", "cache", "election", "lock", "queue"}
-NOT_COROUTINES |= {"extend_timeouts"}
 
 
 def public_methods(cls: type) -> dict[str, Callable[..., object]]:
@@ -40,7 +39,6 @@ def test_generated_modules_are_up_to_date(source):
 def test_blocking_and_async_classes_have_the_same_documented_methods(name):
     blocking, asynchronous = (public_methods(getattr(kvorum, n)) for n in (name, f"Async{name}"))
     asynchronous.pop("aclose", None)
-    asynchronous.pop("extend_timeouts", None)
 
     assert blocking.keys() == asynchronous.keys()
     for method in blocking:

@@ -66,17 +66,16 @@ class DirectCluster:
         self.requests: list[ClientRequest] = []
         self.turn_ms = 1
 
-    def submit(self, request: Request[Any], client: str = "main") -> Call:
-        """Submit a request without a timeout."""
+    def submit(self, request: Request[Any], client: str = "main", patience_s: float = 0) -> Call:
+        """Submit a request. It times out only after `patience_s` without progress, if given."""
         if client not in self.routers:
             self.routers[client] = Router([SERVER], Random(client), self.node.now_ms / 1000)
         call, operation = Call(request), encode_command(request.command)
-        if request.is_unordered:
-            self.routers[client].write_unordered(call, operation, NEVER)
-        elif request.consistency is None:
-            self.routers[client].write(call, operation, NEVER)
+        deadline = self.node.now_ms / 1000 + patience_s if patience_s else NEVER
+        if request.consistency is None:
+            self.routers[client].write(call, operation, deadline, patience_s=patience_s)
         else:
-            call.read = ReadCall(call, operation, NEVER)
+            call.read = ReadCall(call, operation, deadline, patience_s)
             self.routers[client].read(request.consistency, call.read)
         return call
 

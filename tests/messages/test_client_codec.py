@@ -8,6 +8,7 @@ import pytest
 from kvorum.messages.client import (
     VALUE_BYTES_LIMIT,
     BatchResult,
+    Busy,
     CancelRead,
     ClientList,
     ClientReply,
@@ -69,6 +70,7 @@ REQUESTS: list[ClientRequest] = [
 REPLIES: list[ClientReply] = [
     Welcome(1, 1, "kvorum", 2, "127.0.0.1:7101", 500, 1_000, 1_800_000),
     SessionOpened(2, 9),
+    Busy(5, 7),
     WriteResponse(
         3,
         5,

@@ -18,10 +18,10 @@ FEATURE_LEVEL = 3
 PUT = (1, b"k", b"v")
 
 GOLDEN = [
-    (Payload(FEATURE_LEVEL, 0, 0, ()), "99030000 90 ce01000000 c2 c2 00 93000000"),
+    (Payload(FEATURE_LEVEL, 0, 0, ()), "9a030000 90 ce01000000 c2 c2 00 93000000 90"),
     (
         Payload(FEATURE_LEVEL, 60_000, 300, (SessionOpen(INTEGER_MAX, 9),)),
-        "9903cdea60cd012c 91 9401cf7fffffffffffffff09c0 ce01000000 c2 c2 00 93000000",
+        "9a03cdea60cd012c 91 9401cf7fffffffffffffff09c0 ce01000000 c2 c2 00 93000000 90",
     ),
     (
         Payload(
@@ -33,8 +33,9 @@ GOLDEN = [
             is_over_quota=True,
             lease_grace_ms=4,
             quotas=Quotas(1, 2, 3),
+            renewed=(8,),
         ),
-        "99030500 91 9602070201 92 9301c4016bc40176 9100 c40175 09 c3 c2 04 93010203",
+        "9a030500 91 9602070201 92 9301c4016bc40176 9100 c40175 09 c3 c2 04 93010203 9108",
     ),
 ]
 

@@ -3,6 +3,7 @@
 from tests.mutants.mutant import Mutant
 
 TESTS = "tests/kv/region/test_slices.py::"
+RENEWAL_TESTS = "tests/kv/region/test_renewals.py::"
 LEASE_TEST = f"{TESTS}test_under_continuous_long_commands_only_dead_clients_lose_their_leases"
 
 MUTANTS = (
@@ -28,8 +29,8 @@ MUTANTS = (
         "flush-in-mid-entry",
         "atomicity",
         "kv/region/region.py",
-        "self._wants_flush = self.applier.is_mid_entry",
-        "self._wants_flush = False",
+        "self._flush.is_wanted = self.applier.is_mid_entry",
+        "self._flush.is_wanted = False",
         "Half of an entry reaches the disk, and a restart applies that half again.",
         f"{TESTS}test_a_flush_waits_for_the_end_of_the_entry",
     ),
@@ -55,8 +56,8 @@ MUTANTS = (
         "stale-read-waits-for-long-command",
         "atomicity",
         "kv/region/reads.py",
-        "self._stale.append(",
-        "self._indexed.append(",
+        "self._stale.append((read_index,",
+        "self._indexed.append((read_index,",
         "A stale read queues behind a linearizable read that waits for a long command.",
         f"{TESTS}test_only_writes_and_linearizable_reads_wait_for_a_long_command",
     ),
@@ -68,6 +69,24 @@ MUTANTS = (
         "",
         "A node keeps applying entries to the state that a snapshot has replaced.",
         f"{TESTS}test_a_snapshot_replaces_a_paused_command_and_clients_retry_their_paused_reads",
+    ),
+    Mutant(
+        "promise-not-logged",
+        "renewal",
+        "kv/region/region.py",
+        "renewed=renewed,",
+        "renewed=(),",
+        "The leader confirms a renewal, and then lets the lease expire.",
+        f"{RENEWAL_TESTS}test_a_promise_outlives_a_refused_proposal",
+    ),
+    Mutant(
+        "promise-ignores-entries-in-flight",
+        "renewal",
+        "kv/region/renewals.py",
+        "table.deadline(state) > expired_ms",
+        "True",
+        "The leader confirms the renewal of a lease whose expiry is already in the log.",
+        f"{RENEWAL_TESTS}test_a_lease_that_an_entry_in_flight_expires_is_not_renewed",
     ),
     Mutant(
         "no-lease-grace",

@@ -1,4 +1,4 @@
-"""Checks that the numbers in docs/limits.md match the code."""
+"""Checks that the numbers in the two pages on limits match the code."""
 
 import re
 from importlib import import_module
@@ -11,7 +11,8 @@ from tests import ROOT
 
 ROWS = [
     [cell.strip() for cell in line.split("|")[2:4]]
-    for line in (ROOT / "docs" / "limits.md").read_text().splitlines()
+    for page in ("limits.md", "internal-limits.md")
+    for line in (ROOT / "docs" / page).read_text().splitlines()
     if line.startswith("| ") and not line.startswith("| Resource |")
 ]
 

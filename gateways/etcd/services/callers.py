@@ -96,11 +96,6 @@ class Callers:
         """Return the size limit for a write request, which is the cluster's limit for values."""
         return self._operator.value_bytes_max
 
-    def extend_timeouts(self) -> None:
-        """Restart the timeouts of all pending requests to the cluster."""
-        for clerk in (self._operator, *self._clerks()):
-            clerk.extend_timeouts()
-
     @contextmanager
     def watch_clerk(self, login: str) -> Iterator[AsyncClerk]:
         """Yield a Kvorum client for one watch of the user with the given `login`.

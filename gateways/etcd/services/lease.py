@@ -106,7 +106,7 @@ class LeaseService:
         """
         try:
             async for request in requests:
-                renewal = op.unordered(op.renew(max(0, request.ID)))
+                renewal = op.renew(max(0, request.ID))
                 result = self._callers.clerk.submit(op.with_revision(renewal))
                 try:
                     await renewals.put((request.ID, result))

@@ -86,11 +86,7 @@ async def serving(
     async with view.polling():
         if view.leader:
             await _learn_limits(clerk)
-        # A request must not time out because it is, or waits behind, a large write.
-        background = [
-            view.while_leader_is_busy(clerk.admin, callers.extend_timeouts),
-            _poll_limits(clerk),
-        ]
+        background = [_poll_limits(clerk)]
         if own:
             background.append(register_node(clerk, view, view.nodes[own]))
         tasks = [asyncio.create_task(coroutine) for coroutine in background]

@@ -5,7 +5,7 @@ from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from contextlib import asynccontextmanager, suppress
 from typing import TypeVar
 
-from ....client import AsyncAdmin, Encryption, KvorumError, ListedMember, Status, StatusPoller
+from ....client import Encryption, ListedMember, Status, StatusPoller
 from ....config import NodeAddress, member_address
 from ..calls import Context
 from ..protobuf.etcdserverpb_pb2 import ResponseHeader
@@ -22,9 +22,6 @@ UPDATE_INTERVAL_S = 0.1
 
 LEADERLESS_UPDATES_MAX = 10
 """Streams that require a leader fail after this many polls without one. Elections finish sooner."""
-
-BUSY_S = 1.0
-"""A leader counts as busy if it has pending work but applies no log entry for this long."""
 
 STARTUP_TIMEOUT_S = 2.0
 """How long the gateway waits for a leader before it starts serving anyway."""
@@ -95,30 +92,6 @@ class ClusterView:
     def long_read_timeout_s(self) -> float | None:
         """The timeout for a slow read such as a count, or None (the default) without a leader."""
         return LONG_READ_TIMEOUT_S if self._leader else None
-
-    async def while_leader_is_busy(self, admin: AsyncAdmin, callback: Callable[[], None]) -> None:
-        """Call `callback` periodically whenever a large write blocks the leader. Never returns.
-
-        The leader is blocked while it applies the write, and possibly while it flushes the write to
-        disk.
-        """
-        applied_index = 0
-        while True:
-            await asyncio.sleep(BUSY_S)
-            if status := self.statuses().get(self._leader):
-                if status.applied_index == applied_index and await self._has_work(admin, status):
-                    callback()
-                applied_index = status.applied_index
-
-    async def _has_work(self, admin: AsyncAdmin, leader: Status) -> bool:
-        if leader.commit_index > leader.applied_index:
-            return True
-        # Uncommitted entries would mean that the leader is waiting for its followers instead.
-        if leader.last_index == leader.commit_index and leader.node in self.nodes:
-            with suppress(KvorumError):
-                counters = await admin.counters(self.nodes[leader.node].client, timeout=BUSY_S)
-                return counters.get("waiting_write_bytes", 0) > 0
-        return False
 
     def header(self, revision: int) -> ResponseHeader:
         """Return the header for a response at this revision."""

@@ -108,6 +108,16 @@ def pipeline_writes(size: int, endpoint: str, seconds: float, done: Progress) ->
             done.value += len(clerk.batch(puts))
 
 
+def slow_requests(endpoint: str, seconds: float, done: Progress) -> None:
+    """Send well-formed writes that are slow to decode and then refused, one at a time."""
+    frame = encode(WriteRequest(1, 1, 1, ((99, (((0,),) * 1_000,) * 200),)))
+    deadline = time.monotonic() + seconds
+    with RawClerk(endpoint) as clerk:
+        while time.monotonic() < deadline:
+            clerk.send_bytes(frame)
+            done.value += bool(clerk.receive_bytes())
+
+
 def never_read(endpoint: str, seconds: float, _: Progress) -> None:
     """Request 1,000 large values per second, and receive none of them."""
     deadline = time.monotonic() + seconds
@@ -151,6 +161,7 @@ ATTACKS: dict[str, Attack] = {
     "sorts": partial(pipeline_reads, [SCAN._replace(limit=10, options=SORT_OPTIONS["version"])]),
     "puts": partial(pipeline_writes, 100),
     "large-puts": partial(pipeline_writes, 2**20),
+    "slow-frames": slow_requests,
     "never-reads": never_read,
     "watches": watch,
 }

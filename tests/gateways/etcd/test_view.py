@@ -1,12 +1,10 @@
 """How a gateway determines the leader."""
 
 import asyncio
-from unittest.mock import AsyncMock, Mock
 
 import pytest
 
 from kvorum.actors.net.curve import Encryption
-from kvorum.config import local_nodes
 from kvorum.gateways.etcd.calls import CallFailed, Context
 from kvorum.gateways.etcd.services.view import ClusterView, current_leader
 from kvorum.messages.client import Status
@@ -32,36 +30,6 @@ def test_current_leader(own: int | None, leader: int):
         status(3, leader=2, term=2),
     ]
     assert current_leader({each.node: each for each in statuses}, own) == leader
-
-
-@pytest.mark.parametrize(
-    ("last", "committed", "applied", "waiting_bytes", "is_busy"),
-    [
-        pytest.param(5, 5, 5, 0, False, id="idle"),
-        pytest.param(9, 8, 7, 1, False, id="applying many entries"),
-        pytest.param(6, 5, 5, 1, False, id="waiting for a quorum"),
-        pytest.param(6, 6, 5, 0, True, id="applying one entry"),
-        pytest.param(5, 5, 5, 1, True, id="holding writes back for a flush"),
-    ],
-)
-def test_leader_is_busy_only_while_a_large_write_delays_requests(
-    last, committed, applied, waiting_bytes, is_busy, monkeypatch
-):
-    monkeypatch.setattr("kvorum.gateways.etcd.services.view.BUSY_S", 0)
-    view = ClusterView(local_nodes(7100, 1), lambda _: "", 1, Encryption())
-    reports = [
-        status(1, 1, 1)._replace(
-            last_index=indexes[0], commit_index=indexes[1], applied_index=indexes[2]
-        )
-        for indexes in ((5, 5, 5), (last, committed, applied))
-    ]
-    monkeypatch.setattr(view, "statuses", lambda: {1: reports.pop(0)})
-    monkeypatch.setattr(view, "_leader", 1)
-    admin, callback = AsyncMock(), Mock()
-    admin.counters.return_value = {"waiting_write_bytes": waiting_bytes}
-    with pytest.raises(IndexError):  # there are no more reports
-        asyncio.run(view.while_leader_is_busy(admin, callback))
-    assert callback.called == is_busy
 
 
 def test_stream_survives_an_election_but_not_a_lost_quorum(monkeypatch):

@@ -64,7 +64,7 @@ LIMITS = Limits(
 class OneSpace(dict[int, Keyspace]):
     """The keyspaces of a node that never compacts its history."""
 
-    stored_bytes = memtable_bytes = memtable_keys = 0
+    stored_bytes = live_bytes = memtable_bytes = memtable_keys = 0
 
 
 class RecordingKeyspace(Keyspace):

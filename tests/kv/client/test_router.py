@@ -5,7 +5,7 @@ from random import Random
 import pytest
 
 from kvorum.kv.client.admin import NodeRequest
-from kvorum.kv.client.op import changes, delete_prefix, keep_alive
+from kvorum.kv.client.op import changes
 from kvorum.kv.client.outcomes import NEVER, Completion, Failed, Ok, Unknown
 from kvorum.kv.client.reads import ReadCall
 from kvorum.kv.client.router import Router
@@ -28,6 +28,7 @@ from kvorum.messages.client import (
     VALUE_BYTES_LIMIT,
     WAIT,
     BatchResult,
+    Busy,
     CancelRead,
     ClientReply,
     ClientRequest,
@@ -763,17 +764,6 @@ def test_a_waiting_read_that_is_cancelled_before_the_turn_is_never_sent():
     assert client.turn() == []
 
 
-def test_an_unordered_write_opens_a_second_session_at_the_current_leader():
-    client = Harness()
-    leader = client.open()
-    client.router.write("long", encode(delete_prefix("k").command), NEVER)
-    client.turn()
-
-    client.router.write_unordered("renewal", encode(keep_alive(1).command), NEVER)
-
-    assert client.turn_types() == [(leader, Hello)]
-
-
 def test_a_request_for_one_node_is_retried_there_until_its_deadline():
     client = Harness()
     client.router.request("status", NodeRequest("z", StatusRequest), 1.0)
@@ -787,14 +777,20 @@ def test_a_request_for_one_node_is_retried_there_until_its_deadline():
     assert client.router.take_unresponsive() == {"z"}
 
 
-def test_extended_timeouts_keep_pending_calls_alive_until_the_given_time():
+def test_a_busy_server_restarts_only_the_timeouts_that_allow_it():
     client = Harness()
-    client.put("write")
-    client.get("read")
-    client.router.extend_timeouts(20.0)
-    client.turn(19.0)
-    assert client.completed == []
-    assert client.now < client.router.due(client.now) <= 20.0
-    client.turn(1.0)
+    leader, put, get = client.open(), Put(Key(b"k"), Value(b"v")), Get(Key(b"k"))
+    client.completed.clear()
+    client.router.write("patient write", encode(put), 1.0, patience_s=1.0)
+    client.router.read(LINEARIZABLE, ReadCall("patient read", encode(get), 1.0, patience_s=1.0))
+    client.put("write", timeout_s=1.0)
+    client.get("read", timeout_s=1.0)
+    client.turn()
+
+    for _ in range(20):
+        client.receive(leader, Busy(0, 0))
+        assert WriteRequest not in [kind for _, kind in client.turn_types(0.25)]
 
     assert sorted(str(token) for token, _ in client.completed) == ["read", "write"]
+    client.turn(0.75)
+    assert len(client.completed) == 4

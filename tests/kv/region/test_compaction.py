@@ -6,7 +6,7 @@ from kvorum.kv.client import op
 from kvorum.kv.commands import FEATURE_LEVEL, encode
 from kvorum.kv.region.compaction import CHECKPOINTS, AutoCompaction
 from kvorum.kv.region.region import TIMER_INTERVAL_MS
-from kvorum.messages.client import WriteRequest
+from kvorum.messages.client import STALE, ReadRequest, WriteRequest
 from kvorum.messages.local import Committed
 from kvorum.messages.payload import decode_payload
 from kvorum.messages.peer import COMMAND, SYSTEM_REGION, Entry
@@ -105,3 +105,33 @@ def test_retention_counts_the_bytes_that_a_write_stores(write, compacts):
         node.run(b"clerk", WriteRequest(session, number, number, (encode(write.command),)))
 
     assert bool(node.machine.compacted) is compacts
+
+
+def test_new_keys_do_not_count_as_history():
+    node = Node(limits=LIMITS._replace(history_bytes=3_000))
+    session = node.session()
+
+    for number in range(1, 30):
+        node.now_ms += TIMER_INTERVAL_MS
+        node.run(b"clerk", put(session, number, b"k%d" % number, bytes(1_000), number))
+
+    assert not node.machine.compacted
+
+
+@pytest.mark.parametrize(
+    ("writes", "interval_ms", "is_readable"),
+    [(20, TIMER_INTERVAL_MS, True), (60, TIMER_INTERVAL_MS, False), (20, 900, False)],
+    ids=["scan in progress", "history too large", "scan abandoned"],
+)
+def test_a_paginated_scan_delays_compaction_within_bounds(writes, interval_ms, is_readable):
+    node = Node(limits=LIMITS._replace(history_bytes=3_000))
+    session = node.session()
+    node.run(b"clerk", put(session, 1, b"a"), put(session, 2, b"b"))
+    revision = node.machine.revision
+    node.send(b"reader", ReadRequest(1, STALE, (encode(op.page(limit=1).command),)))
+
+    for number in range(3, writes):
+        node.now_ms += interval_ms
+        node.run(b"clerk", put(session, number, b"a", bytes(1_000), number))
+
+    assert (node.machine.compacted <= revision) is is_readable

@@ -114,6 +114,8 @@ def test_only_writes_and_linearizable_reads_wait_for_a_long_command(cluster):
 
     assert cluster.call(op.get("log", consistency="stale"), "stale") == b"w"
     assert cluster.call(op.get("log", revision=2, consistency="stale"), "stale") == b""
+    assert cluster.call(op.get("log", revision=2), "historical") == b""
+    assert cluster.call(op.count("k0", revision=2), "historical") == KEYS
     assert cluster.call(op.changes(after=2)._replace(consistency=WAIT), "stale")[0] == revision
     cluster.node.server.on_frame(b"stale", encode_message(StatusRequest(7)))
     assert LogStatusRequest in map(type, cluster.node.server.turn(cluster.node.now_ms).to_raft)
@@ -265,6 +267,17 @@ def test_long_reads_beyond_the_limit_are_retried(cluster, monkeypatch):
     assert [len(call.result) for call in calls] == [KEYS] * len(calls)
 
 
+@pytest.mark.parametrize("request_", [LONG, SORT], ids=["write", "read"])
+def test_a_long_request_outlasts_the_clients_default_timeout(request_):
+    cluster = DirectCluster()
+    cluster.fill(200)
+    cluster.turn_ms, started_ms = 50, cluster.node.now_ms
+
+    cluster.wait(cluster.submit(request_, patience_s=0.7))
+
+    assert cluster.node.now_ms - started_ms > 1_400
+
+
 # Leases
 
 TTL_S = 1
@@ -282,6 +295,7 @@ def test_under_continuous_long_commands_only_dead_clients_lose_their_leases(
     cluster.turn_ms = 50
     busy: dict[str, Call | None] = {f"busy{number}": None for number in range(busy_clients)}
     renewal, renewals = None, 0
+    logged_renewal = op.keep_alive(alive)._replace(consistency=None)
 
     while renewals < 10:
         for name, call in busy.items():
@@ -290,26 +304,10 @@ def test_under_continuous_long_commands_only_dead_clients_lose_their_leases(
         if renewal is None or renewal.outcome:
             assert renewal is None or renewal.result == [True]
             cluster.run_until(lambda: cluster.node.region.applier.has_work)
-            renewal, renewals = cluster.submit(op.keep_alive(alive)), renewals + 1
+            renewal, renewals = cluster.submit(logged_renewal), renewals + 1
         cluster.turn()
 
     assert cluster.node.machine.leases.get(dead) is None
-
-
-@pytest.mark.parametrize("is_unordered", [True, False])
-def test_an_unordered_renewal_overtakes_the_long_commands_of_its_own_client(
-    monkeypatch, is_unordered
-):
-    monkeypatch.setattr(machine, "SESSION_STEPS_MAX", 30)  # so that each entry runs one of them
-    cluster = DirectCluster()
-    renewal = op.keep_alive(cluster.call(op.grant(TTL_S)))
-    cluster.turn_ms = 50
-    long = [cluster.submit(op.txn(then=[SLOW, op.delete_prefix("s")])) for _ in range(8)]
-
-    (is_alive,) = cluster.call(op.unordered(renewal) if is_unordered else renewal)
-
-    assert is_alive is is_unordered
-    assert (long[-1].outcome is None) is is_unordered
 
 
 def test_leases_expire_on_time_again_after_the_grace_period(cluster):

@@ -11,14 +11,14 @@ from kvorum.kv.commands.put import Append, Put
 from kvorum.kv.region.region import LeaderClock, RegionSetup
 from kvorum.kv.server.flush import FlushLimits
 from kvorum.kv.server.server import Server
-from kvorum.messages.client import STALE, CancelRead, ErrorResponse, Hello, WriteRequest
+from kvorum.messages.client import STALE, CancelRead, ErrorResponse, Hello, Login, WriteRequest
 from kvorum.messages.client_codec import encode
 from kvorum.messages.errors import ErrorCode
-from kvorum.messages.local import Committed, FlushState, Propose, RoleChanged
+from kvorum.messages.local import Committed, FlushState, Propose, RoleChanged, StateFlushed
 from kvorum.messages.meta import NOSPACE, QUOTA_ALARM
-from kvorum.messages.peer import COMMAND, NOOP, Entry, Membership, Snapshot
+from kvorum.messages.peer import COMMAND, NOOP, SYSTEM_REGION, Entry, Membership, Snapshot
 from kvorum.sim.nodes.store import SimulatedStore, StateDisk
-from tests.kv.conftest import LIMITS, NODE_INFO, Node, get, open_session, put, values_of
+from tests.kv.conftest import FOLLOWER, LIMITS, NODE_INFO, Node, get, open_session, put, values_of
 
 KEY = Key(b"k")
 
@@ -101,7 +101,18 @@ def test_exceeding_the_quota_raises_an_alarm_that_blocks_new_data_until_disarmed
     assert node.machine.catalog.alarms == (QUOTA_ALARM,)
     assert run(node, small, Grant(0, 9), Delete(KEY)) == [*[ErrorCode.QUOTA_EXCEEDED] * 2, 0]
     assert run(node, SetAlarm(NOSPACE, Signed(0), 0)) == [ErrorCode.OK]
+    assert node.durable.is_flushing, "deleted data counts against the quota until it is flushed"
+    node.durable.flush()
+    node.server.on_state_writer(StateFlushed(SYSTEM_REGION))
     assert run(node, small) == [ErrorCode.OK]
+
+
+def test_a_node_that_is_rejoining_serves_no_stale_reads_or_logins_from_its_empty_state():
+    node = Node(FOLLOWER, info=NODE_INFO._replace(server_id=1 + 2**16))
+
+    replies = node.send(b"clerk", get(1, b"k", consistency=STALE), Login(2, "ann", ""))
+
+    assert [reply.code for _, reply in replies] == [ErrorCode.NOT_LEADER, ErrorCode.OVERLOADED]
 
 
 def test_appends_are_limited_by_the_leaders_setting_on_every_replica(node):

@@ -1,0 +1,130 @@
+"""Renews leases without making clients wait for the log.
+
+A long command delays every later write, but a client gives up on a lease that it could not renew
+for one TTL. The leader therefore serves a renewal like a linearizable read, and *promises* the
+result: it lists the lease in each of its entries until one of them is applied, and an entry renews
+its leases before it expires any. If the leader is deposed first, the next one renews all leases.
+"""
+
+from collections import deque
+from math import inf
+from typing import TYPE_CHECKING, Any, NamedTuple
+
+from ...messages.client import ReadRequest, ReadResponse
+from ...messages.errors import ErrorCode
+from ..auth import Guard
+from .host import Host
+
+if TYPE_CHECKING:
+    from .region import Region
+
+PROMISED_MAX = 50_000
+"""The most leases that await an entry. Their IDs fit into one entry next to the largest request."""
+
+REQUEST_LEASES_MAX = 10_000
+"""A request for more leases fails with TOO_LARGE, and the client splits it."""
+
+RESPONSE_DELAY_MS_MAX = 100
+"""A response waits this long for its entry, so that later reads normally see the renewal."""
+
+
+class _DelayedResponse(NamedTuple):
+    proposal: int  # the first one that includes the renewal
+    due_ms: int
+    client: bytes
+    response: ReadResponse
+
+
+class Renewals:
+    """The lease renewals that a leader has promised but not applied yet."""
+
+    def __init__(self, region: "Region", host: Host) -> None:
+        self._region = region
+        self._host = host
+        self._promised: dict[int, int] = {}  # from lease ID to the first proposal that includes it
+        self._responses: deque[_DelayedResponse] = deque()
+        self._last_needed = 0  # the proposal that the latest request waits for
+        self._clock_ms: float = 0  # the replicated clock after the entries in flight
+        self._expired_ms: float = 0  # those entries expire the leases with deadlines up to here
+
+    @property
+    def needs_entry(self) -> bool:
+        """Whether a renewal has not been applied yet."""
+        return self._last_needed > self._region.proposals.last_applied
+
+    @property
+    def _knows_expiries(self) -> bool:
+        """Whether this leader can tell which leases the unapplied entries will expire."""
+        region = self._region
+        return region.is_current_leader and (self._clock_ms < inf or not region.proposals.in_flight)
+
+    def serve(self, client: bytes, request: ReadRequest, now_ms: int) -> int:
+        """Renew the leases in a request that has a read index, and return their number."""
+        region, user = self._region, self._host.user_of(client)
+        count = sum([len(leases) for _, leases in request.operations])
+        if not region.is_leader:
+            region.redirect(client, 0, request.request_id)
+        elif count > REQUEST_LEASES_MAX:
+            region.refuse(client, 0, request.request_id, ErrorCode.TOO_LARGE)
+        elif len(self._promised) + count > PROMISED_MAX or not self._knows_expiries:
+            region.refuse(client, 0, request.request_id, ErrorCode.OVERLOADED)
+        else:
+            self._last_needed = region.proposals.last_proposed + 1
+            guard = region.machine.auth.guard(user)
+            values = [self._renew(leases, user, guard) for _, leases in request.operations]
+            response = ReadResponse(request.request_id, 0, 0, tuple(values))
+            due_ms = now_ms + RESPONSE_DELAY_MS_MAX
+            self._responses.append(_DelayedResponse(self._last_needed, due_ms, client, response))
+        return count
+
+    def for_entry(self, elapsed_ms: int, grace_ms: int) -> tuple[int, ...]:
+        """Return the leases that the next entry must renew. Call it before proposing that entry."""
+        region = self._region
+        if not region.proposals.in_flight:
+            # Entries of earlier terms may advance the clock by any amount.
+            self._clock_ms = region.machine.sessions.clock_ms if region.is_current_leader else inf
+            self._expired_ms = 0
+        self._clock_ms += elapsed_ms
+        self._expired_ms = max(self._expired_ms, self._clock_ms - grace_ms)
+        return tuple(self._promised)
+
+    def on_applied(self, now_ms: int) -> None:
+        """Release the promises that the latest entry has fulfilled."""
+        applied = self._region.proposals.last_applied
+        if self._promised:
+            self._promised = {
+                lease: proposal for lease, proposal in self._promised.items() if proposal > applied
+            }
+        self.send_responses(now_ms)
+
+    def send_responses(self, now_ms: int) -> None:
+        """Respond to the requests whose entry has been applied, or is late."""
+        region, responses = self._region, self._responses
+        while responses and (
+            responses[0].proposal <= region.proposals.last_applied or responses[0].due_ms <= now_ms
+        ):
+            _, _, client, response = responses.popleft()
+            response = response._replace(revision=region.machine.revision)
+            self._host.outbox.replies.append((client, response))
+
+    def on_deposed(self) -> None:
+        """Drop all promises, because the next leader's first entry renews every lease."""
+        self._promised.clear()
+        self._last_needed = 0
+
+    def _renew(
+        self, leases: tuple[int, ...], user: bytes | None, guard: Guard | None
+    ) -> tuple[Any, ...]:
+        table = self._region.machine.leases
+        states = list(map(table.get, leases))
+        if guard is not None and any(state and state[2] not in (None, user) for state in states):
+            return ErrorCode.PERMISSION_DENIED, 0
+        expired_ms = self._expired_ms if self._region.proposals.in_flight else 0
+        ttls_ms = []
+        for lease, state in zip(leases, states, strict=True):
+            if state and (lease in self._promised or table.deadline(state) > expired_ms):
+                self._promised[lease] = self._last_needed
+                ttls_ms.append(state[0])
+            else:
+                ttls_ms.append(0)
+        return ErrorCode.OK, *ttls_ms
