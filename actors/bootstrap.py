@@ -109,7 +109,7 @@ class BootstrapActor(Actor):
         if self._bootstrap.decision and self._listen_ticks <= 0:
             self._save(self._bootstrap.decision)
             self._bootstrap.on_saved(self._bootstrap.decision)
-            self._port.role = self._bootstrap.state.stage
+            self._port.set_role(self._bootstrap.state.stage)
 
     def close(self) -> None:
         """Close both ports and all connections."""

@@ -34,12 +34,11 @@ class StandbyPort:
     """A client port that answers status requests, and redirects all other requests.
 
     Attributes:
-        role: The role to report in the status.
         reason: Why the node is not participating, as reported in the status.
     """
 
     def __init__(self, process: NodeProcess, role: str, reason: str = "") -> None:
-        self.role = role
+        self._role = role
         self.reason = self._latest_reason = reason
         address = process.address
         bind = (address.host, address.client_port)
@@ -47,6 +46,10 @@ class StandbyPort:
         self.listener = Listener(process.context, *bind, REQUEST_BYTES_MIN, CLIENT_DOMAIN, keys)
         self._process = process
         self._reason_ticks = 0
+
+    def set_role(self, role: str) -> None:
+        """Change the role that the status reports."""
+        self._role = role
 
     def explain(self, reason: str) -> None:
         """Record why the node is waiting. Call this every tick; a lasting reason is logged once."""
@@ -79,7 +82,7 @@ class StandbyPort:
             cluster=process.config.cluster,
             node=process.address.node_id,
             name=process.address.name,
-            role=self.role,
+            role=self._role,
             leader=0,
             term=0,
             commit_index=0,

@@ -76,6 +76,11 @@ class NodeProcess:
         """Stop the running actors, because they have done their job. Any thread may call this."""
         self._events.put(_FINISHED)
 
+    def on_repaired(self, part: str, moved_to: Path) -> None:
+        """Count and log the replacement of the damaged log or state."""
+        self.repairs += 1
+        self.log.event("repaired", "warning", part=part, moved_to=moved_to)
+
     def run_actors(self, plans: list[Plan]) -> int:
         """Run one thread per actor, until an actor ends or calls `finish`, or a signal arrives.
 

@@ -75,8 +75,7 @@ def _replace_state(process: NodeProcess, member: MemberFile, damage: Damaged) ->
             if code != FINISHED:
                 return code
     switch_state(member)
-    process.repairs += 1
-    process.log.event("repaired", "warning", part=STATE, moved_to=process.path / DAMAGED_STATE)
+    process.on_repaired(STATE, moved_to=process.path / DAMAGED_STATE)
     return FINISHED
 
 
@@ -87,8 +86,7 @@ def _rejoin(process: NodeProcess, member: MemberFile, damage: Damaged) -> int:
     if code == FINISHED:
         destination = process.path.with_name(process.path.name + DAMAGED)
         set_aside(process.path, destination, member.identity, member.state, create_member_key)
-        process.repairs += 1
-        process.log.event("repaired", "warning", part=LOG, moved_to=destination)
+        process.on_repaired(LOG, moved_to=destination)
     return code
 
 

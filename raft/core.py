@@ -5,6 +5,7 @@
     output    ready
     feedback  persisted, applied, state_saved, unreachable,
               snapshot_sent, snapshot_failed, snapshot_staged, snapshot_refused
+    settings  set_log_trailing_bytes
 
 In each turn of its loop, a driver must:
 
@@ -71,6 +72,7 @@ __all__ = [
     "propose_membership",
     "read",
     "ready",
+    "set_log_trailing_bytes",
     "snapshot_failed",
     "snapshot_refused",
     "snapshot_sent",
@@ -175,6 +177,12 @@ def unreachable(raft: Raft, peer: int) -> None:
     progress = raft.progress.get(peer)
     if progress and progress.state is ProgressState.REPLICATE:
         progress.become_probe()
+
+
+@checked
+def set_log_trailing_bytes(raft: Raft, size: int) -> None:
+    """Change how many bytes of saved entries the log keeps for lagging followers."""
+    raft.config = raft.config._replace(log_trailing_bytes=size)
 
 
 @checked

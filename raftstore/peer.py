@@ -175,7 +175,7 @@ class Peer:
         trailing = self._log_trailing_bytes
         if not space.has_space:
             trailing = min(trailing, FULL_DISK_TRAILING_BYTES)
-        self.raft.config = self.raft.config._replace(log_trailing_bytes=trailing)
+        core.set_log_trailing_bytes(self.raft, trailing)
 
     def on_join_request(self, server: int) -> None:
         """Handle a server's request to join this Raft group.
