@@ -7,8 +7,8 @@ node is stopped or killed first, except in some cases that damage the state whil
 client then reads from that node only, until the node has verified its whole state and is a voter
 again. Crashed nodes are restarted, as a supervisor would. Harmless damage stays in the files.
 
-The script prints how the cases ended, and how many served a wrong answer and for how long. It exits
-with 1 if a node did not recover, or if an acknowledged write is missing afterwards.
+The script prints how the cases ended, and how many served an incorrect response and for how long.
+It exits with 1 if a node did not recover, or if an acknowledged write is missing afterwards.
 """
 
 import argparse
@@ -49,7 +49,7 @@ class Outcome(NamedTuple):
     """The result of damaging one file once."""
 
     result: str
-    wrong_s: float | None  # how long the node went on serving after its first wrong answer
+    incorrect_s: float | None  # how long it kept serving after its first incorrect response
     recovery_s: float
 
 
@@ -90,13 +90,13 @@ class Experiment:
         for _ in range(3):
             self._write(random.sample(self._keys, 5))
         while len({status.applied_index for status in self._statuses()}) > 1:
-            time.sleep(POLL_S)  # a lagging node's stale answer would count as a wrong one
+            time.sleep(POLL_S)  # a lagging node's stale response would count as incorrect
         stop = random.choice((cluster.kill, cluster.stop_node, *[None] * (part == STATE)))
         if stop:
             stop(name)
         detail = damage_file(cluster.directory / name / part / "data.mdb", kind, random)
         logged, started = len(cluster.log(name)), time.monotonic()
-        wrong_times, last_served, result = [], started, "NOT RECOVERED"
+        incorrect_times, last_served, result = [], started, "NOT RECOVERED"
         passes = 1 if stop else 2  # a pass that is under way may be past the damage
         while time.monotonic() < started + RECOVERY_S_MAX:
             cluster.start(name)
@@ -105,24 +105,24 @@ class Experiment:
             is_verified = since_start.count("state verified") >= (1 if has_started else passes)
             # A client fails over to other nodes, so each round needs a new one.
             with Clerk([self._endpoints[name]], timeout=READ_TIMEOUT_S) as reader:
-                is_right = self._read_all(reader)
+                is_correct = self._read_all(reader)
             if " starting " in cluster.log(name)[logged + len(events) :]:
-                is_right = None  # the node restarted between the reads, so it may be behind
-            if is_right is None:
+                is_correct = None  # the node restarted between the reads, so it may be behind
+            if is_correct is None:
                 time.sleep(POLL_S)
-            if is_right is False:
-                print(f"{name} served a wrong answer after its {part} was damaged: {detail}")
-                wrong_times.append(time.monotonic())
-            if is_right is not None and " repaired " not in cluster.log(name)[logged:]:
+            if is_correct is False:
+                print(f"{name} served an incorrect response after its {part} was damaged: {detail}")
+                incorrect_times.append(time.monotonic())
+            if is_correct is not None and " repaired " not in cluster.log(name)[logged:]:
                 last_served = time.monotonic()
-            if is_right and is_verified and self._is_whole():
+            if is_correct and is_verified and self._is_whole():
                 result = _summary(cluster.log(name)[logged:])
                 break
         else:
             print(f"{name} did not recover after its {part} was damaged: {detail}")
             print(*(cluster.log(each)[-10_000:] for each in cluster.names), sep="\n")
-        wrong_s = max(0.0, last_served - wrong_times[0]) if wrong_times else None
-        return Outcome(result, wrong_s, time.monotonic() - started)
+        incorrect_s = max(0.0, last_served - incorrect_times[0]) if incorrect_times else None
+        return Outcome(result, incorrect_s, time.monotonic() - started)
 
     def has_all_writes(self) -> bool:
         """Return whether a linearizable scan returns exactly the acknowledged writes."""
@@ -135,7 +135,7 @@ class Experiment:
         self._values = {key: value for key, value in (self._values | values).items() if value}
 
     def _read_all(self, reader: Clerk) -> bool | None:
-        """Return whether a node's answers are right, or None if it is down or behind."""
+        """Return whether a node's responses are correct, or None if it is down or behind."""
         keys, expected = self._random.sample(self._keys, 50), self._values
         try:
             if reader.call(op.page(limit=1, consistency="stale")).revision < self._clerk.revision:
@@ -195,10 +195,13 @@ def _report(outcomes: list[tuple[str, str, Outcome]]) -> None:
     counts = Counter((part, kind, outcome.result) for part, kind, outcome in outcomes)
     for (part, kind, result), count in sorted(counts.items()):
         print(f"{count:>5}  {part:<5}  {kind:<11}  {result}")
-    wrong_s = [outcome.wrong_s for *_, outcome in outcomes if outcome.wrong_s is not None]
+    incorrect_s = [
+        outcome.incorrect_s for *_, outcome in outcomes if outcome.incorrect_s is not None
+    ]
     slowest_s = max(outcome.recovery_s for *_, outcome in outcomes)
     print(f"{len(outcomes)} cases; the slowest took {slowest_s:.1f} s")
-    print(f"{len(wrong_s)} served a wrong answer, for at most {max(wrong_s, default=0):.2f} s")
+    longest_s = max(incorrect_s, default=0)
+    print(f"{len(incorrect_s)} served an incorrect response, for at most {longest_s:.2f} s")
 
 
 if __name__ == "__main__":

@@ -69,7 +69,7 @@ class LoadPlan(NamedTuple):
     seconds: float
     value: bytes
     keys: range
-    read_level: Consistency
+    consistency: Consistency
     timeout_s: float
     endpoints: list[str]
     round_puts: int = 0  # puts per watch round
@@ -108,7 +108,9 @@ def _arguments() -> argparse.Namespace:
     length.add_argument("--seconds", type=float, default=0.0, help="default: 10")
     parser.add_argument("--value-bytes", type=int, default=256)
     parser.add_argument("--keys", type=int, default=100_000, help="number of distinct keys")
-    parser.add_argument("--read-level", choices=CONSISTENCY_LEVELS, default=CONSISTENCY_LEVELS[0])
+    parser.add_argument(
+        "--consistency", "--read-level", choices=CONSISTENCY_LEVELS, default=CONSISTENCY_LEVELS[0]
+    )
     parser.add_argument("--timeout", type=float, default=30.0, help="seconds per operation")
     parser.add_argument("--endpoints", type=lambda text: text.split(","), metavar="HOST:PORT,...")
     help_text = "the cluster's public key; enables encryption"
@@ -148,7 +150,7 @@ def _run(arguments: argparse.Namespace) -> LoadResult:
             measurement = run_load(plans[0], on_progress, on_start)
         else:
             measurement = _run_processes(plans, on_progress, on_start)
-    names = ("op", "conns", "clients", "processes", "value_bytes", "keys", "read_level")
+    names = ("op", "conns", "clients", "processes", "value_bytes", "keys", "consistency")
     return {name: getattr(arguments, name) for name in names} | summarize(measurement)
 
 
@@ -166,7 +168,7 @@ def _plan(arguments: argparse.Namespace, index: int) -> LoadPlan:
         seconds=arguments.seconds,
         value=b"v" * arguments.value_bytes,
         keys=range(index, arguments.keys, arguments.processes),
-        read_level=arguments.read_level,
+        consistency=arguments.consistency,
         timeout_s=arguments.timeout,
         endpoints=arguments.endpoints,
         public_key=arguments.public_key,
@@ -279,7 +281,7 @@ async def _load(
 def _operation(plan: LoadPlan, clerk: AsyncClerk) -> Call:
     calls: dict[str, Call] = {
         "put": partial(clerk.put, value=plan.value),
-        "get": partial(clerk.get, consistency=plan.read_level),
+        "get": partial(clerk.get, consistency=plan.consistency),
         "append": partial(clerk.append, value=plan.value),
     }
     if plan.op == "keepalive":

@@ -97,7 +97,7 @@ def _plan(arguments: argparse.Namespace, clients: int) -> LoadPlan:
         seconds=arguments.seconds,
         value=b"v" * arguments.value_bytes,
         keys=range(arguments.keys),
-        read_level="linearizable",
+        consistency="linearizable",
         timeout_s=TIMEOUT_S,
         endpoints=arguments.endpoints,
     )

@@ -46,16 +46,18 @@ class Load(NamedTuple):
     total: int = 0  # the number of operations, or 0 to run for `seconds`
     seconds: float = 0.0
     timeout_s: float = 30.0
-    read_level: str = "linearizable"
+    consistency: str = "linearizable"
 
-    def arguments(self, endpoints: Iterable[str]) -> Command:
+    def arguments(
+        self, endpoints: Iterable[str], consistency_flag: str = "--consistency"
+    ) -> Command:
         """Return the command-line options, which `bench.load` and etcdload both accept."""
         length = ["--total", self.total] if self.total else ["--seconds", self.seconds]
         options = [
             *("--json", "--op", self.op, *length),
             *("--clients", self.clients, "--conns", self.conns),
             *("--value-bytes", self.value_bytes, "--keys", self.keys),
-            *("--timeout", self.timeout_s, "--read-level", self.read_level),
+            *("--timeout", self.timeout_s, consistency_flag, self.consistency),
             *("--endpoints", ",".join(endpoints)),
         ]
         return [str(option) for option in options]

@@ -76,7 +76,9 @@ class Kvorum(System):
         endpoints = (node.client for node in self.nodes)
         processes = max(1, min(load.clients // PROCESS_CLIENTS, load.conns, os.cpu_count() or 1))
         command = [sys.executable, "-m", "kvorum.bench.load", "--processes", str(processes)]
-        return [*command, *load.arguments(endpoints)]
+        # Older checkouts know only --read-level, which newer ones accept as an alias.
+        flag = "--consistency" if self._tree == CHECKOUT else "--read-level"
+        return [*command, *load.arguments(endpoints, flag)]
 
     def leader(self) -> str:
         """Wait until the nodes agree on a leader, and return its name."""

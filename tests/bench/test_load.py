@@ -67,7 +67,7 @@ def test_every_key_is_written_before_any_repeats(cluster, load):
 
 
 def test_seconds_limits_the_run(load):
-    result = load("--seconds", "0.5", "--clients", "4", "--read-level", "stale", "--op", "get")
+    result = load("--seconds", "0.5", "--clients", "4", "--consistency", "stale", "--op", "get")
 
     assert result["ops"] > 0
     assert result["seconds"] == pytest.approx(0.5, abs=0.45)

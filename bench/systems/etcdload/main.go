@@ -28,17 +28,17 @@ import (
 const reconnectMax = 100 * time.Millisecond
 
 var (
-	op         = flag.String("op", "put", "put, get, mixed, keepalive or watch")
-	clients    = flag.Int("clients", 1, "concurrent requests")
-	conns      = flag.Int("conns", 1, "connections that the clients share")
-	total      = flag.Int64("total", 0, "number of operations (alternative to -seconds)")
-	seconds    = flag.Float64("seconds", 0, "duration (alternative to -total)")
-	valueBytes = flag.Int("value-bytes", 256, "size of each value")
-	keyCount   = flag.Int("keys", 100000, "number of distinct keys")
-	readLevel  = flag.String("read-level", "linearizable", "linearizable or stale")
-	timeout    = flag.Float64("timeout", 30, "seconds per operation")
-	announce   = flag.Bool("announce", false, "print a line when the clock starts")
-	endpoints  = flag.String("endpoints", "127.0.0.1:2379", "host:port,...; assigned to connections round-robin")
+	op          = flag.String("op", "put", "put, get, mixed, keepalive or watch")
+	clients     = flag.Int("clients", 1, "concurrent requests")
+	conns       = flag.Int("conns", 1, "connections that the clients share")
+	total       = flag.Int64("total", 0, "number of operations (alternative to -seconds)")
+	seconds     = flag.Float64("seconds", 0, "duration (alternative to -total)")
+	valueBytes  = flag.Int("value-bytes", 256, "size of each value")
+	keyCount    = flag.Int("keys", 100000, "number of distinct keys")
+	consistency = flag.String("consistency", "linearizable", "linearizable or stale")
+	timeout     = flag.Float64("timeout", 30, "seconds per operation")
+	announce    = flag.Bool("announce", false, "print a line when the clock starts")
+	endpoints   = flag.String("endpoints", "127.0.0.1:2379", "host:port,...; assigned to connections round-robin")
 )
 
 type client struct {
@@ -159,7 +159,7 @@ func call(connection *clientv3.Client, isPut bool, key, value string) error {
 	switch {
 	case isPut:
 		_, err = connection.Put(ctx, key, value)
-	case *readLevel == "stale":
+	case *consistency == "stale":
 		_, err = connection.Get(ctx, key, clientv3.WithSerializable())
 	default:
 		_, err = connection.Get(ctx, key)
