@@ -197,7 +197,7 @@ class AsyncAdmin:
         learner: bool = False,
         timeout: float | None = None,
     ) -> None:
-        """Add a node to the cluster's target membership, or update its addresses or role.
+        """Add a node to the cluster's desired membership, or update its addresses or role.
 
         The leader applies the change in the background. Unlike `kvorum member add`, this does not
         check that the cluster keeps its quorum.

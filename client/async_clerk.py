@@ -210,7 +210,7 @@ class AsyncClerk(hints.ClerkHints, Generic[V]):
         """
         # The hot path: it builds the request directly, which saves a third of the client's time.
         command = Get(op.encode_key(key), revision, 0, Name(self._space) or None)
-        level = op.read_level(consistency)
+        level = op.consistency_code(consistency)
         value: bytes | None = await self._transport.call(Request(command, timeout, level))
         if value is None:
             return self._codec.empty if default is UNSET else default
@@ -288,7 +288,7 @@ class AsyncClerk(hints.ClerkHints, Generic[V]):
             value: The value.
             ttl: Delete the key after this many seconds, or this timedelta. Without `ttl`, `lease`
                 or `keep_lease`, the key loses any TTL or lease that it had.
-            lease: Delete the key when this lease ends.
+            lease: Delete the key when this lease expires or is revoked.
             keep_lease: Keep the key's current TTL or lease.
             must_exist: Raise `KeyNotFound` instead of creating the key.
             previous: Return the key's previous `Item`, or None, instead of the revision.

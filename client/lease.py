@@ -38,7 +38,7 @@ class BaseLease(AttributeHints):
         self.id = lease_id
         self.ttl = ttl
         self._process = os.getpid()
-        self._has_ended = False
+        self._is_invalidated = False
         self._was_reported_lost = False
         self._valid_until = requested_at + ttl
 
@@ -66,7 +66,7 @@ class BaseLease(AttributeHints):
 
     @property
     def _is_held(self) -> bool:
-        return not self._has_ended and self._process == os.getpid()
+        return not self._is_invalidated and self._process == os.getpid()
 
     @property
     def _is_valid(self) -> bool:
@@ -75,8 +75,8 @@ class BaseLease(AttributeHints):
     def _on_renewed(self, requested_at: float) -> None:
         self._valid_until = requested_at + self.ttl
 
-    def _on_ended(self) -> None:
-        self._has_ended = True
+    def _invalidate(self) -> None:
+        self._is_invalidated = True
 
     def __index__(self) -> int:
         return self.id
@@ -99,7 +99,7 @@ class RenewalSchedule:
         self._renew_at[lease] = requested_at + lease.ttl / RENEWALS_PER_TTL
 
     def remove(self, lease: BaseLease) -> None:
-        lease._on_ended()  # noqa: SLF001
+        lease._invalidate()  # noqa: SLF001
         self._renew_at.pop(lease, None)
 
     def delay(self) -> float:
@@ -299,7 +299,7 @@ class AsyncLeaseKeeper:
         return AsyncLeaseGrant(self._grant(ttl))
 
     def forget(self, lease: AsyncLease) -> None:
-        lease._on_ended()  # noqa: SLF001
+        lease._invalidate()  # noqa: SLF001
         if renewer := self._renewers.get((os.getpid(), asyncio.get_running_loop())):
             renewer.remove(lease)
 

@@ -64,7 +64,7 @@ class BaseWatch(Generic[V]):
             revision: Deliver the notification after the events up to this revision. By default, the
                 watch first reads the store's current revision.
         """
-        self._loop.want_mark(revision)
+        self._loop.request_progress(revision)
         self._wake()
 
     def close(self) -> None:
@@ -263,7 +263,7 @@ class Watch(BaseWatch[V]):
             now = time.monotonic()
             if now >= deadline:
                 return False
-            wait_s = max(0, min(deadline, self._loop.mark_at) - now)
+            wait_s = max(0, min(deadline, self._loop.progress_at) - now)
             with suppress(Empty):
                 self._wakeups.get(timeout=None if wait_s == math.inf else wait_s)
         return not self._is_closed
@@ -425,7 +425,7 @@ class AsyncWatch(BaseWatch[V]):
             self._wakeup = self._event_loop.create_future()
         if self._timer is not None:
             self._timer.cancel()
-        wake_at = min(deadline, self._loop.mark_at)
+        wake_at = min(deadline, self._loop.progress_at)
         if wake_at != math.inf:
             self._timer = self._event_loop.call_later(wake_at - time.monotonic(), self._wake)
         return self._wakeup

@@ -150,7 +150,7 @@ def to_milliseconds(ttl: Duration) -> int:
     return math.ceil(seconds * 1000)
 
 
-def read_level(consistency: str) -> int:
+def consistency_code(consistency: str) -> int:
     """Return the wire code of a consistency level."""
     if consistency not in CONSISTENCY_LEVELS:
         raise ValueError(
@@ -301,10 +301,10 @@ class TxnResult(NamedTuple):
 
 
 class Event(NamedTuple, Generic[V]):
-    """A change to one key, or a progress notification as in etcd (a "progress mark").
+    """A change to one key, or a progress notification as in etcd.
 
     Attributes:
-        key: The key; empty for a progress mark.
+        key: The key; empty for a progress notification.
         value: The new value; None for a deletion.
         revision: The revision of the change.
         version: How many times the key was written since it was created; 0 for a deletion.
@@ -433,7 +433,7 @@ def get(
             return codec.empty if default is UNSET else default
         return raw if codec is BYTES else decode_value(codec, encoded, raw)
 
-    return Request(Get(encoded, revision), timeout, read_level(consistency), parse)
+    return Request(Get(encoded, revision), timeout, consistency_code(consistency), parse)
 
 
 def lookup(
@@ -446,7 +446,7 @@ def lookup(
     """Read a key's value and metadata. A missing key yields None."""
     encoded = encode_key(key)
     parse = partial(_item, encoded)
-    return Request(Lookup(encoded, revision), timeout, read_level(consistency), parse)
+    return Request(Lookup(encoded, revision), timeout, consistency_code(consistency), parse)
 
 
 def contains(
@@ -458,7 +458,7 @@ def contains(
 ) -> Request[bool]:
     """Check whether a key exists. For a transaction's condition, use `exists`."""
     command = Get(encode_key(key), revision)
-    return Request(command, timeout, read_level(consistency), lambda raw, _: raw is not None)
+    return Request(command, timeout, consistency_code(consistency), lambda raw, _: raw is not None)
 
 
 def page(  # noqa: PLR0913
@@ -489,7 +489,7 @@ def page(  # noqa: PLR0913
     options = REVERSE * reverse | KEYS_ONLY * keys_only
     filters = (min_create_revision, max_create_revision, min_mod_revision, max_mod_revision)
     command = Scan(low, high, revision, limit, options, *filters, offset)
-    return Request(command, timeout, read_level(consistency), parse)
+    return Request(command, timeout, consistency_code(consistency), parse)
 
 
 def sort(  # noqa: PLR0913
@@ -520,7 +520,7 @@ def sort(  # noqa: PLR0913
     options = SORT_OPTIONS[by] | REVERSE * reverse | KEYS_ONLY * keys_only
     filters = (min_create_revision, max_create_revision, min_mod_revision, max_mod_revision)
     command = Scan(low, high, revision, INTEGER_MAX if limit is None else limit, options, *filters)
-    return Request(command, timeout, read_level(consistency), parse)
+    return Request(command, timeout, consistency_code(consistency), parse)
 
 
 def count(
@@ -536,7 +536,7 @@ def count(
     """Count the keys with a prefix, or in `[start, end)`."""
     low, high = map(Bound, key_range(prefix, start, end))
     command = Count(low, high, revision, offset)
-    return Request(command, timeout, read_level(consistency), lambda raw, _: raw[1])
+    return Request(command, timeout, consistency_code(consistency), lambda raw, _: raw[1])
 
 
 def changes(  # noqa: PLR0913
@@ -561,7 +561,7 @@ def changes(  # noqa: PLR0913
     options = PREVIOUS * previous | NO_PUTS * (not puts) | NO_DELETES * (not deletes)
     options |= PAGED * (not large_revisions)
     command = Changes(Bound(to_bytes(start)), Bound(to_bytes(end)), after, options)
-    level = WAIT if consistency == "wait" else read_level(consistency)
+    level = WAIT if consistency == "wait" else consistency_code(consistency)
     return Request(command, timeout, level, _watch_response)
 
 
@@ -766,14 +766,14 @@ def ttl(
     def parse(milliseconds: "int | None", _: "Codec[Any]") -> "float | None":
         return None if milliseconds is None else milliseconds / 1000
 
-    return Request(Ttl(encode_key(key)), timeout, read_level(consistency), parse)
+    return Request(Ttl(encode_key(key)), timeout, consistency_code(consistency), parse)
 
 
 def clock(
     *, consistency: Consistency = "linearizable", timeout: float | None = None
 ) -> Request[int]:
     """Read the cluster's replicated clock in milliseconds. It is unrelated to the wall clock."""
-    return Request(Clock(), timeout, read_level(consistency))
+    return Request(Clock(), timeout, consistency_code(consistency))
 
 
 # Transactions
@@ -900,14 +900,18 @@ def time_to_live(
         names = [space + b"/" + key if space else key for space, key in sorted(attached)]
         return LeaseInfo(ttl_ms / 1000, remaining_ms / 1000, names)
 
-    return Request(TimeToLive(index(lease), int(keys)), timeout, read_level(consistency), parse)
+    return Request(
+        TimeToLive(index(lease), int(keys)), timeout, consistency_code(consistency), parse
+    )
 
 
 def leases(
     after: int = 0, *, consistency: Consistency = "linearizable", timeout: float | None = None
 ) -> Request[list[int]]:
     """List the first 1,000 lease IDs above `after`."""
-    return Request(ListLeases(after), timeout, read_level(consistency), lambda raw, _: list(raw))
+    return Request(
+        ListLeases(after), timeout, consistency_code(consistency), lambda raw, _: list(raw)
+    )
 
 
 # Administration
@@ -937,7 +941,7 @@ def spaces(
     def parse(rows: "tuple[tuple[Any, ...], ...]", _: "Codec[Any]") -> "list[SpaceInfo]":
         return [SpaceInfo(name.decode(errors="replace"), *fields) for name, *fields in rows]
 
-    return Request(ListSpaces(), timeout, read_level(consistency), parse)
+    return Request(ListSpaces(), timeout, consistency_code(consistency), parse)
 
 
 def compact(revision: int, *, timeout: float | None = None) -> Request[bool]:
@@ -988,7 +992,7 @@ def alarms(
     *, consistency: Consistency = "linearizable", timeout: float | None = None
 ) -> Request[list[Alarm]]:
     """List the active alarms."""
-    level = read_level(consistency)
+    level = consistency_code(consistency)
     return Request(ListAlarms(), timeout, level, lambda rows, _: [Alarm(*row) for row in rows])
 
 

@@ -490,7 +490,7 @@ class Writer:
         is_certain = reply.code in NOT_EXECUTED
         refusal = self.queue.on_refused(endpoint, reply.number, is_certain=is_certain)
         if reply.code == ErrorCode.DISK_FULL:
-            not_executed = [call for call in refusal.cleared if not call.doubts]
+            not_executed = [call for call in refusal.cleared if not call.unresolved_sends]
             self._completed += self.queue.abandon(not_executed, ErrorCode.DISK_FULL)
         elif reply.code in PERMANENT:
             call = self.queue.find(reply.number)
@@ -510,7 +510,7 @@ class Writer:
         self._completed += self.queue.restart(session, ErrorCode.SESSION_EXPIRED)
 
 
-class Greeting:
+class Handshake:
     """Tracks a client's handshake with a server, which starts with a Hello message.
 
     The client also repeats the Hello to check that a silent server is still alive.
@@ -568,7 +568,7 @@ class Session:
         self._shared = shared
         self._completed = shared.completed
         self._selector = ServerSelector(endpoints, random, now)
-        self._greeting = Greeting(now)
+        self._handshake = Handshake(now)
         self._writer = Writer(region, random, now, shared.completed)
         self._writes = self._writer.queue
         self._reads = ReadQueue(CALLS_MAX, region)
@@ -609,7 +609,7 @@ class Session:
     def read(self, consistency: int, call: ReadCall) -> None:
         if self._is_at_follower and consistency != STALE:
             self._is_at_follower = False
-            self._greeting.repeat()  # the Welcome will name the leader
+            self._handshake.repeat()  # the Welcome will name the leader
         if not (self._watches if consistency == WAIT else self._reads).submit(consistency, call):
             self._completed.append((call.token, Failed(ErrorCode.QUEUE_FULL)))
             call.token = None
@@ -630,7 +630,7 @@ class Session:
         self._now = now
         self._selector.on_message(endpoint, now)
         if endpoint == self._selector.endpoint:
-            self._greeting.on_message(now)
+            self._handshake.on_message(now)
         if handler := self._HANDLERS.get(type(reply)):
             handler(self, endpoint, reply)
 
@@ -669,10 +669,10 @@ class Session:
             return due
         writes, reads, watches = self._writes, self._reads, self._watches
         due = min(due, writes.due, reads.due, watches.due, watches.lost_at)
-        if writes.pending or reads.pending or self._greeting.is_unanswered or watches.has_unsent:
+        if writes.pending or reads.pending or self._handshake.is_unanswered or watches.has_unsent:
             due = min(due, self._selector.due(now))
         else:
-            due = min(due, self._greeting.probe_at)
+            due = min(due, self._handshake.probe_at)
         for resume_at in (self._writer.flow_control.not_before, self._read_flow_control.not_before):
             if now < resume_at < due:
                 due = resume_at
@@ -680,10 +680,10 @@ class Session:
 
     def _requests(self) -> list[Outgoing]:
         messages: list[Outgoing] = []
-        selector, greeting, now = self._selector, self._greeting, self._now
-        awaits_welcome = greeting.is_sent and self._writer.needs_welcome
+        selector, handshake, now = self._selector, self._handshake, self._now
+        awaits_welcome = handshake.is_sent and self._writer.needs_welcome
         awaits_result = self._reads.in_flight or self._writer.awaits_response
-        if awaits_result or awaits_welcome or greeting.is_unanswered:
+        if awaits_result or awaits_welcome or handshake.is_unanswered:
             action = selector.check_timeouts(now, self._writes.bytes_in_flight)
             if action is not Action.WAIT:
                 messages = self._on_timeout(action)
@@ -693,9 +693,9 @@ class Session:
             selector.reset_timers(now)
 
         requests: list[ClientRequest] = []
-        if not greeting.is_sent or (self._watches.in_flight and now >= greeting.probe_at):
-            requests += self._greet()
-        if not greeting.is_logging_in:
+        if not handshake.is_sent or (self._watches.in_flight and now >= handshake.probe_at):
+            requests += self._start_handshake()
+        if not handshake.is_logging_in:
             if self._writes.pending:
                 requests += self._writer.requests(selector.endpoint, self._next_id, now)
             has_reads = self._reads.pending or self._watches.pending
@@ -708,13 +708,13 @@ class Session:
             messages.append((selector.endpoint, request))
         return messages
 
-    def _greet(self) -> list[ClientRequest]:
+    def _start_handshake(self) -> list[ClientRequest]:
         authenticator = self._shared.authenticator
-        self._greeting.on_sent(self._now, with_login=authenticator.is_required)
+        self._handshake.on_sent(self._now, with_login=authenticator.is_required)
         hello = Hello(self._next_id(), VERSION, self._region)
         if authenticator.is_required:
             return [hello, authenticator.request(self._next_id())]
-        self._greeting.on_login_ended()  # another region's session may have given up on the login
+        self._handshake.on_login_ended()  # another region's session may have given up on the login
         return [hello]
 
     def _read_requests(self) -> list[ReadRequest]:
@@ -738,8 +738,8 @@ class Session:
         else:
             self._shared.observer.on_retry(selector.endpoint, "no result yet")
             selector.on_resend(now)
-            if self._greeting.is_logging_in:
-                self._greeting.repeat()
+            if self._handshake.is_logging_in:
+                self._handshake.repeat()
             self._writes.write_off(selector.endpoint)
             self._resend_all()
         if selector.endpoint != endpoint:
@@ -766,7 +766,7 @@ class Session:
         if endpoint != self.endpoint:
             return
         if self._shared.authenticator.on_response(reply.salt):
-            self._greeting.on_login_ended()
+            self._handshake.on_login_ended()
         else:
             self._log_in(endpoint)
 
@@ -824,7 +824,7 @@ class Session:
             return
         is_write = self._writer.owns(reply)
         if is_write and not reply.session and reply.code == ErrorCode.SESSION_EXPIRED:
-            self._greeting.repeat()  # the Welcome carries a new deadline for OpenSession
+            self._handshake.repeat()  # the Welcome carries a new deadline for OpenSession
         if is_write:
             is_latest = self._writer.on_error(endpoint, reply, is_current=is_current)
         else:
@@ -850,10 +850,10 @@ class Session:
         if reply.code in FATAL:
             if is_current:
                 self._shared.authenticator.on_refused()
-                self._greeting.on_login_ended()
+                self._handshake.on_login_ended()
                 self.fail_all(ErrorCode(reply.code))
             return True
-        if self._greeting.is_logging_in and reply.code == ErrorCode.OVERLOADED:
+        if self._handshake.is_logging_in and reply.code == ErrorCode.OVERLOADED:
             self._switch("logins are rate limited")
             return True
         return False
@@ -885,7 +885,7 @@ class Session:
             self._selector.try_next(self._now)
         else:
             self._selector.follow(leader, self._now)
-        self._greeting.repeat()
+        self._handshake.repeat()
         self._first_id = self._request_id + 1
         self._writer.flow_control.reset()
         self._read_flow_control.reset()

@@ -1,9 +1,9 @@
 """The watch loop: repeat a long-poll read, each time from the revision where the last one ended.
 
-A progress mark is etcd's progress notification: an event which says that all changes up to a
-revision were delivered. It needs reads that return immediately: one for the store's revision, and
-more for the changes up to it. The long poll stays in flight meanwhile, so two responses can contain
-the same events, and the loop drops the duplicates.
+As in etcd, a progress notification is an event which says that all changes up to a revision were
+delivered. It needs reads that return immediately: one for the store's revision, and more for the
+changes up to it. The long poll stays in flight meanwhile, so two responses can contain the same
+events, and the loop drops the duplicates.
 """
 
 import math
@@ -25,7 +25,7 @@ class WatchLoop:
     Attributes:
         events: The received events that the application has not consumed yet.
         after: All events up to this revision have been received.
-        mark_at: When the next periodic progress notification is due.
+        progress_at: When the next periodic progress notification is due.
     """
 
     def __init__(  # noqa: PLR0913
@@ -51,7 +51,7 @@ class WatchLoop:
         self.range = key_range(prefix, start, end)
         self.events: deque[Event] = deque()
         self.after = NOW if after is None else after
-        self.mark_at = math.inf
+        self.progress_at = math.inf
         self._changes = partial(
             changes,
             *self.range,
@@ -62,10 +62,10 @@ class WatchLoop:
         )
         self._progress_s = progress or math.inf
         self._waiting_request: WatchRequest | None = None
-        self._mark_request: WatchRequest | None = None
-        self._is_mark_wanted = False
-        self._wanted_revision = 0  # from want_mark, which any thread may call
-        self._mark_revision = 0  # the next mark must reach this revision; 0 if not yet known
+        self._progress_request: WatchRequest | None = None
+        self._is_progress_requested = False
+        self._requested_revision = 0  # from request_progress, which any thread may call
+        self._progress_revision = 0  # the next notification must reach it; 0 if not yet known
         self._is_compacted = False  # only the waiting read can still report what changed
 
     @property
@@ -81,9 +81,13 @@ class WatchLoop:
         can be used once the watch has started, if no request is in flight and no progress
         notification was requested.
         """
-        in_flight = self._waiting_request or self._mark_request
-        wants_mark = self._is_mark_wanted or self._wanted_revision or self._mark_revision
-        return self.after != NOW and not (in_flight or wants_mark) and self._progress_s == math.inf
+        in_flight = self._waiting_request or self._progress_request
+        needs_progress = (
+            self._is_progress_requested or self._requested_revision or self._progress_revision
+        )
+        return (
+            self.after != NOW and not (in_flight or needs_progress) and self._progress_s == math.inf
+        )
 
     @property
     def revision(self) -> int:
@@ -116,15 +120,15 @@ class WatchLoop:
             return [event for event in events if event.revision > after]
         return events
 
-    def want_mark(self, revision: int = 0) -> None:
+    def request_progress(self, revision: int = 0) -> None:
         """Request a progress notification, to be delivered once the watch has reached `revision`.
 
         A `revision` of 0 stands for the store's current revision.
         """
         if revision:
-            self._wanted_revision = max(self._wanted_revision, revision)
+            self._requested_revision = max(self._requested_revision, revision)
         else:
-            self._is_mark_wanted = True
+            self._is_progress_requested = True
 
     def requests(self, now: float) -> list[WatchRequest]:
         """Return the watch requests that should be sent now.
@@ -135,11 +139,11 @@ class WatchLoop:
         if self._waiting_request is None:
             self._waiting_request = self.next()
             requests.append(self._waiting_request)
-        if self._mark_request is None and self.after != NOW and not self._is_compacted:
-            self._mark_request = self._next_mark_request(now)
-            if self._mark_request is not None:
-                self.mark_at = math.inf
-                requests.append(self._mark_request)
+        if self._progress_request is None and self.after != NOW and not self._is_compacted:
+            self._progress_request = self._next_progress_request(now)
+            if self._progress_request is not None:
+                self.progress_at = math.inf
+                requests.append(self._progress_request)
         return requests
 
     def on_response(self, request: WatchRequest, response: WatchResponse) -> None:
@@ -148,14 +152,14 @@ class WatchLoop:
             self._waiting_request, self._is_compacted = None, False
             self.events += self.take(response)
             if self.events:
-                self.mark_at = math.inf
+                self.progress_at = math.inf
             return
-        self._mark_request = None
-        if self._mark_revision:
+        self._progress_request = None
+        if self._progress_revision:
             self.events += self.take(response)
         else:
-            self._mark_revision = response.revision
-        self._add_mark_if_reached()
+            self._progress_revision = response.revision
+        self._add_progress_if_reached()
 
     def on_compacted(self, request: WatchRequest, first_available: int) -> bool:
         """Handle a COMPACTED error for `request`, and return whether the watch can continue.
@@ -166,33 +170,35 @@ class WatchLoop:
         if request is self._waiting_request:
             self._waiting_request = None
             return not has_gap
-        self._mark_request, self._is_compacted = None, has_gap
+        self._progress_request, self._is_compacted = None, has_gap
         return True
 
     def forget_requests(self) -> None:
         """Treat the requests in flight as lost, so that `requests` returns new ones."""
-        self._is_mark_wanted |= self._mark_request is not None and not self._mark_revision
-        self._waiting_request = self._mark_request = None
+        self._is_progress_requested |= (
+            self._progress_request is not None and not self._progress_revision
+        )
+        self._waiting_request = self._progress_request = None
 
     def rewind(self, revision: int) -> None:
         """Drop the buffered events, and continue with the changes after `revision`."""
         self.events.clear()
         self.after = revision
 
-    def _next_mark_request(self, now: float) -> WatchRequest | None:
-        if self._wanted_revision and not self._mark_revision:
-            self._mark_revision, self._wanted_revision = self._wanted_revision, 0
-            self._add_mark_if_reached()
-        if self._mark_revision:
+    def _next_progress_request(self, now: float) -> WatchRequest | None:
+        if self._requested_revision and not self._progress_revision:
+            self._progress_revision, self._requested_revision = self._requested_revision, 0
+            self._add_progress_if_reached()
+        if self._progress_revision:
             return self._changes(self.after, timeout=math.inf)
-        if self._is_mark_wanted or now >= self.mark_at:
-            self._is_mark_wanted = False
+        if self._is_progress_requested or now >= self.progress_at:
+            self._is_progress_requested = False
             return self._changes(NOW, timeout=math.inf)
-        if self.mark_at == math.inf:
-            self.mark_at = now + self._progress_s
+        if self.progress_at == math.inf:
+            self.progress_at = now + self._progress_s
         return None
 
-    def _add_mark_if_reached(self) -> None:
-        if self.after >= self._mark_revision:
-            self._mark_revision = 0
+    def _add_progress_if_reached(self) -> None:
+        if self.after >= self._progress_revision:
+            self._progress_revision = 0
             self.events.append(Event(b"", None, self.after, 0))

@@ -53,7 +53,7 @@ class QueuedWrite:
     patience_s: float  # if set, the deadline moves this far ahead whenever there is progress
     size: int
     cost: Cost
-    doubts: int = 0  # transmissions that may have been executed, or may still be
+    unresolved_sends: int = 0  # transmissions that may have been executed, or may still be
 
 
 @dataclass(slots=True)
@@ -68,7 +68,7 @@ class Transmission:
     is_latest: bool = True  # False once everything has been resent
 
 
-class Refusal(NamedTuple):
+class RefusalOutcome(NamedTuple):
     """The pending writes that a server has refused with an error response."""
 
     cleared: list[QueuedWrite]  # the writes of an attempt that certainly was not executed
@@ -204,15 +204,15 @@ class WriteQueue:
             self._transmissions.popleft()
         return completed
 
-    def on_refused(self, endpoint: str, sequence: int, *, is_certain: bool) -> Refusal:
+    def on_refused(self, endpoint: str, sequence: int, *, is_certain: bool) -> RefusalOutcome:
         """Record that the server at `endpoint` refused the request containing write `sequence`.
 
         `is_certain` is True if the error code proves that the request was not executed.
         """
         if sequence < self._first:
-            return Refusal([], is_latest=False)
+            return RefusalOutcome([], is_latest=False)
         if sequence <= self._forgotten:
-            return Refusal([], is_latest=True)
+            return RefusalOutcome([], is_latest=True)
         matches = [
             sent
             for sent in self._transmissions
@@ -225,11 +225,11 @@ class WriteQueue:
         if refused is not None:
             refused.may_be_refused = False
         if not is_certain or len(matches) != 1:
-            return Refusal([], is_latest)
+            return RefusalOutcome([], is_latest)
         self._transmissions = deque(sent for sent in self._transmissions if sent is not matches[0])
         for call in matches[0].calls:
-            call.doubts -= 1
-        return Refusal(matches[0].calls, is_latest)
+            call.unresolved_sends -= 1
+        return RefusalOutcome(matches[0].calls, is_latest)
 
     def find(self, sequence: int) -> QueuedWrite | None:
         """Return the queued write that was sent with this sequence number."""
@@ -244,7 +244,9 @@ class WriteQueue:
         completed: list[Completion] = []
         for call in calls:
             if call.token is not None:
-                completed.append((call.token, Unknown(code) if call.doubts else Failed(code)))
+                completed.append(
+                    (call.token, Unknown(code) if call.unresolved_sends else Failed(code))
+                )
                 call.token, call.operation, call.cost = None, NOOP, _LIGHT
         self.pending -= len(completed)
         if completed:
@@ -278,7 +280,7 @@ class WriteQueue:
         A write that was certainly not executed gets a new sequence number and is sent again. Any
         other write could be executed twice, so it completes with an unknown outcome.
         """
-        completed = self.abandon([call for call in self._calls if call.doubts], code)
+        completed = self.abandon([call for call in self._calls if call.unresolved_sends], code)
         self.session = session
         self._first, self._ever_sent, self._forgotten = 1, 0, 0
         self._servers_keep_results = False
@@ -305,7 +307,7 @@ class WriteQueue:
             if (is_full and calls) or (size > free_bytes and (calls or in_flight)):
                 size -= call.size
                 break
-            call.doubts += 1
+            call.unresolved_sends += 1
             calls.append(call)
             if call.cost is _HEAVY:
                 break

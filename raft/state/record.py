@@ -108,7 +108,7 @@ class RaftConfig(NamedTuple):
     def lease_ticks(self) -> int:
         """Return the duration of a leader lease in ticks, counted from when a heartbeat is sent.
 
-        The lease must end before any follower's election timeout. The duration is therefore the
+        The lease must expire before any follower's election timeout. The duration is therefore the
         minimum election timeout, minus one tick of rounding error for each of the two clocks, minus
         the allowed clock drift.
         """

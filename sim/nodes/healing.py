@@ -249,7 +249,9 @@ class NodeHealing:
     def _finish_watches(self) -> None:
         for watcher in self._watchers:
             watcher.finish()
-        self.wait("final progress mark", lambda: all(each.is_done for each in self._watchers))
+        self.wait(
+            "final progress notification", lambda: all(each.is_done for each in self._watchers)
+        )
         for workload in self._workloads.values():
             workload.watch_clerk.restart(gracefully=True)
 

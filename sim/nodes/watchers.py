@@ -13,7 +13,7 @@ from ..swarm import units_until
 from ..timeline import Timeline
 from .clerks import Workload
 
-MARK_CHANCE = 0.2
+PROGRESS_CHANCE = 0.2
 """The chance that a watcher requests a progress notification each time it runs."""
 
 CANCEL_CHANCE = 0.03
@@ -55,8 +55,8 @@ class SimulatedWatcher:
         self._loop = WatchLoop(
             start=start, end=end, after=after, previous=previous, puts=puts, deletes=deletes
         )
-        self._mark_floor: int | None = None  # the acknowledged revision when a mark was requested
-        self._is_final_mark = False
+        self._progress_floor: int | None = None  # the acknowledged revision at request_progress
+        self._is_final_progress = False
 
     def _turn(self, _: object) -> None:
         if self.is_done:
@@ -69,10 +69,12 @@ class SimulatedWatcher:
             self._waiting_read = None
             self._check()
             self._start_watch(self._loop.revision)
-        if self._mark_floor is None and (self._is_finishing or random.random() < MARK_CHANCE):
-            self._mark_floor = self._calls.acknowledged_revision
-            self._is_final_mark = self._is_finishing
-            self._loop.want_mark()
+        if self._progress_floor is None and (
+            self._is_finishing or random.random() < PROGRESS_CHANCE
+        ):
+            self._progress_floor = self._calls.acknowledged_revision
+            self._is_final_progress = self._is_finishing
+            self._loop.request_progress()
         for request in self._loop.requests(0.0):
             call = self._clerk.poll(request, partial(self._on_outcome, self._loop, request))
             if request.consistency == WAIT:
@@ -101,11 +103,15 @@ class SimulatedWatcher:
     def _on_events(self, events: list[Event]) -> None:
         self._report.responses.append(events)
         for event in events:
-            self._timeline.stats["watch marks" if event.is_progress else "watch events"] += 1
+            self._timeline.stats["watch progress" if event.is_progress else "watch events"] += 1
             if event.is_progress:
-                is_fresh = self._mark_floor is not None and event.revision >= self._mark_floor
-                assert is_fresh, f"watch mark: {event}, but {self._mark_floor} was acknowledged"
-                self._mark_floor, self.is_done = None, self._is_final_mark
+                is_fresh = (
+                    self._progress_floor is not None and event.revision >= self._progress_floor
+                )
+                assert is_fresh, (
+                    f"watch progress: {event}, but {self._progress_floor} was acknowledged"
+                )
+                self._progress_floor, self.is_done = None, self._is_final_progress
         if self.is_done:
             self._check()
 

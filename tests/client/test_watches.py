@@ -1,4 +1,4 @@
-"""Watches of both clerks: progress marks, callbacks, sharing and closing."""
+"""Watches of both clerks: progress notifications, callbacks, sharing and closing."""
 
 import asyncio
 import multiprocessing
@@ -56,8 +56,12 @@ def test_request_progress_and_close_wake_a_waiting_task(cluster):
                 assert (await received.get()).value == b"1"
                 revision = await clerk.put("marked too", "")
                 watch.request_progress()
-                mark = await received.get()
-                assert mark.is_progress and not mark.is_delete and mark.revision >= revision
+                notification = await received.get()
+                assert (
+                    notification.is_progress
+                    and not notification.is_delete
+                    and notification.revision >= revision
+                )
                 await clerk.delete("marked")
                 assert (await received.get()).is_delete
             await watch._task

@@ -429,7 +429,7 @@ def test_command_reports_passing_seeds(capsys):
     output = capsys.readouterr().out
     assert code == 0
     assert "2 seeds passed" in output
-    for counter in "calls: ok", "watch marks", "nodes removed", "nodes wiped":
+    for counter in "calls: ok", "watch progress", "nodes removed", "nodes wiped":
         assert counter in output
 
 

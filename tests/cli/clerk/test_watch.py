@@ -54,8 +54,8 @@ def test_progress_is_printed_on_a_timer_and_on_sigusr1(start, clerk):
 
     revision, kind = signalled.stdout.readline().split()
     assert kind == b"progress" and int(revision) >= last
-    mark = json.loads(timed.stdout.readline())
-    assert mark["event"] == "progress" and mark["revision"] >= last
+    notification = json.loads(timed.stdout.readline())
+    assert notification["event"] == "progress" and notification["revision"] >= last
 
 
 def test_idle_watch_exits_when_its_pipe_is_closed(start, clerk):

@@ -68,15 +68,15 @@ class Watcher(BackgroundLoop):
         super().__init__()
 
     def work(self) -> None:
-        """Poll once, and record the response's revision as a progress marker."""
+        """Poll once, and record the response's revision as a progress notification."""
         self.is_reading.wait()
         response = self._poll(self._watching.next())
         if isinstance(response, int):
             assert response > self.revision, "an available revision was reported as compacted"
             self._begin(response)
         elif response is not None:
-            mark = Event(b"", None, response.revision, 0, None)
-            self.reports[-1].responses.append([*response.events, mark])
+            notification = Event(b"", None, response.revision, 0, None)
+            self.reports[-1].responses.append([*response.events, notification])
             self._watching.take(response)
             self.revision = response.revision
 

@@ -1,11 +1,11 @@
-"""Progress marks: the events that tell a watcher that it is up to date as of a revision."""
+"""Progress notifications, which tell a watcher that it is up to date as of a revision."""
 
 from kvorum.kv.client.op import Event, WatchResponse
 from kvorum.kv.client.watch import WatchLoop
 from kvorum.messages.client import LINEARIZABLE
 
 
-def test_a_mark_follows_all_pages_and_the_late_waiting_read_adds_no_duplicates():
+def test_a_notification_follows_all_pages_and_the_late_waiting_read_adds_no_duplicates():
     second, third = Event(b"a", b"", 2, 1, None), Event(b"a", b"", 3, 2, None)
     loop = WatchLoop(after=1, progress=10)
     (waiting,) = loop.requests(0)
@@ -21,10 +21,10 @@ def test_a_mark_follows_all_pages_and_the_late_waiting_read_adds_no_duplicates()
     assert (loop.revision, loop.after) == (1, 5)
 
 
-def test_compaction_during_a_mark_does_not_end_a_quiet_watch():
+def test_compaction_during_a_notification_does_not_end_a_quiet_watch():
     """A progress request fails as compacted, but the long poll shows that no event was missed."""
     loop = WatchLoop(after=1)
-    loop.want_mark()
+    loop.request_progress()
     waiting, request = loop.requests(0)
     loop.on_response(request, WatchResponse(9, []))
 
@@ -36,13 +36,13 @@ def test_compaction_during_a_mark_does_not_end_a_quiet_watch():
     assert list(loop.events) == [Event(b"", None, 9, 0, None)]
 
 
-def test_a_mark_for_a_known_revision_sends_only_catch_up_reads():
+def test_a_notification_for_a_known_revision_sends_only_catch_up_reads():
     loop = WatchLoop(after=5)
-    loop.want_mark(4)
+    loop.request_progress(4)
     assert len(loop.requests(0)) == 1  # only the waiting read
     assert loop.events.popleft() == Event(b"", None, 5, 0)
 
-    loop.want_mark(9)
+    loop.request_progress(9)
     (request,) = loop.requests(0)
     loop.on_response(request, WatchResponse(9, []))
     assert list(loop.events) == [Event(b"", None, 9, 0)]

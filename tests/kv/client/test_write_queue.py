@@ -9,7 +9,7 @@ from kvorum.kv.client.write_queue import (
     REQUEST_BYTES,
     TRANSMISSIONS_MAX,
     Bounds,
-    Refusal,
+    RefusalOutcome,
     WriteQueue,
 )
 from kvorum.kv.commands import LARGE_RESULTS_MAX, encode
@@ -242,7 +242,7 @@ def test_the_number_of_remembered_transmissions_is_bounded():
         sizes(queue)
 
     assert len(queue._transmissions) == TRANSMISSIONS_MAX
-    assert queue.on_refused("a", 1, is_certain=True) == Refusal([], is_latest=True)
+    assert queue.on_refused("a", 1, is_certain=True) == RefusalOutcome([], is_latest=True)
 
 
 def test_a_new_session_renumbers_unsent_writes_and_reports_sent_ones_as_unknown():
