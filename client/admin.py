@@ -67,10 +67,11 @@ class Admin:
     and only `status` works while the node is bootstrapping.
 
     Identify a node by its client address (`host:port`), name or ID. Looking up a name or ID costs
-    an extra round of status requests.
+    an extra round of status requests. Timeouts are in seconds.
 
     When authentication is enabled, all changes require the `admin` permission. A client that can
     read the cluster.key file is always an administrator, so the operator cannot be locked out.
+    An empty user or role name raises `ValueError`.
     """
 
     def __init__(self, transport: Transport) -> None:
@@ -87,7 +88,11 @@ class Admin:
     # Monitoring
 
     def status(self, node: Node, *, timeout: float = STATUS_TIMEOUT_S) -> Status:
-        """Return a node's role, term and log indexes."""
+        """Return a node's role, term and log indexes.
+
+        Raises:
+            LookupError: No node with this name or ID responded.
+        """
         status: Status = self._request(node, StatusRequest, timeout)
         return status
 
@@ -98,7 +103,7 @@ class Admin:
 
         Args:
             endpoints: Client addresses. The default is every node that the clerk knows.
-            timeout: How long to wait for the slowest node.
+            timeout: How long to wait for the slowest node, in seconds.
 
         Returns:
             A dict from address to status, with None for a node that did not respond.
@@ -124,7 +129,11 @@ class Admin:
         return leadership(filter(None, statuses.values())).leader
 
     def counters(self, node: Node, *, timeout: float = STATUS_TIMEOUT_S) -> dict[str, int]:
-        """Return a dict from metric name to value, with all of a node's counters and gauges."""
+        """Return a dict from metric name to value, with all of a node's counters and gauges.
+
+        Raises:
+            LookupError: No node with this name or ID responded.
+        """
         response: Counters = self._request(node, CountersRequest, timeout)
         return dict(response.counters)
 
@@ -140,18 +149,29 @@ class Admin:
             after: Return only messages recorded after this timestamp.
             every: Record only one message per this many log entries or ReadIndex rounds.
             timeout: How long to wait, in seconds.
+
+        Raises:
+            LookupError: No node with this name or ID responded.
         """
         build = partial(RaftViewRequest, after=after, every=every)
         view: RaftView = self._request(node, build, timeout)
         return view
 
     def samples(self, node: Node, *, timeout: float = STATUS_TIMEOUT_S) -> tuple[TraceRow, ...]:
-        """Return a node's metrics for each second of the last ten minutes."""
+        """Return a node's metrics for each second of the last ten minutes.
+
+        Raises:
+            LookupError: No node with this name or ID responded.
+        """
         response: Samples = self._request(node, SamplesRequest, timeout)
         return response.rows
 
     def clients(self, node: Node, *, timeout: float = STATUS_TIMEOUT_S) -> ClientList:
-        """Return the most recently active client sessions, and the key ranges watched on a node."""
+        """Return the most recently active client sessions, and the key ranges watched on a node.
+
+        Raises:
+            LookupError: No node with this name or ID responded.
+        """
         endpoint = self._resolve(node, timeout)
         if credentials := self._transport.target.credentials:
             if not credentials.secret:
@@ -174,6 +194,9 @@ class Admin:
             node: Read this node's local copy of the list, which needs no quorum. That copy
                 includes removed members, and lacks the names of the cluster's original members.
             timeout: How long to wait for each request, in seconds.
+
+        Raises:
+            LookupError: No node with this name or ID responded.
         """
         if node is not None:
             response: MemberList = self._request(node, MembersRequest, timeout)
@@ -208,12 +231,22 @@ class Admin:
             peer: Its address for other nodes.
             learner: Keep it a non-voting member instead of promoting it once it has caught up.
             timeout: How long to wait, in seconds.
+
+        Raises:
+            TooLarge: The ID is not between 1 and 65,535, the name or an address exceeds 300 bytes,
+                or the cluster has too many members.
         """
         build = op.set_learner if learner else op.set_member
         self._call(build(node, name, client, peer, timeout=timeout))
 
     def remove_member(self, node: int, *, timeout: float | None = None) -> None:
-        """Ask the leader to remove a node. This does not check that a quorum remains."""
+        """Remove the node with this ID from the cluster's desired membership.
+
+        The leader applies the change in the background. This does not check that a quorum remains.
+
+        Raises:
+            TooLarge: The ID is not between 1 and 65,535, or too many nodes have been removed.
+        """
         self._call(op.remove_member(node, timeout=timeout))
 
     def transfer_leadership(self, node: int = 0, *, timeout: float | None = None) -> None:
@@ -239,6 +272,9 @@ class Admin:
         """Advance the store's revision to `revision`, and discard all older key versions.
 
         Returns False, and changes nothing, if the store has already reached that revision.
+
+        Raises:
+            FutureRevision: `revision` is greater than 2**62.
         """
         return self._call(op.raise_revision(revision, timeout=timeout))
 
@@ -258,6 +294,9 @@ class Admin:
             member: The ID of the node that the alarm is about.
             active: True raises the alarm, and False disarms it.
             timeout: How long to wait, in seconds.
+
+        Raises:
+            TooLarge: 1,024 other alarms are already active.
         """
         return self._call(op.set_alarm(kind, member, active=active, timeout=timeout))
 
@@ -316,7 +355,11 @@ class Admin:
         self._update_user(name, lambda _: None)
 
     def set_password(self, name: str, password: str) -> None:
-        """Set a user's password, and revoke all of the user's login keys."""
+        """Set a user's password, and revoke all of the user's login keys.
+
+        Raises:
+            LookupError: The user does not exist.
+        """
 
         def update(user: User) -> User:
             return user._replace(digests=(digest_of(password_secret(password, user.salt)),))
@@ -327,7 +370,8 @@ class Admin:
         """Create another random login key for a user, and return it. Earlier keys stay valid.
 
         Raises:
-            ValueError: The user already has the maximum number of keys.
+            ValueError: The user already has four keys, counting the password.
+            LookupError: The user does not exist.
         """
         secret = new_secret()
 
@@ -342,8 +386,10 @@ class Admin:
     def revoke_key(self, name: str, fingerprint: str) -> None:
         """Revoke one of a user's login keys. Connections that used it lose access at once.
 
+        `users` lists the fingerprints of each user's keys.
+
         Raises:
-            LookupError: The user has no key with this fingerprint.
+            LookupError: The user does not exist, or has no key with this fingerprint.
         """
 
         def update(user: User) -> User:
@@ -368,7 +414,11 @@ class Admin:
         self._update_user(name, update)
 
     def revoke_role(self, name: str, role: str) -> None:
-        """Revoke a role from a user, if the user has it."""
+        """Revoke a role from a user, if the user has it.
+
+        Raises:
+            LookupError: The user does not exist.
+        """
 
         def update(user: User) -> User:
             return user._replace(roles=tuple(each for each in user.roles if each != role.encode()))
@@ -422,6 +472,10 @@ class Admin:
             start: The start of an explicit range, inclusive.
             end: The end of that range, exclusive.
             space: The named keyspace; "" is the default one, and None means all keyspaces.
+
+        Raises:
+            ValueError: `access` is invalid, "admin" was given a range or a space, or both a prefix
+                and `start` or `end` were given.
         """
         if access == "admin" and (prefix or start or end or space is not None):
             raise ValueError(
@@ -444,7 +498,8 @@ class Admin:
         """Revoke a permission that `grant_permission` granted with the same arguments.
 
         Raises:
-            LookupError: The role has no such permission.
+            LookupError: The role does not exist, or has no such permission.
+            ValueError: `access` is invalid, or both a prefix and `start` or `end` were given.
         """
         removed = make_permission(access, prefix, start, end, space)
 

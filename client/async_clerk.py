@@ -64,7 +64,11 @@ class AsyncClerk(hints.ClerkHints, Generic[V]):
     retried write is applied at most once. Create one clerk and share it: it is safe to use from any
     number of tasks and event loops, and it reconnects by itself in a forked child.
 
-    Keys are `bytes` or `str`, and come back as `bytes`. Values pass through the codec.
+    Keys are `bytes` or `str`, must not be empty, and come back as `bytes`. Values pass through the
+    codec, and reading one that it cannot decode raises `DecodeError`. A `ttl` is a number of
+    seconds or a timedelta, and raises `ValueError` unless it is positive and at most 10**9 seconds.
+    A write that adds data raises `QuotaExceeded` during a NOSPACE alarm, or if its space would
+    exceed its quota.
 
     Every method that contacts the cluster takes `timeout`, in seconds, and may raise `NotApplied`
     (the request had no effect) or, for a write, `OutcomeUnknown` (it may have been applied). Reads
@@ -297,6 +301,8 @@ class AsyncClerk(hints.ClerkHints, Generic[V]):
         Raises:
             TooLarge: The key or the value exceeds the cluster's limit.
             LeaseExpired: The lease does not exist.
+            KeyNotFound: `must_exist` is set, and the key does not exist.
+            ValueError: More than one of `ttl`, `lease` and `keep_lease` was given.
         """
         if ttl is None and not (lease or keep_lease or must_exist or previous):
             # The hot path skips the deferred encoding of `op.put`, which costs a fifth of its time.
@@ -323,7 +329,16 @@ class AsyncClerk(hints.ClerkHints, Generic[V]):
         lease: SupportsIndex = 0,
         timeout: float | None = None,
     ) -> bool:
-        """Set a key only if it does not exist, like Redis's SET NX. Return whether it was set."""
+        """Set a key only if it does not exist, like Redis's SET NX. Return whether it was set.
+
+        The new key is deleted after `ttl` (seconds or a timedelta), or when `lease` expires or is
+        revoked. An existing key keeps its TTL or lease.
+
+        Raises:
+            TooLarge: The key or the value exceeds the cluster's limit.
+            LeaseExpired: The lease does not exist.
+            ValueError: Both `ttl` and `lease` were given.
+        """
         return await self._call(op.create(key, value, ttl=ttl, lease=lease, timeout=timeout))
 
     async def compare_and_set(
@@ -334,6 +349,9 @@ class AsyncClerk(hints.ClerkHints, Generic[V]):
         A missing key matches None and the codec's empty value, so
         `compare_and_set(key, get(key), value)` also works for a missing key. Like `put`, it clears
         the key's TTL or lease.
+
+        Raises:
+            TooLarge: The key or one of the values exceeds the cluster's limit.
         """
         if await self._call(op.compare_and_set(key, expected, value, timeout=timeout)):
             return True
@@ -365,7 +383,7 @@ class AsyncClerk(hints.ClerkHints, Generic[V]):
     ) -> object:
         """Append to a key's value, and return the new revision. A missing key counts as empty.
 
-        The key keeps its TTL or lease. With `previous`, it returns the previous `Item` instead.
+        The key keeps its TTL or lease. With `previous`, it returns the previous `Item`, or None.
 
         Raises:
             TooLarge: The value would exceed the size limit.
@@ -405,9 +423,9 @@ class AsyncClerk(hints.ClerkHints, Generic[V]):
     ) -> object:
         """Atomically add to a counter, and return the new count. A missing key counts as 0.
 
-        The counter is stored as decimal digits. `ttl` applies only if this call creates the key,
-        which makes a fixed-window rate limiter a single call. With `previous`, it returns the
-        previous `Item` instead.
+        The counter is stored as decimal digits. `ttl` (seconds or a timedelta) applies only if this
+        call creates the key, which makes a fixed-window rate limiter a single call. With
+        `previous`, it returns the previous `Item`, or None, instead.
 
         Raises:
             NotANumber: The value is not a 64-bit integer, or the result would overflow.
@@ -446,7 +464,11 @@ class AsyncClerk(hints.ClerkHints, Generic[V]):
     async def expire(self, key: Text, ttl: Duration, *, timeout: float | None = None) -> bool:
         """Give a key a new TTL, replacing any TTL or lease. Return False if it does not exist.
 
-        A key never expires early, but time without a leader can delay its expiry.
+        `ttl` is in seconds, or a timedelta. A key never expires early, but time without a leader
+        can delay its expiry.
+
+        Raises:
+            QuotaExceeded: A NOSPACE alarm is active.
         """
         return await self._call(op.expire(key, ttl, timeout=timeout))
 
@@ -502,7 +524,13 @@ class AsyncClerk(hints.ClerkHints, Generic[V]):
         consistency: Consistency = "linearizable",
         timeout: float | None = None,
     ) -> list[Any]:
-        """Return the values of several keys, in order and at one revision. See also `get`."""
+        """Return the values of several keys, in order and at one revision.
+
+        A missing key yields `default` or the codec's empty value, as with `get`.
+
+        Raises:
+            TypeError: `keys` is a single key.
+        """
         if isinstance(keys, str | bytes):
             raise TypeError("get_many takes a list of keys; use get for a single key")
         keys = list(keys)
@@ -538,9 +566,13 @@ class AsyncClerk(hints.ClerkHints, Generic[V]):
     ) -> int:
         """Atomically set several keys, and return the new revision.
 
+        `ttl` (seconds or a timedelta) or `lease` applies to every key, as with `put`.
+
         Raises:
             TooLarge: There are more than 1,024 keys, or they exceed the request size limit (2 MiB
                 by default). If the writes need not be atomic, use `batch`.
+            LeaseExpired: The lease does not exist.
+            ValueError: Both `ttl` and `lease` were given.
         """
         request = op.with_revision(op.put_many(items, ttl=ttl, lease=lease, timeout=timeout))
         result = await self._call(request)
@@ -593,6 +625,7 @@ class AsyncClerk(hints.ClerkHints, Generic[V]):
 
         Raises:
             Compacted: The scan took so long that the revision it reads was compacted.
+            ValueError: Both a prefix and `start` or `end` were given.
         """
         paginator = op.Paginator(
             prefix,
@@ -635,6 +668,9 @@ class AsyncClerk(hints.ClerkHints, Generic[V]):
 
         `by` is "key", "create_revision", "mod_revision", "version" or "value". The other arguments
         are those of `scan`.
+
+        Raises:
+            ValueError: `by` is not one of these, or both a prefix and `start` or `end` were given.
         """
         request = op.sort(
             prefix,
@@ -664,7 +700,11 @@ class AsyncClerk(hints.ClerkHints, Generic[V]):
         consistency: Consistency = "linearizable",
         timeout: float | None = None,
     ) -> int:
-        """Count the keys with a prefix, or in `[start, end)`; by default all keys."""
+        """Count the keys with a prefix, or in `[start, end)`; by default all keys.
+
+        Raises:
+            ValueError: Both a prefix and `start` or `end` were given.
+        """
         request = op.count(
             prefix,
             start=start,
@@ -687,6 +727,9 @@ class AsyncClerk(hints.ClerkHints, Generic[V]):
     ) -> op.TxnResult:
         """Atomically run `then` if all compares in `when` hold, and `otherwise` if not.
 
+        Build the compares and requests with the `op` module. If a request fails, for example with
+        `NotANumber`, its exception is raised and nothing is written.
+
         Example:
             >>> result = await db.txn(
             ...     when=[op.version("lock") == 0],
@@ -694,6 +737,9 @@ class AsyncClerk(hints.ClerkHints, Generic[V]):
             ...     otherwise=[op.get("lock")],
             ... )
             >>> result.succeeded, result.results
+
+        Returns:
+            Whether the compares held, and the result of each request in the branch that ran.
 
         Raises:
             TooLarge: A list has more than 1,024 entries, or the request exceeds its size limit
@@ -706,6 +752,8 @@ class AsyncClerk(hints.ClerkHints, Generic[V]):
 
         Leaving the block commits it, and raises `Conflict` if a key that it read has changed. An
         exception discards it. To retry conflicts automatically, use `transact`.
+
+        `timeout` applies to each read and to the commit separately.
         """
         return AsyncTransaction(self._transport, TxnBuffer(timeout), self._space, self._codec)
 
@@ -719,6 +767,9 @@ class AsyncClerk(hints.ClerkHints, Generic[V]):
 
         The function runs again if a key that it read has changed before the commit, so it must not
         have other side effects. If it raises, nothing is written.
+
+        `function` receives the transaction. `timeout` applies to each read and to the commit
+        separately.
 
         Raises:
             Conflict: All 32 attempts had a conflict.
@@ -759,6 +810,7 @@ class AsyncClerk(hints.ClerkHints, Generic[V]):
 
         The watch survives leader changes and reconnects by itself. Iterating over it raises
         `Compacted` if unread changes were compacted; then reread the range and start a new watch.
+        It raises `QuotaExceeded` if the user has too many watches on the node.
 
         Example:
             >>> async with db.watch("config/") as events:
@@ -777,6 +829,10 @@ class AsyncClerk(hints.ClerkHints, Generic[V]):
             progress: Emit a progress notification after this many seconds without an event.
             large_revisions: If False, a revision that exceeds one page ends the watch with
                 `op.LargeRevision`, so that the caller can read it with `op.changes_page`.
+
+        Raises:
+            ValueError: More than one of a prefix, a key and a range was given, or `progress` is not
+                positive.
         """
         loop = WatchLoop(
             prefix,
@@ -797,18 +853,26 @@ class AsyncClerk(hints.ClerkHints, Generic[V]):
     def lease(self, ttl: Duration) -> AsyncLeaseGrant:
         """Grant a lease that the clerk renews in the background until it is revoked.
 
-        If this process dies or stalls, the lease expires after `ttl` and its keys are deleted.
+        If this process dies or stalls, the lease expires after `ttl` (seconds or a timedelta), and
+        its keys are deleted.
 
         Example:
             >>> async with db.lease(10) as lease:
             ...     await db.put("workers/7", "ready", lease=lease)
+
+        Raises:
+            QuotaExceeded: The user owns too many leases, or a NOSPACE alarm is active.
         """
         return self._lease_keeper.grant(ttl)
 
     async def grant(self, ttl: Duration, *, lease: int = 0, timeout: float | None = None) -> int:
         """Grant a lease that is not renewed automatically, and return its ID.
 
+        The lease expires after `ttl` (seconds or a timedelta) unless `keep_alive` renews it.
         `lease` requests a specific ID. If that ID is taken, nothing changes and the result is 0.
+
+        Raises:
+            QuotaExceeded: The user owns too many leases, or a NOSPACE alarm is active.
         """
         return await self._call(op.grant(ttl, lease=lease, timeout=timeout))
 
@@ -817,11 +881,20 @@ class AsyncClerk(hints.ClerkHints, Generic[V]):
 
         Returns:
             One boolean per lease: True if it was renewed, False if it no longer exists.
+
+        Raises:
+            TooLarge: There are more than 1,024 leases.
+            PermissionDenied: Another user owns one of the leases.
         """
         return await self._call(op.keep_alive(*leases, timeout=timeout))
 
     async def revoke(self, lease: SupportsIndex, *, timeout: float | None = None) -> bool:
-        """Revoke a lease and delete its keys. Return whether the lease existed."""
+        """Revoke a lease and delete its keys. Return whether the lease existed.
+
+        Raises:
+            PermissionDenied: Another user owns the lease, and it has no keys or has one that this
+                user cannot write.
+        """
         return await self._call(op.revoke(lease, timeout=timeout))
 
     async def attach(self, key: Text, lease: SupportsIndex, *, timeout: float | None = None) -> int:
@@ -842,7 +915,7 @@ class AsyncClerk(hints.ClerkHints, Generic[V]):
         consistency: Consistency = "linearizable",
         timeout: float | None = None,
     ) -> op.LeaseInfo | None:
-        """Return a lease's remaining time and its keys, or None if it does not exist."""
+        """Return a lease's TTL and remaining seconds and its keys, or None if it does not exist."""
         return await self._call(op.time_to_live(lease, consistency=consistency, timeout=timeout))
 
     async def leases(
@@ -871,8 +944,11 @@ class AsyncClerk(hints.ClerkHints, Generic[V]):
 
         Args:
             name: The lock's name. The lock stores its keys under the prefix `name//`.
-            ttl: How long the lock outlives a holder that has died, in seconds.
-            timeout: Raise `TimeoutError` after waiting this long. By default it waits forever.
+            ttl: How long the lock outlives a holder that has died, in seconds or as a timedelta.
+            timeout: Raise `TimeoutError` after waiting this many seconds. None waits forever.
+
+        Raises:
+            ValueError: The name contains `//` or ends with `/`.
         """
         from ..recipes.async_lock import AsyncLock  # noqa: PLC0415
 
@@ -896,19 +972,27 @@ class AsyncClerk(hints.ClerkHints, Generic[V]):
         Example:
             >>> async with db.election("scheduler", "10.0.0.7:80"):
             ...     await run_scheduler()
+
+        Raises:
+            ValueError: The name contains `//` or ends with `/`.
         """
         from ..recipes.async_election import AsyncElection  # noqa: PLC0415
 
         return AsyncElection(self, name, value, ttl=ttl, timeout=timeout)
 
     def queue(self, name: Text, *, ttl: Duration = 30.0) -> "AsyncQueue[V]":
-        """Return a durable job queue. A dead worker's job is redelivered after `ttl` seconds.
+        """Return a durable job queue.
+
+        A dead worker's job is redelivered after `ttl`, in seconds or as a timedelta.
 
         Example:
             >>> await db.queue("mails").put("to Ann")
             >>> async for job in db.queue("mails"):
             ...     async with job:
             ...         await send(job.value)
+
+        Raises:
+            ValueError: The name contains `//` or ends with `/`.
         """
         from ..recipes.async_queue import AsyncQueue  # noqa: PLC0415
 
@@ -940,18 +1024,26 @@ class AsyncClerk(hints.ClerkHints, Generic[V]):
         Its keys are separate from those of every other keyspace, like a Redis database.
 
         Args:
-            name: Up to 64 bytes.
+            name: 1 to 64 bytes.
             history: How many recent revisions stay readable in this space. The default is every
                 revision that has not been compacted. With 0, the space cannot be watched.
-            value_bytes_max: The size limit for the values in this space.
+            value_bytes_max: The size limit for the values in this space, in bytes.
             timeout: How long to wait, in seconds.
+
+        Raises:
+            ValueError: The name is empty or longer than 64 bytes.
+            TooLarge: The cluster already has 64 spaces, including the default one.
         """
         return await self._call(
             op.create_space(name, history=history, value_bytes_max=value_bytes_max, timeout=timeout)
         )
 
     async def drop_space(self, name: Text, *, timeout: float | None = None) -> bool:
-        """Atomically delete a named keyspace and all of its keys. Return whether it existed."""
+        """Atomically delete a named keyspace and all of its keys. Return whether it existed.
+
+        Raises:
+            ValueError: The name is empty or longer than 64 bytes.
+        """
         return await self._call(op.drop_space(name, timeout=timeout))
 
     async def spaces(
@@ -967,6 +1059,9 @@ class AsyncClerk(hints.ClerkHints, Generic[V]):
 
         The new client shares this client's connections, so closing it does nothing. Its requests
         raise `NoSuchSpace` until the keyspace has been created. Keyspaces do not nest.
+
+        Raises:
+            ValueError: The name is longer than 64 bytes.
         """
         return self._derive(op.space_name(name) if name else b"", self._codec)
 
@@ -979,7 +1074,11 @@ class AsyncClerk(hints.ClerkHints, Generic[V]):
     @overload
     def with_codec(self, codec: Codec[T]) -> "AsyncClerk[T]": ...
     def with_codec(self, codec: str | Codec[Any]) -> "AsyncClerk[Any]":
-        """Return a client that encodes values with another codec and shares these connections."""
+        """Return a client that encodes values with another codec and shares these connections.
+
+        Raises:
+            ValueError: There is no codec with this name.
+        """
         return self._derive(self._space, resolve_codec(codec))
 
     def as_user(self, login: LoginArgument) -> "AsyncClerk[V]":
@@ -987,6 +1086,9 @@ class AsyncClerk(hints.ClerkHints, Generic[V]):
 
         The new client opens its own connections and must be closed separately. If `login` is None,
         the client is anonymous. Passing another clerk's `credentials` reuses its password hash.
+
+        Raises:
+            ConfigError: `login` names a key file that is invalid.
         """
         target = self.target._replace(credentials=None)
         return AsyncClerk(target, codec=self._codec, timeout=self._transport.timeout, login=login)
@@ -1041,6 +1143,8 @@ class AsyncClerk(hints.ClerkHints, Generic[V]):
 
     def pipeline(self, *, timeout: float | None = None) -> "AsyncPipeline":
         """Return a pipeline, which streams any number of requests with backpressure.
+
+        `timeout` applies to each request that has no timeout of its own.
 
         Example:
             >>> async with db.pipeline() as pipeline:

@@ -28,20 +28,28 @@ class UserInfo(NamedTuple):
 
 
 def new_salt() -> str:
+    """Return a random salt for a user's password, as hex digits."""
     return secrets.token_hex(SALT_DIGITS // 2)
 
 
 def new_secret() -> bytes:
+    """Return a random login key."""
     return secrets.token_bytes(SECRET_BYTES)
 
 
 def fingerprint_of(digest: bytes) -> str:
+    """Return the short hex prefix of a digest that identifies a password or login key."""
     return digest.hex()[:FINGERPRINT_DIGITS]
 
 
 def make_permission(
     access: Access, prefix: Text | None, start: Text, end: Text, space: Text | None
 ) -> Permission:
+    """Build a permission for a prefix, or for `[start, end)`. A `space` of None means all spaces.
+
+    Raises:
+        ValueError: `access` is invalid, or both a prefix and `start` or `end` were given.
+    """
     if access not in ACCESS_BITS:
         raise ValueError(f"access must be 'read', 'write' or 'admin', not {access!r}")
     name = None if space is None else to_bytes(space)

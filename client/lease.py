@@ -96,9 +96,11 @@ class RenewalSchedule:
         return bool(self._renew_at)
 
     def add(self, lease: BaseLease, requested_at: float) -> None:
+        """Schedule a lease's next renewal, counted from when its grant or renewal was sent."""
         self._renew_at[lease] = requested_at + lease.ttl / RENEWALS_PER_TTL
 
     def remove(self, lease: BaseLease) -> None:
+        """Stop renewing a lease, which makes it lost."""
         lease._invalidate()  # noqa: SLF001
         self._renew_at.pop(lease, None)
 
@@ -115,6 +117,7 @@ class RenewalSchedule:
     def on_renewed(
         self, leases: Sequence[BaseLease], alive: Sequence[bool], requested_at: float
     ) -> None:
+        """Extend the leases that a keep-alive request renewed, and drop those that are lost."""
         for lease, is_alive in zip(leases, alive, strict=True):
             if lease not in self._renew_at:
                 continue  # revoked in the meantime
@@ -129,6 +132,7 @@ class RenewalSchedule:
                 self.remove(lease)
 
     def on_failed(self, leases: Sequence[BaseLease], error: KvorumError) -> None:
+        """Schedule a retry of a failed renewal, except for leases already reported as lost."""
         for lease in leases:
             if lease not in self._renew_at:
                 continue
@@ -181,6 +185,7 @@ class LeaseKeeper:
         self._reset()
 
     def grant(self, ttl: op.Duration) -> Lease:
+        """Grant a lease for `ttl` (seconds or a timedelta), and start renewing it."""
         if self._process != os.getpid():
             self._reset()
         requested_at, seconds = time.monotonic(), op.to_milliseconds(ttl) / 1000
@@ -194,11 +199,13 @@ class LeaseKeeper:
         return lease
 
     def forget(self, lease: Lease) -> None:
+        """Stop renewing a lease without revoking it."""
         with self._changed:
             self._schedule.remove(lease)
             self._changed.notify()
 
     def revoke(self, lease: Lease) -> bool:
+        """Stop renewing a lease and revoke it. Return whether it still existed."""
         self.forget(lease)
         return self._transport.call(op.revoke(lease))
 
@@ -269,12 +276,15 @@ class AsyncLeaseGrant(Coroutine[Any, Any, AsyncLease]):
         self._coroutine = coroutine
 
     def send(self, value: object) -> object:
+        """Resume the underlying coroutine."""
         return self._coroutine.send(value)
 
     def throw(self, *args: Any) -> object:  # noqa: ANN401 - as for any coroutine
+        """Raise an exception in the underlying coroutine."""
         return self._coroutine.throw(*args)
 
     def close(self) -> None:
+        """Close the underlying coroutine."""
         self._coroutine.close()
 
     def __await__(self) -> Generator[Any, None, AsyncLease]:
@@ -296,14 +306,17 @@ class AsyncLeaseKeeper:
         self._renewers: dict[tuple[int, asyncio.AbstractEventLoop], _Renewer] = {}
 
     def grant(self, ttl: op.Duration) -> AsyncLeaseGrant:
+        """Grant a lease for `ttl` (seconds or a timedelta), and start renewing it."""
         return AsyncLeaseGrant(self._grant(ttl))
 
     def forget(self, lease: AsyncLease) -> None:
+        """Stop renewing a lease without revoking it."""
         lease._invalidate()  # noqa: SLF001
         if renewer := self._renewers.get((os.getpid(), asyncio.get_running_loop())):
             renewer.remove(lease)
 
     async def revoke(self, lease: AsyncLease) -> bool:
+        """Stop renewing a lease and revoke it. Return whether it still existed."""
         self.forget(lease)
         return await self._transport.call(op.revoke(lease))
 
@@ -327,13 +340,16 @@ class _Renewer:
 
     @property
     def is_running(self) -> bool:
+        """Whether the task is alive. It exits when no leases remain or the clerk is closed."""
         return not self._task.done()
 
     def add(self, lease: AsyncLease, requested_at: float) -> None:
+        """Start renewing a lease whose grant was sent at `requested_at`."""
         self._schedule.add(lease, requested_at)
         self._changed.set()
 
     def remove(self, lease: AsyncLease) -> None:
+        """Stop renewing a lease."""
         self._schedule.remove(lease)
         self._changed.set()
 

@@ -32,7 +32,11 @@ class Transaction(Generic[V]):
         self._codec = codec
 
     def space(self, name: Text) -> "Transaction[V]":
-        """Return a view of this transaction on another named keyspace; "" is the default one."""
+        """Return a view of this transaction on another named keyspace; "" is the default one.
+
+        Raises:
+            ValueError: The name is longer than 64 bytes.
+        """
         space = op.space_name(name) if name else b""
         return Transaction(self._transport, self._buffer, space, self._codec)
 
@@ -45,7 +49,12 @@ class Transaction(Generic[V]):
     @overload
     def get(self, key: Text, default: T) -> V | T: ...
     def get(self, key: Text, default: object = UNSET) -> object:
-        """Return a key's value. A missing key yields `default`, or the codec's empty value."""
+        """Return a key's value. A missing key yields `default`, or the codec's empty value.
+
+        Raises:
+            Compacted: The revision that the transaction reads has been compacted.
+            NotANumber: A buffered `increment` of the key is invalid.
+        """
         encoded = op.encode_key(key)
         value = self._run(self._buffer.get(encoded, self._space))
         if value is None:
@@ -58,20 +67,36 @@ class Transaction(Generic[V]):
         """Return the keys and values with a prefix, or in `[start, end)`, in key order.
 
         The commit fails if any key in the range changes, including a new one.
+
+        Raises:
+            Compacted: The revision that the transaction reads has been compacted.
+            NotANumber: A buffered `increment` of a key in the range is invalid.
+            ValueError: Both a prefix and `start` or `end` were given.
         """
         pairs = self._run(self._buffer.scan(prefix, start, end, self._space))
         return [(key, op.decode_value(self._codec, key, value)) for key, value in pairs]
 
     def put(self, key: Text, value: V | Text, *, ttl: Duration | None = None) -> None:
-        """Set a key's value, optionally with a TTL."""
+        """Set a key's value. The key expires after `ttl` (seconds or a timedelta), if given."""
         self._write(op.put(key, value, ttl=ttl))
 
     def append(self, key: Text, value: Text) -> None:
-        """Append to a key's value. A missing key counts as empty."""
+        """Append to a key's value. A missing key counts as empty.
+
+        Raises:
+            TypeError: The codec is neither bytes nor text.
+        """
         self._write(op.append(key, value))
 
     def increment(self, key: Text, amount: int = 1) -> None:
-        """Add to a counter. A missing key counts as 0."""
+        """Add to a counter. A missing key counts as 0.
+
+        The write is only buffered. If the value is not a 64-bit integer, or the result would
+        overflow, the commit or an earlier read of the key raises `NotANumber`.
+
+        Raises:
+            TypeError: The codec does not support counters, as with msgpack.
+        """
         self._write(op.increment(key, amount))
 
     def delete(self, key: Text) -> None:
@@ -79,7 +104,14 @@ class Transaction(Generic[V]):
         self._write(op.delete(key))
 
     def commit(self) -> bool:
-        """Apply all writes atomically. Return False, and write nothing, on a conflict."""
+        """Apply all writes atomically. Return False, and write nothing, on a conflict.
+
+        Raises:
+            NotANumber: A buffered `increment` is invalid.
+            TooLarge: A key or value is too large, there are more than 1,024 reads or 1,024 writes,
+                or the request exceeds its size limit.
+            OutcomeUnknown: The commit was sent but not confirmed, and may have been applied.
+        """
         return self._run(self._buffer.commit())
 
     def __enter__(self) -> Self:

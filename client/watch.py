@@ -170,16 +170,20 @@ class Watch(BaseWatch[V]):
             loop.take(transport.call(op.bind(loop.next(), space, BYTES)))
 
     def poll(self, timeout: float = math.inf) -> Event[V] | None:
-        """Return the next event, or None if the timeout passes or the watch is closed.
+        """Return the next event, or None after `timeout` seconds or if the watch is closed.
 
         Raises:
             Compacted: Events were compacted before this watch received them.
             DecodeError: The codec cannot decode the event. The watch continues after it.
+            QuotaExceeded: The user has too many watches on the node.
         """
         return self._pop_event() if self._wait(timeout) else None
 
     def poll_batch(self, timeout: float = math.inf) -> list[Event[V]]:
-        """Like `poll`, but return all received events. A revision is never split across batches."""
+        """Like `poll`, but return all received events, or an empty list instead of None.
+
+        A revision is never split across batches.
+        """
         return self._pop_events() if self._wait(timeout) else []
 
     def each(
@@ -319,16 +323,20 @@ class AsyncWatch(BaseWatch[V]):
         self._advance()  # start now, not when the first event is requested
 
     async def poll(self, timeout: float = math.inf) -> Event[V] | None:
-        """Return the next event, or None if the timeout passes or the watch is closed.
+        """Return the next event, or None after `timeout` seconds or if the watch is closed.
 
         Raises:
             Compacted: Events were compacted before this watch received them.
             DecodeError: The codec cannot decode the event. The watch continues after it.
+            QuotaExceeded: The user has too many watches on the node.
         """
         return self._pop_event() if await self._wait(timeout) else None
 
     async def poll_batch(self, timeout: float = math.inf) -> list[Event[V]]:
-        """Like `poll`, but return all received events. A revision is never split across batches."""
+        """Like `poll`, but return all received events, or an empty list instead of None.
+
+        A revision is never split across batches.
+        """
         return self._pop_events() if await self._wait(timeout) else []
 
     def each(

@@ -16,6 +16,7 @@ TIMEOUT_S = 30.0
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
+    """Register the `kvorum_nodes` ini option."""
     parser.addini("kvorum_nodes", "The number of nodes in kvorum_cluster.", default="3")
 
 

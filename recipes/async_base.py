@@ -21,6 +21,8 @@ class AsyncLeaseHolder:
     """The base class of locks and claimed jobs.
 
     An instance owns one key, which is attached to a lease that is renewed in the background.
+
+    Before a lock has been acquired, `lease`, `is_lost`, `check` and `fence` raise `UsageError`.
     """
 
     def __init__(self, key: bytes = b"", lease: AsyncLease | None = None) -> None:
@@ -74,6 +76,9 @@ def key_prefix(name: Text, kind: bytes) -> bytes:
     """Return the key prefix under which a named lock, election or queue stores its keys.
 
     Different names never share keys, even if one name is a prefix of the other.
+
+    Raises:
+        ValueError: The name contains `//` or ends with `/`.
     """
     encoded = op.to_bytes(name)
     if b"//" in encoded + b"/":
@@ -96,8 +101,9 @@ async def wait_for_change(
 ) -> bool:
     """Wait for a key in `key_range` to change after revision `after`.
 
-    Returns False if the deadline passes first. Returns True after a change, and also if a change
-    may have been missed, for example because the revision was compacted.
+    Returns False if `deadline`, on the monotonic clock, passes first. Returns True after a change,
+    and also if a change may have been missed, for example because the revision was compacted.
+    If `puts` is False, only deletions count.
     """
     start, end = key_range
     async with clerk.watch(start=start, end=end, after=after, puts=puts) as watch:

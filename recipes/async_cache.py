@@ -65,7 +65,9 @@ class AsyncCache(Mapping[Any, V]):
         return self._current().revision
 
     async def open(self) -> Self:
-        """Load the keys and start following changes. An `async with` block does this for you.
+        """Load the keys, start following changes, and return the cache.
+
+        An `async with` block does this for you.
 
         Raises:
             UsageError: The cache has been opened before.

@@ -26,11 +26,22 @@ class AsyncElection(AsyncLock, Generic[V]):
         self._value = self._encode(value)
 
     async def campaign(self) -> int:
-        """Wait until this candidate is the leader, and return the fencing token, like `acquire`."""
+        """Wait until this candidate is the leader, and return the fencing token, like `acquire`.
+
+        Raises:
+            TimeoutError: Another candidate led for the whole timeout that was set on the election.
+            LeaseExpired: This candidate lost its place in the queue.
+            UsageError: This candidate already leads or is campaigning.
+        """
         return await self.acquire()
 
     async def resign(self) -> None:
-        """Give up the leadership to the next candidate, like `release`."""
+        """Give up the leadership to the next candidate, like `release`.
+
+        Raises:
+            LeaseExpired: The leadership had already been lost.
+            UsageError: This candidate has not been elected, or has already resigned.
+        """
         await self.release()
 
     async def proclaim(self, value: V | Text) -> None:
@@ -38,6 +49,7 @@ class AsyncElection(AsyncLock, Generic[V]):
 
         Raises:
             LeaseExpired: This candidate is no longer the leader.
+            UsageError: This candidate has never been elected.
         """
         fence, update = self.fence, op.put(self._key, self._encode(value), keep_lease=True)
         if not (await self._clerk.txn(when=[fence], then=[update])).succeeded:

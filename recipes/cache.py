@@ -66,7 +66,9 @@ class Cache(Mapping[Any, V]):
         return self._current().revision
 
     def open(self) -> Self:
-        """Load the keys and start following changes. A `with` block does this for you.
+        """Load the keys, start following changes, and return the cache.
+
+        A `with` block does this for you.
 
         Raises:
             UsageError: The cache has been opened before.

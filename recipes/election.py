@@ -27,11 +27,22 @@ class Election(Lock, Generic[V]):
         self._value = self._encode(value)
 
     def campaign(self) -> int:
-        """Wait until this candidate is the leader, and return the fencing token, like `acquire`."""
+        """Wait until this candidate is the leader, and return the fencing token, like `acquire`.
+
+        Raises:
+            TimeoutError: Another candidate led for the whole timeout that was set on the election.
+            LeaseExpired: This candidate lost its place in the queue.
+            UsageError: This candidate already leads or is campaigning.
+        """
         return self.acquire()
 
     def resign(self) -> None:
-        """Give up the leadership to the next candidate, like `release`."""
+        """Give up the leadership to the next candidate, like `release`.
+
+        Raises:
+            LeaseExpired: The leadership had already been lost.
+            UsageError: This candidate has not been elected, or has already resigned.
+        """
         self.release()
 
     def proclaim(self, value: V | Text) -> None:
@@ -39,6 +50,7 @@ class Election(Lock, Generic[V]):
 
         Raises:
             LeaseExpired: This candidate is no longer the leader.
+            UsageError: This candidate has never been elected.
         """
         fence, update = self.fence, op.put(self._key, self._encode(value), keep_lease=True)
         if not (self._clerk.txn(when=[fence], then=[update])).succeeded:

@@ -62,6 +62,8 @@ class Lock(LeaseHolder):
             TimeoutError: Another client held the lock for the whole timeout.
             LeaseExpired: This client lost its place in the queue, for example while it was paused.
             UsageError: This instance already holds the lock or is waiting for it.
+            QuotaExceeded: The user owns too many leases, or a NOSPACE alarm is active.
+            ValueError: Both `blocking=False` and a timeout were given.
         """
         if not blocking and timeout is not None:
             raise ValueError("pass either blocking=False or a timeout, not both")

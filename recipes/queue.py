@@ -116,7 +116,11 @@ class Queue(AttributeHints, Generic[V]):
         self._ttl = ttl
 
     def put(self, value: V | Text) -> None:
-        """Add a job after all jobs that were added before this call."""
+        """Add a job after all jobs that were added before this call.
+
+        Raises:
+            TooLarge: The value exceeds the cluster's limit.
+        """
         revision, _ = self._clerk.call(op.changes())
         key = self._prefix + b"%016x-%016x" % (revision, secrets.randbits(64))
         self._clerk.put(key, value)
@@ -124,8 +128,11 @@ class Queue(AttributeHints, Generic[V]):
     def take(self, *, timeout: float | None = None) -> Job[V]:
         """Wait for an unclaimed job, and claim the oldest one.
 
+        By default it waits forever. Finish the returned job with `done` or `requeue`.
+
         Raises:
             TimeoutError: No job became available within `timeout` seconds.
+            QuotaExceeded: The user owns too many leases, or a NOSPACE alarm is active.
         """
         deadline, key_range = deadline_after(timeout), op.key_range(self._prefix)
         while True:

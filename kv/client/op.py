@@ -1082,6 +1082,7 @@ class _ValueCompare(Compare):
 
     @classmethod
     def of(cls, compare: Compare, value: object) -> "_ValueCompare":
+        """Return a copy of `compare` that carries the unencoded `value`."""
         instance = cls(*compare)
         instance.value = value
         return instance
