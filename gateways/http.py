@@ -6,7 +6,7 @@ from asyncio import StreamReader, StreamWriter
 from collections.abc import AsyncGenerator, Awaitable, Callable, Mapping
 from contextlib import aclosing, suppress
 from typing import NamedTuple
-from urllib.parse import parse_qsl, urlsplit
+from urllib.parse import parse_qs, urlsplit
 
 import h11
 
@@ -31,7 +31,10 @@ READ_BYTES = 65_536
 
 
 class HttpRequest(NamedTuple):
-    """A request with its complete body. Header names are lowercase."""
+    """A request with its complete body.
+
+    Header names are lowercase. The values of a repeated query parameter are joined with commas.
+    """
 
     method: str
     path: str
@@ -148,7 +151,8 @@ class HttpConnection:
         except ValueError as error:
             raise h11.RemoteProtocolError(str(error)) from None
         headers = {name.decode(): value.decode("latin-1") for name, value in head.headers}
-        query = dict(parse_qsl(target.query, keep_blank_values=True))
+        parameters = parse_qs(target.query, keep_blank_values=True)
+        query = {name: ",".join(values) for name, values in parameters.items()}
         return HttpRequest(head.method.decode(), target.path, query, headers, bytes(body))
 
     async def respond(self, response: Awaitable[HttpResponse]) -> bool:

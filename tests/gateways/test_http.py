@@ -39,8 +39,8 @@ LAST = b"GET /last HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n"
     [
         pytest.param(b"", [b"GET /last {} 0"], id="one"),
         pytest.param(
-            b"POST /a?b=%20c&d HTTP/1.1\r\nHost: x\r\nContent-Length: 3\r\n\r\nabc",
-            [b"POST /a {'b': ' c', 'd': ''} 3", b"GET /last"],
+            b"POST /a?b=%20c&d&b=e HTTP/1.1\r\nHost: x\r\nContent-Length: 3\r\n\r\nabc",
+            [b"POST /a {'b': ' c,e', 'd': ''} 3", b"GET /last"],
             id="query and body, then another request",
         ),
         pytest.param(b"HEAD /a HTTP/1.1\r\nHost: x\r\n\r\n", [b"200", b"/last"], id="no body"),

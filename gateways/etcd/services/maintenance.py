@@ -13,7 +13,9 @@ from tempfile import TemporaryFile
 from typing import BinaryIO
 from zlib import crc32
 
-from ....client import INTEGER_MAX, Compacted, Item, KvorumError, Page, op
+from google.protobuf.text_format import MessageToString
+
+from ....client import INTEGER_MAX, Alarm, Compacted, Item, KvorumError, Page, op
 from ..calls import Context
 from ..kv.sorting import ExternalSort
 from ..protobuf import etcdserverpb_pb2 as pb
@@ -48,9 +50,9 @@ class MaintenanceService:
         """List, raise or disarm alarms."""
         if request.action == pb.AlarmRequest.GET:
             alarms = [
-                pb.AlarmMember(memberID=member % 2**64, alarm=kind)  # type: ignore[arg-type]
-                for kind, member in await self._callers.privileged_clerk.admin.alarms()
-                if request.alarm in (pb.NONE, kind)
+                _alarm_member(each)
+                for each in await self._callers.privileged_clerk.admin.alarms()
+                if request.alarm in (pb.NONE, each.kind)
             ]
         else:
             active = request.action == pb.AlarmRequest.ACTIVATE
@@ -71,6 +73,10 @@ class MaintenanceService:
         with suppress(KvorumError):
             counters = await clerk.admin.counters(endpoint, timeout=STATUS_TIMEOUT_S)
             size = counters.get("disk_bytes", 0)
+        errors = [status.reason] if status.reason else []
+        with suppress(KvorumError):
+            read = op.alarms(consistency="stale", timeout=STATUS_TIMEOUT_S)
+            errors += map(_describe, await self._callers.privileged_clerk.call(read))
         with suppress(KvorumError):  # updates the revision for the header
             await clerk.call(op.changes(consistency="stale", timeout=STATUS_TIMEOUT_S))
         return pb.StatusResponse(
@@ -82,7 +88,7 @@ class MaintenanceService:
             raftIndex=status.commit_index,
             raftTerm=status.term,
             raftAppliedIndex=status.applied_index,
-            errors=[status.reason] if status.reason else [],
+            errors=errors,
             isLearner=("learner", status.node) in status.members,
         )
 
@@ -171,6 +177,15 @@ class MaintenanceService:
                 leases[lease] = math.ceil(info.ttl) if info else 1  # it has expired meanwhile
         keys = _ttls_to_leases(items, leases, now_ms)
         await asyncio.to_thread(write_snapshot, file, revision, keys, leases)
+
+
+def _alarm_member(alarm: Alarm) -> pb.AlarmMember:
+    return pb.AlarmMember(memberID=alarm.member % 2**64, alarm=alarm.kind)  # type: ignore[arg-type]
+
+
+def _describe(alarm: Alarm) -> str:
+    """Format an alarm exactly as etcd does, for example "memberID:1 alarm:NOSPACE "."""
+    return MessageToString(_alarm_member(alarm)).replace(": ", ":").replace("\n", " ")
 
 
 def _ttls_to_leases(items: Iterable[Item], leases: dict[int, int], now_ms: int) -> Iterator[Item]:

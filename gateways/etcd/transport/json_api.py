@@ -56,8 +56,9 @@ class JsonApi:
         if request.path == "/version":
             return await self._version()
         if request.path == "/health":
-            is_healthy = await self._probes.is_healthy()
-            return _json(200 if is_healthy else 503, {"health": str(is_healthy).lower()})
+            if reason := await self._probes.health_problem(request.query):
+                return _json(503, {"health": "false", "reason": reason})
+            return _json(200, {"health": "true"})
         if outcome := await self._probes.run(request.path, request.query):
             return _text(*outcome)
         method = self._methods.get(_canonical_path(request.path))

@@ -27,9 +27,20 @@ class Probes:
     def __init__(self, call: JsonCall) -> None:
         self._call = call
 
-    async def is_healthy(self) -> bool:
-        """Return whether a linearizable read succeeds."""
-        return not await self._problem("linearizable_read")
+    async def health_problem(self, query: Mapping[str, str]) -> str:
+        """Return why `/health` fails, or an empty string if it passes.
+
+        As in etcd, it fails while an alarm is active, unless `?exclude=NAME` names that alarm.
+        """
+        if problem := await self._problem("linearizable_read"):
+            return problem
+        try:
+            response = await self._call("/v3/maintenance/alarm", {})
+        except CallFailed as failure:
+            return _reason(failure)
+        active = {each.get("alarm", "NONE") for each in response.get("alarms", ())}
+        names = active - set(query.get("exclude", "").split(","))
+        return f"ALARM {min(map(str, names))}" if names else ""
 
     async def run(self, path: str, query: Mapping[str, str]) -> tuple[int, str] | None:
         """Run the health checks for a URL path, and return the HTTP status and body.
@@ -67,7 +78,11 @@ class Probes:
                     response = await self._call("/v3/maintenance/status", {})
                     return "the member is a learner" if response.get("isLearner") else ""
         except CallFailed as failure:
-            # With authentication enabled, a node rejects an anonymous call ("user name is empty").
-            # That shows that the node responds, after any `hasleader` check has passed.
-            return "" if failure.code == StatusCode.INVALID_ARGUMENT else failure.message
+            return _reason(failure)
         return ""
+
+
+def _reason(failure: CallFailed) -> str:
+    # With authentication enabled, a node rejects an anonymous call ("user name is empty").
+    # That shows that the node responds, after any `hasleader` check has passed.
+    return "" if failure.code == StatusCode.INVALID_ARGUMENT else failure.message

@@ -14,9 +14,12 @@ from kvorum.gateways.etcd.protobuf import etcdserverpb_pb2 as pb
 from kvorum.gateways.etcd.protobuf.healthpb_pb2 import HealthCheckRequest, HealthCheckResponse
 from kvorum.gateways.etcd.protobuf.mvccpb_pb2 import KeyValue
 from kvorum.gateways.etcd.services.callers import Callers
+from kvorum.gateways.etcd.transport.json_api import JsonApi
+from kvorum.gateways.http import HttpRequest
 from kvorum.messages.client import STALE
 from tests.gateways.etcd.in_process import Gateway, run
 from tests.gateways.etcd.test_snapshot import read_buckets
+from tests.gateways.etcd.transport.test_json_api import fetch
 
 
 def test_serializable_read_succeeds_on_a_lagging_node_without_a_quorum(monkeypatch):
@@ -188,6 +191,23 @@ def test_alarm_takes_effect_at_once_for_all_clients_and_does_not_use_spaces():
         await gateway.call(alarm(pb.AlarmRequest.DEACTIVATE))
         assert not (await gateway.call(pb.AlarmRequest())).alarms
         await gateway.call(put)
+
+    run(scenario)
+
+
+def test_status_and_health_report_active_alarms():
+    async def scenario(gateway: Gateway) -> None:
+        async def health(**query: str) -> tuple[int, str]:
+            request = HttpRequest("GET", "/health", query, {}, b"")
+            return await fetch(request, JsonApi(gateway.api.methods))
+
+        assert await health() == (200, '{"health":"true"}\n')
+        await gateway.clerk.admin.set_alarm(pb.NOSPACE, 7, active=True)
+
+        assert (await gateway.call(pb.StatusRequest())).errors == ["memberID:7 alarm:NOSPACE "]
+        assert await health() == (503, '{"health":"false","reason":"ALARM NOSPACE"}\n')
+        assert (await health(exclude="CORRUPT"))[0] == 503
+        assert (await health(exclude="CORRUPT,NOSPACE"))[0] == 200
 
     run(scenario)
 

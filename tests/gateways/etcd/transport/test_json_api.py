@@ -192,6 +192,11 @@ def test_the_health_check_needs_a_leader_but_no_credentials(error, status: int):
     async def refuse(_: Message, __: Context) -> Message:
         raise failed(error)
 
-    api = JsonApi([UnaryMethod("/test.KV/Range", "/v3/kv/range", pb.RangeRequest, refuse)])
+    api = JsonApi(
+        [
+            UnaryMethod("", "/v3/kv/range", pb.RangeRequest, refuse),
+            UnaryMethod("", "/v3/maintenance/alarm", pb.AlarmRequest, refuse),
+        ]
+    )
 
     assert asyncio.run(api.handle(HttpRequest("GET", "/health", {}, {}, b""))).status == status
