@@ -179,6 +179,7 @@ class EtcdSettings(Struct, frozen=True):
     cert: Path | None = None
     key: Path | None = None
     client_ca: Path | None = None
+    txn_ops_max: Annotated[int, Meta(ge=1, le=1_024)] = 128
 
 
 class HostSettings(Struct, frozen=True):

@@ -73,6 +73,7 @@ etcd:  # the etcd gateway; needs kvorum[etcd]; clients have full access until `k
   cert: null       # TLS certificate file; if set, clients must use TLS
   key: null        # its private key file, unless the certificate file includes the key
   client_ca: null  # CA certificate file; if set, clients must present a certificate signed by it
+  txn_ops_max: 128  # compares, or operations per branch, in a transaction; at most 1024
 
 host:  # how a node uses its machine
   cpu_affinity: true  # pin a node's threads to one core, which lowers latency (Linux only)

@@ -10,6 +10,7 @@ import click
 from ...actors.host.logging import EventLog
 from ...actors.host.resources import raise_descriptor_limit, tune_garbage_collector
 from ...actors.net.sockets import PortUnavailable, listen
+from ...client import LIST_LENGTH_MAX
 from ...client.clerk import Clerk
 from ...client.errors import KvorumError
 from ...client.target import operator_target, parse_endpoints
@@ -55,6 +56,12 @@ def etcd() -> None:
 @click.option(
     "--client-ca", type=PEM_FILE, metavar="FILE", help="Require client certificates from this CA."
 )
+@click.option(
+    "--txn-ops-max",
+    type=click.IntRange(1, LIST_LENGTH_MAX),
+    metavar="N",
+    help="The most operations in a transaction. Default: etcd.txn_ops_max.",
+)
 @cluster_options
 @connection_options
 def gateway(
@@ -65,6 +72,7 @@ def gateway(
     cert: Path | None,
     key: Path | None,
     client_ca: Path | None,
+    txn_ops_max: int | None,
 ) -> None:
     """Run a standalone etcd gateway.
 
@@ -93,7 +101,9 @@ def gateway(
         raise ConfigError(str(error)) from None
     url = advertise or f"{'https' if tls else 'http'}://{address}"
     report(f"serving the etcd API at {url}", url=url)
-    cluster = cluster_at(target.endpoints, url, target.encryption)
+    cluster = cluster_at(target.endpoints, url, target.encryption)._replace(
+        txn_ops_max=txn_ops_max or config.etcd.txn_ops_max
+    )
     drops = _drop_reporter(config, "etcd-gateway")
     serve(listener, cluster, target, tls, None, drops)
 
@@ -111,7 +121,11 @@ def sidecar(selector: Selector, name: str, listener_fd: int, stop_fd: int) -> No
 
     config = ClusterHandle.select(selector, use_record=False).config
     cluster = ServedCluster(
-        config.nodes, config.etcd_url, config.node(name).node_id, config.data_directory
+        config.nodes,
+        config.etcd_url,
+        config.node(name).node_id,
+        config.data_directory,
+        config.etcd.txn_ops_max,
     )
     tls = _tls(config.etcd.cert, config.etcd.key, config.etcd.client_ca)
     listener, stopping = socket.socket(fileno=listener_fd), socket.socket(fileno=stop_fd)

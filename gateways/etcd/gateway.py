@@ -14,7 +14,7 @@ import uvloop
 from ...client import AsyncClerk, Encryption, Target, poll_once
 from ...config import NodeAddress
 from ..connections import ConnectionTracker, DropReporter, connection_limit
-from .services.table import serving
+from .services.table import TXN_OPS_MAX, serving
 from .transport.port import Port
 
 DISCOVERY_TIMEOUT_S = 2.0
@@ -34,6 +34,9 @@ class ServedCluster(NamedTuple):
 
     directory: Path | None = None
     """Where to create temporary files for large responses, or None for the system's default."""
+
+    txn_ops_max: int = TXN_OPS_MAX
+    """The most compares, or operations per branch, in a transaction."""
 
 
 def exit_on_stop_signals() -> None:
@@ -109,7 +112,12 @@ async def _serve(
     async with (
         AsyncClerk(operator._replace(endpoints=[node.client for node in own_first])) as clerk,
         serving(
-            clerk, cluster.nodes, cluster.client_url, cluster.own, directory=cluster.directory
+            clerk,
+            cluster.nodes,
+            cluster.client_url,
+            cluster.own,
+            directory=cluster.directory,
+            txn_ops_max=cluster.txn_ops_max,
         ) as api,
     ):
         if stopped.is_set():

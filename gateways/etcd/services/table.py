@@ -10,7 +10,7 @@ from google.protobuf.message import Message
 from google.protobuf.message_factory import GetMessageClass
 
 from ....client import AsyncClerk, KvorumError, op
-from ....config import NodeAddress
+from ....config import EtcdSettings, NodeAddress
 from ..calls import Api, Context, Method, Stream, StreamMethod, Unary, UnaryMethod
 from ..composite import Response
 from ..kv.service import KeyValueService
@@ -27,8 +27,7 @@ from .maintenance import MaintenanceService
 from .view import ClusterView
 from .watch import PROGRESS_S, WatchService
 
-TXN_OPS_MAX = 128
-"""The most compares, or operations per branch, in a transaction, like etcd's `--max-txn-ops`."""
+TXN_OPS_MAX = EtcdSettings().txn_ops_max
 
 LIMITS_POLL_S, LIMITS_TIMEOUT_S = 5.0, 1.0
 """The interval and the timeout of the gateway's requests for the cluster's size limits."""

@@ -52,17 +52,18 @@ PORT = free_port()
 def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
     """A single node with a sidecar gateway."""
     config = tmp_path_factory.mktemp("gateway") / "config.yaml"
-    config.write_text(f"etcd:\n  port: {PORT}\n")
+    config.write_text(f"etcd:\n  port: {PORT}\n  txn_ops_max: 1024\n")
     with Cluster(nodes=1, config=config) as cluster:
         yield cluster
 
 
 @contextmanager
 def standalone(
-    endpoint: str, port: int, descriptors: tuple[int, int] | None = None
+    endpoint: str, port: int, descriptors: tuple[int, int] | None = None, *options: str
 ) -> Iterator[subprocess.Popen[str]]:
     """Run a standalone gateway, optionally with a (soft, hard) file descriptor limit."""
     command = [*COMMAND, "gateway", "--endpoints", endpoint, "--listen", f"127.0.0.1:{port}"]
+    command += options
     if descriptors:
         script = 'ulimit -Sn {} && ulimit -Hn {} && exec "$@"'.format(*descriptors)
         command = ["sh", "-c", script, "sh", *command]
@@ -105,6 +106,18 @@ def test_a_sidecar_serves_health_checks_and_its_nodes_metrics(cluster: Cluster):
     until(lambda: get("/readyz") == "ok\n", what="the gateway is ready")
     assert get("/livez") == "ok\n"
     assert {"kvorum_raft_is_leader 1.0", "kvorum_spaces 1.0"} <= set(get("/metrics").splitlines())
+
+
+def test_the_size_limit_for_transactions_is_a_setting(cluster: Cluster):
+    def txn(port: int, size: int) -> dict[str, Any]:
+        return call(port, "/v3/kv/txn", success=[{"request_range": {"key": "eg=="}}] * size)
+
+    assert len(until(lambda: txn(PORT, 1_024), what="the gateway responds")["responses"]) == 1_024
+    assert "too many operations" in txn(PORT, 1_025)["error"]
+    port = free_port()
+    with standalone(cluster.endpoints[0], port, None, "--txn-ops-max", "2"):
+        assert txn(port, 2)["succeeded"]
+        assert "too many operations" in txn(port, 3)["error"]
 
 
 def test_a_standalone_gateway_advertises_its_own_url(cluster: Cluster):
