@@ -2,10 +2,10 @@
 
 import asyncio
 import math
-from collections import deque
+from collections import Counter, deque
 from collections.abc import AsyncGenerator, AsyncIterator
 
-from ....client import Compacted, KvorumError, PermissionDenied, op
+from ....client import Compacted, ErrorCode, KvorumError, PermissionDenied, QuotaExceeded, op
 from ..calls import CallFailed, Context
 from ..composite import Composite, Response
 from ..kv import ranges
@@ -41,6 +41,7 @@ ALL_WATCHES = -1
 EMPTY_RANGE = "mvcc: watcher range is empty"
 DUPLICATE_ID = "mvcc: duplicate watch ID provided on the WatchStream"
 TOO_MANY_WATCHES = f"this gateway has reached its limit of {WATCHES_MAX} watches"
+OVER_QUOTA = ErrorCode.WATCH_QUOTA_EXCEEDED.message
 
 _FRAGMENT = WatchResponse(fragment=True).SerializeToString()
 
@@ -53,17 +54,27 @@ class WatchService:
         view: Provides the response headers.
         feeds: Reads the events.
         progress_s: The interval between progress notifications for idle watches.
+        watches_per_user: The most watches of one user, or 0 for no quota. The nodes cannot enforce
+            this on their own, because watches that share a feed look like one to them.
         watch_count: The number of open watches.
+        user_watch_counts: The number of open watches of each user.
     """
 
     def __init__(
-        self, callers: Callers, view: ClusterView, spool: Spool, progress_s: float = PROGRESS_S
+        self,
+        callers: Callers,
+        view: ClusterView,
+        spool: Spool,
+        progress_s: float = PROGRESS_S,
+        watches_per_user: int = 0,
     ) -> None:
         self.callers = callers
         self.view = view
         self.feeds = Feeds(callers, view, spool)
         self.progress_s = progress_s
+        self.watches_per_user = watches_per_user
         self.watch_count = 0
+        self.user_watch_counts = Counter[str]()
         self._revision, self._revision_read_at = 0, -math.inf
 
     async def watch(
@@ -122,6 +133,7 @@ class WatchStream:
 
     def __init__(self, service: WatchService) -> None:
         self.service = service
+        self._user = service.callers.login.rpartition(".")[0]
         self._watchers: dict[int, Watcher] = {}
         self._next_id = 0
         # The last response of each batch is paired with its watcher.
@@ -199,6 +211,8 @@ class WatchStream:
             self._cancel(watcher.id, compact_revision=error.limit)
         elif isinstance(error, PermissionDenied):
             self._cancel(watcher.id, reason=str(error))
+        elif isinstance(error, QuotaExceeded):
+            self._cancel(watcher.id, reason=OVER_QUOTA)
         else:  # clients resume the watches of a failed stream, but never a cancelled watch
             self._fail(failed(TIMED_OUT))
 
@@ -223,6 +237,7 @@ class WatchStream:
         after = max(0, request.start_revision - 1) if request.start_revision else revision
         watcher = self._watchers[watch_id] = Watcher(self, watch_id, request, after)
         self.service.watch_count += 1
+        self.service.user_watch_counts[self._user] += 1
         self.service.feeds.attach(watcher)
 
     async def _reason_to_reject(self, request: WatchCreateRequest, revision: int) -> str:
@@ -238,6 +253,8 @@ class WatchStream:
                 await callers.clerk.call(op.changes(*_watched_range(request), revision))
             except PermissionDenied:
                 return PERMISSION_DENIED.message
+        if 0 < self.service.watches_per_user <= self.service.user_watch_counts[self._user]:
+            return OVER_QUOTA
         return ""
 
     def _allocate_id(self) -> int:
@@ -262,6 +279,7 @@ class WatchStream:
         del self._watchers[watcher.id]
         self._paused.discard(watcher)
         self.service.watch_count -= 1
+        self.service.user_watch_counts[self._user] -= 1
         self.service.feeds.detach(watcher)
         self.on_caught_up(watcher)
 

@@ -66,6 +66,7 @@ def run(
     scenario: Callable[[Gateway], Awaitable[None]],
     progress_s: float = 60,
     config: Path | None = None,
+    watches_per_user: int = 0,
 ) -> None:
     """Run a scenario against a gateway for a new cluster."""
 
@@ -74,7 +75,13 @@ def run(
         operator = Credentials(secret=operator_secret(read_key(cluster.directory).secret))
         async with (
             AsyncClerk(cluster.endpoints, login=operator) as clerk,
-            serving(clerk, [node], lambda _: "", progress_s=progress_s) as api,
+            serving(
+                clerk,
+                [node],
+                lambda _: "",
+                progress_s=progress_s,
+                watches_per_user=watches_per_user,
+            ) as api,
             asyncio.timeout(TIMEOUT_S),
         ):
             await scenario(Gateway(api, clerk))

@@ -331,3 +331,31 @@ def test_unavailable_cluster_fails_the_stream_instead_of_cancelling_watches(monk
         assert failure.value.code == StatusCode.UNAVAILABLE
 
     run(scenario)
+
+
+def test_watch_over_the_nodes_quota_is_cancelled_without_failing_its_stream(tmp_path):
+    config = tmp_path / "config.yaml"
+    config.write_text("quotas: {watches_per_user: 1}")
+
+    async def scenario(gateway: Gateway) -> None:
+        async with gateway.stream(WatchRequest) as (send, responses):
+            send(create(b"a", b""))
+            send(create(b"b", b""))
+            while not (cancelled := await anext(responses)).canceled:
+                pass
+            assert "quotas.watches_per_user" in cancelled.cancel_reason
+            await gateway.clerk.put_many({"a": "1", "b": "1"})
+            assert (await anext(responses)).watch_id == 1 - cancelled.watch_id
+
+    run(scenario, config=config)
+
+
+def test_watches_that_share_a_feed_each_count_toward_the_quota():
+    cancel = WatchRequest(cancel_request=WatchCancelRequest(watch_id=0))
+
+    async def scenario(gateway: Gateway) -> None:
+        responses = await exchange(gateway, create(), create(), create(), cancel, create())
+        assert [each.canceled for each in responses if each.created] == [False, False, True, False]
+        assert "quotas.watches_per_user" in responses[2].cancel_reason
+
+    run(scenario, watches_per_user=2)
