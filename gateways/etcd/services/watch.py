@@ -4,8 +4,17 @@ import asyncio
 import math
 from collections import Counter, deque
 from collections.abc import AsyncGenerator, AsyncIterator
+from contextlib import suppress
 
-from ....client import Compacted, ErrorCode, KvorumError, PermissionDenied, QuotaExceeded, op
+from ....client import (
+    INTEGER_MAX,
+    Compacted,
+    ErrorCode,
+    KvorumError,
+    PermissionDenied,
+    QuotaExceeded,
+    op,
+)
 from ..calls import CallFailed, Context
 from ..composite import Composite, Response
 from ..kv import ranges
@@ -75,7 +84,8 @@ class WatchService:
         self.watches_per_user = watches_per_user
         self.watch_count = 0
         self.user_watch_counts = Counter[str]()
-        self._revision, self._revision_read_at = 0, -math.inf
+        self._revision = 0
+        self._read_at = {False: -math.inf, True: -math.inf}  # by `allow_stale`
 
     async def watch(
         self, requests: AsyncIterator[WatchRequest], context: Context
@@ -107,7 +117,7 @@ class WatchService:
         finally:
             self.watch_count -= 1
 
-    async def recent_revision(self) -> int:
+    async def recent_revision(self, *, allow_stale: bool) -> int:
         """Return a recent store revision at which to start a new watch.
 
         The revision is cached briefly, so that a client can create thousands of watches quickly. It
@@ -115,10 +125,24 @@ class WatchService:
         older than a revision that this gateway has already returned to the caller.
         """
         now_s = asyncio.get_running_loop().time()
-        if now_s - self._revision_read_at > REVISION_CACHE_S:
-            self._revision, _ = await self.callers.clerk.call(op.changes())
-            self._revision_read_at = now_s
+        if now_s - self._read_at[allow_stale] > REVISION_CACHE_S:
+            revision = await self.read_revision(allow_stale=allow_stale)
+            self._revision = max(self._revision, revision)
+            self._read_at[allow_stale] = now_s
         return max(self._revision, self.callers.revision)  # another user may have read it
+
+    async def read_revision(
+        self, start: bytes = b"", end: bytes = b"", after: int = INTEGER_MAX, *, allow_stale: bool
+    ) -> int:
+        """Read the changes to a range as the caller, and return only the revision reached.
+
+        With `allow_stale`, a successful read does not wait for a long command.
+        """
+        clerk = self.callers.clerk
+        if allow_stale:
+            with suppress(KvorumError):  # a lagging node may not know a new user or permission
+                return (await clerk.call(op.changes(start, end, after, consistency="stale")))[0]
+        return (await clerk.call(op.changes(start, end, after)))[0]
 
 
 class WatchStream:
@@ -223,7 +247,8 @@ class WatchStream:
         self._unsent.clear()
 
     async def _create(self, request: WatchCreateRequest) -> None:
-        revision = await self.service.recent_revision()
+        # With a start revision, the current one only goes into the header and cannot skip events.
+        revision = await self.service.recent_revision(allow_stale=request.start_revision > 0)
         response = WatchResponse(header=self.service.view.header(revision), created=True)
         if reason := await self._reason_to_reject(request, revision):
             response.watch_id, response.canceled = ALL_WATCHES, True
@@ -250,7 +275,9 @@ class WatchStream:
             return TOO_MANY_WATCHES
         if callers.login:
             try:
-                await callers.clerk.call(op.changes(*_watched_range(request), revision))
+                await self.service.read_revision(
+                    *_watched_range(request), revision, allow_stale=request.start_revision > 0
+                )
             except PermissionDenied:
                 return PERMISSION_DENIED.message
         if 0 < self.service.watches_per_user <= self.service.user_watch_counts[self._user]:

@@ -11,6 +11,7 @@ from kvorum.client import AsyncWatch
 from kvorum.gateways.etcd.calls import CallFailed, StatusCode
 from kvorum.gateways.etcd.composite import encode_events
 from kvorum.gateways.etcd.protobuf.etcdserverpb_pb2 import (
+    AuthUserAddRequest,
     WatchCancelRequest,
     WatchCreateRequest,
     WatchProgressRequest,
@@ -21,6 +22,7 @@ from kvorum.gateways.etcd.services import watch as watch_service
 from kvorum.gateways.etcd.services.watch import ALL_WATCHES
 from kvorum.gateways.etcd.spool import Spool
 from kvorum.kv.client.op import make_events
+from kvorum.messages.client import LINEARIZABLE
 from tests.gateways.etcd.in_process import Gateway, run
 
 PROGRESS = WatchRequest(progress_request=WatchProgressRequest())
@@ -359,3 +361,23 @@ def test_watches_that_share_a_feed_each_count_toward_the_quota():
         assert "quotas.watches_per_user" in responses[2].cancel_reason
 
     run(scenario, watches_per_user=2)
+
+
+@pytest.mark.parametrize("user", ["", "ann"])
+def test_watch_with_a_start_revision_does_not_wait_for_linearizable_reads(monkeypatch, user: str):
+    call = AsyncClerk.call
+
+    async def block_linearizable_reads(clerk, request):
+        is_blocked = request.consistency == LINEARIZABLE
+        return await (asyncio.Future() if is_blocked else call(clerk, request))
+
+    async def scenario(gateway: Gateway) -> None:
+        await gateway.call(AuthUserAddRequest(name="ann", password="a"))
+        revision = await gateway.clerk.put("a", "1")
+        monkeypatch.setattr(AsyncClerk, "call", block_linearizable_reads)
+        async with gateway.stream(WatchRequest, user) as (send, responses):
+            send(create(start_revision=revision))
+            assert (await anext(responses)).header.revision == revision
+            assert (await anext(responses)).events[0].kv.key == b"a"
+
+    run(scenario)
