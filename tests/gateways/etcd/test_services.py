@@ -2,6 +2,7 @@
 
 import asyncio
 from io import BytesIO
+from itertools import count
 from typing import Any
 
 import pytest
@@ -193,6 +194,34 @@ def test_alarm_takes_effect_at_once_for_all_clients_and_does_not_use_spaces():
         await gateway.call(put)
 
     run(scenario)
+
+
+@pytest.mark.xfail(strict=True, reason="the data size shrinks only at a later flush")
+def test_etcds_procedure_recovers_from_an_exceeded_quota(tmp_path):
+    config = tmp_path / "config.yaml"
+    config.write_text(f"storage: {{quota_bytes: {4 * 2**20}}}")
+
+    async def fill(gateway: Gateway) -> None:
+        for number in count():
+            await gateway.call(pb.PutRequest(key=b"k%d" % number, value=bytes(100_000)))
+
+    async def scenario(gateway: Gateway) -> None:
+        with pytest.raises(CallFailed, match="database space exceeded"):
+            await fill(gateway)
+
+        deleted = await gateway.call(pb.DeleteRangeRequest(key=b"k", range_end=b"l"))
+        await gateway.call(pb.CompactionRequest(revision=deleted.header.revision))
+        await gateway.call(pb.DefragmentRequest())
+        (alarm,) = (await gateway.call(pb.AlarmRequest())).alarms
+        disarm = pb.AlarmRequest.DEACTIVATE
+        await gateway.call(
+            pb.AlarmRequest(action=disarm, memberID=alarm.memberID, alarm=alarm.alarm)
+        )
+
+        await gateway.call(pb.PutRequest(key=b"k", value=bytes(200_000)))
+        assert not (await gateway.call(pb.AlarmRequest())).alarms
+
+    run(scenario, config=config)
 
 
 def test_status_and_health_report_active_alarms():
