@@ -21,6 +21,7 @@ DRAIN_S = 1.0
 REFUSED = "connections_refused_at_limit"
 EVICTED = "idle_connections_evicted"
 OVER_BUDGET = "connections_closed_over_memory_budget"
+MALFORMED = "connections_closed_for_malformed_requests"
 
 DropReporter = Callable[[str, Mapping[str, int]], None]
 """Called with a log event's name and its running total whenever a limit closes a connection."""
@@ -119,6 +120,12 @@ class ConnectionTracker:
         # may hold more than each of a thousand stalled clients.
         self._start_drain_period_if_over_budget()
 
+    def count_drop(self, event: str) -> None:
+        """Count and report a connection that is being closed."""
+        self.dropped[event] += 1
+        if self._report is not None:
+            self._report(event, {"total": self.dropped[event]})
+
     def _start_drain_period_if_over_budget(self) -> None:
         if self._undrained is None and self.buffered_bytes > self._buffered_bytes_max:
             self._undrained = self._buffered.copy()
@@ -158,6 +165,4 @@ class ConnectionTracker:
         # asyncio reports the close later. Until then, the connection must not be chosen again.
         self.remove(connection)
         connection.abort()
-        self.dropped[event] += 1
-        if self._report is not None:
-            self._report(event, {"total": self.dropped[event]})
+        self.count_drop(event)

@@ -43,6 +43,10 @@ class CallFailed(Exception):  # noqa: N818 - an expected outcome
         self.code, self.message = code, message
 
 
+class MalformedRequest(CallFailed):
+    """A request could not be decoded."""
+
+
 class Context(NamedTuple):
     """The metadata (with lowercase keys) and the client identity of a call."""
 
@@ -68,6 +72,8 @@ class UnaryMethod(NamedTuple):
     """The JSON API path, such as "/v3/kv/range", or "" if only gRPC serves the method."""
     request: type[Message]
     handler: Unary
+    may_block: bool = False
+    """Whether a call may wait for another call, so that queuing one behind it could deadlock."""
 
 
 class StreamMethod(NamedTuple):

@@ -197,7 +197,8 @@ def _method(
     json_path = json_path and f"/v3/{json_path}"
     if descriptor.server_streaming:
         return StreamMethod(path, json_path, request, _streaming(handler, callers))
-    return UnaryMethod(path, json_path, request, _unary(handler, view, callers))
+    may_block = name in ("Lock/Lock", "Election/Campaign")
+    return UnaryMethod(path, json_path, request, _unary(handler, view, callers), may_block)
 
 
 def _streaming(handler: Callable[..., AsyncGenerator[Response, None]], callers: Callers) -> Stream:

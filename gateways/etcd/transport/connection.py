@@ -8,13 +8,23 @@ from asyncio import Future, Task, TimerHandle, Transport
 from collections.abc import Callable, Mapping
 from contextlib import aclosing
 from functools import partial
+from time import perf_counter
 from typing import Any, Self, cast
 
 from google.protobuf.message import Message
 
-from ...connections import ConnectionTracker
-from ..calls import CallFailed, Context, Method, StatusCode, StreamMethod, UnaryMethod
+from ...connections import MALFORMED, ConnectionTracker
+from ..calls import (
+    CallFailed,
+    Context,
+    MalformedRequest,
+    Method,
+    StatusCode,
+    StreamMethod,
+    UnaryMethod,
+)
 from ..composite import PIECE_BYTES, Composite, Response
+from .fairness import BYTES_PER_CALL, PENALTY_S, Share
 from .grpc import (
     NOT_GRPC_HEADERS,
     OK_TRAILERS,
@@ -35,6 +45,9 @@ STALLED_S = 60.0
 
 WRITE_BYTES = 262_144
 """The maximum size of one socket write."""
+
+PACED_READ_BYTES = 4_096
+"""A paced connection processes its input in slices of this size."""
 
 DEADLINE_RESOLUTION_S = 0.01
 """The minimum interval between scans for expired calls."""
@@ -103,11 +116,12 @@ class RequestStream:
 class OpenCall:
     """The state of a call in progress."""
 
-    __slots__ = ("context", "deadline", "headers_sent", "method", "requests", "task")
+    __slots__ = ("body_bytes", "context", "deadline", "headers_sent", "method", "requests", "task")
 
     def __init__(self, method: Method, context: Context, requests: RequestStream) -> None:
         self.method, self.context, self.requests = method, context, requests
         self.task: Task[None] | None = None
+        self.body_bytes = 0
         self.deadline = NEVER
         self.headers_sent = False
 
@@ -118,6 +132,7 @@ class GrpcConnection(asyncio.Protocol):
     Args:
         methods: The methods to serve, by path.
         tracker: Enforces the port's limits.
+        share: Limits the connection while it is much busier than another.
         message_bytes_max: Returns the current size limit for one request message.
     """
 
@@ -125,9 +140,10 @@ class GrpcConnection(asyncio.Protocol):
         self,
         methods: Mapping[str, Method],
         tracker: ConnectionTracker,
+        share: Share,
         message_bytes_max: Callable[[], int],
     ) -> None:
-        self._methods, self._tracker = methods, tracker
+        self._methods, self._tracker, self._share = methods, tracker, share
         self._message_bytes_max = message_bytes_max
         self._loop = asyncio.get_running_loop()
         self._http2 = Http2Connection()
@@ -136,6 +152,9 @@ class GrpcConnection(asyncio.Protocol):
         self._is_flush_scheduled = self._is_socket_full = False
         self._timer: TimerHandle | None = None  # one timer serves all call deadlines
         self._timer_at = NEVER
+        self._unread = b""  # input that was received before a rest
+        self._rest: TimerHandle | None = None  # set while reading is paused
+        self._is_expelled = False
         self._last_active = self._loop.time()
 
     @property
@@ -153,16 +172,15 @@ class GrpcConnection(asyncio.Protocol):
 
     def data_received(self, data: bytes) -> None:
         """Start, feed or cancel calls according to the received frames."""
-        try:
-            for event in self._http2.receive(data):
-                if isinstance(event, BodyReceived):
-                    self._on_body(event)
-                elif isinstance(event, RequestOpened):
-                    self._on_request(event)
-                else:
-                    self._cancel(event.stream)
-        except Http2Error:
-            self.abort()
+        data, offset = self._unread + data, 0
+        size = PACED_READ_BYTES if self._share.is_paced else len(data)
+        while offset < len(data) and self._rest is None:
+            started = perf_counter()
+            self._process(data[offset : offset + size])
+            offset += size
+            if (rest_s := self._share.charge(perf_counter() - started)) and self._rest is None:
+                self._pause_reading(rest_s)
+        self._unread = data[offset:]
         self._flush_soon()
 
     def pause_writing(self) -> None:
@@ -193,6 +211,41 @@ class GrpcConnection(asyncio.Protocol):
             if isinstance(call.method, StreamMethod):
                 self._interrupt(stream, SERVER_STOPPED)
         self._flush_soon()
+
+    def _process(self, data: bytes) -> None:
+        try:
+            for event in self._http2.receive(data):
+                if isinstance(event, BodyReceived):
+                    self._on_body(event)
+                elif isinstance(event, RequestOpened):
+                    self._on_request(event)
+                else:
+                    self._cancel(event.stream)
+        except Http2Error:
+            self._penalize(expel=True)
+
+    def _penalize(self, *, expel: bool) -> None:
+        """Pause the connection. Closing it at once would let the client reconnect at once."""
+        if not self._is_expelled:
+            self._is_expelled = expel
+            self._pause_reading(PENALTY_S)
+            if expel:
+                self._tracker.count_drop(MALFORMED)
+
+    def _pause_reading(self, seconds: float) -> None:
+        if self._rest is not None:
+            self._rest.cancel()
+        elif not self._transport.is_closing():
+            self._transport.pause_reading()
+        self._rest = self._loop.call_later(seconds, self._resume_reading)
+
+    def _resume_reading(self) -> None:
+        if self._is_expelled:
+            self.abort()
+        elif not self._transport.is_closing():
+            self._rest = None
+            self._transport.resume_reading()
+            self.data_received(b"")
 
     def _on_request(self, event: RequestOpened) -> None:
         stream = event.stream
@@ -225,6 +278,7 @@ class GrpcConnection(asyncio.Protocol):
         call.requests.add(data, is_last=is_last)
         if isinstance(call.method, StreamMethod) or call.task is not None:
             return
+        call.body_bytes += len(data)
         try:
             request = call.requests.pop()
         except CallFailed as error:
@@ -239,8 +293,17 @@ class GrpcConnection(asyncio.Protocol):
     async def _run_unary(
         self, stream: int, method: UnaryMethod, request: Message, call: OpenCall
     ) -> None:
+        weight = 1 + call.body_bytes // BYTES_PER_CALL
         try:
-            response = await method.handler(request, call.context)
+            if method.may_block:
+                response = await method.handler(request, call.context)
+            else:
+                # Reading continues meanwhile, so that cancellations and lease renewals get through.
+                await self._share.acquire(weight)
+                try:
+                    response = await method.handler(request, call.context)
+                finally:
+                    self._share.release(weight)
             self._http2.send_headers(stream, RESPONSE_HEADERS)
             call.headers_sent = True
             if not self._send_if_small(stream, response):
@@ -302,6 +365,8 @@ class GrpcConnection(asyncio.Protocol):
                 {"message": "gRPC handler failed", "exception": error}
             )
             error = CallFailed(StatusCode.INTERNAL, f"internal gateway error: {error!r}")
+        elif isinstance(error, MalformedRequest):
+            self._penalize(expel=self._share.record_malformed())
         trailers = failure_trailers(error)
         call = self._calls.get(stream)
         if call is not None and call.headers_sent:
@@ -373,7 +438,7 @@ class GrpcConnection(asyncio.Protocol):
         Handlers that were paused by backpressure resume once their data has been written.
         """
         self._is_flush_scheduled = False
-        if self._transport.is_closing():
+        if self._transport.is_closing() or self._is_expelled:
             return
         try:
             while not self._is_socket_full and (data := self._http2.data_to_send(WRITE_BYTES)):

@@ -8,7 +8,7 @@ from urllib.parse import quote
 
 from google.protobuf.message import DecodeError, Message
 
-from ..calls import CallFailed, StatusCode
+from ..calls import CallFailed, MalformedRequest, StatusCode
 from ..composite import Composite, Response
 from .http2 import Headers
 
@@ -108,7 +108,7 @@ class MessageBuffer:
             return self._message_type.FromString(message)
         except DecodeError as error:
             reason = f"grpc: error unmarshalling request: {error}"
-            raise CallFailed(StatusCode.INTERNAL, reason) from None
+            raise MalformedRequest(StatusCode.INTERNAL, reason) from None
 
     def _check(self, message_bytes: int) -> None:
         if self._data[0]:

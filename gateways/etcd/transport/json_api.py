@@ -7,13 +7,22 @@ import asyncio
 import json
 from collections.abc import AsyncGenerator, AsyncIterator, Iterable, Iterator
 from contextlib import aclosing
+from itertools import islice
 from typing import Any, TypeGuard
 
 from google.protobuf.json_format import MessageToDict, ParseDict, ParseError
 from google.protobuf.message import Message
 
 from ...http import HttpRequest, HttpResponse
-from ..calls import CallFailed, Context, Method, StatusCode, StreamMethod, UnaryMethod
+from ..calls import (
+    CallFailed,
+    Context,
+    MalformedRequest,
+    Method,
+    StatusCode,
+    StreamMethod,
+    UnaryMethod,
+)
 from ..composite import PIECE_BYTES, Composite, Response, parsed
 from .probes import Probes
 
@@ -42,6 +51,12 @@ METADATA_PREFIX = "grpc-metadata-"
 STATUS_PATH = "/v3/maintenance/status"
 
 
+class MalformedRequestResponse(HttpResponse):
+    """The response to a request whose body could not be decoded."""
+
+    __slots__ = ()
+
+
 class JsonApi:
     """Translates JSON requests into calls to etcd API methods."""
 
@@ -67,8 +82,11 @@ class JsonApi:
         if request.method != "POST":
             return _text(405, "Method Not Allowed")
         try:
-            messages = list(_messages(request.body, method.request))
+            count = None if isinstance(method, StreamMethod) else 1
+            messages = list(islice(_messages(request.body, method.request), count))
             return await _dispatch(method, messages, _context(request))
+        except MalformedRequest as failure:
+            return MalformedRequestResponse(*_error_response(failure))
         except CallFailed as failure:
             return _error_response(failure)
 
@@ -173,7 +191,7 @@ def _messages(body: bytes, message_type: type[Message]) -> Iterator[Message]:
             while text[end : end + 1].isspace():
                 end += 1
     except (ValueError, TypeError, ParseError, RecursionError) as error:
-        raise CallFailed(StatusCode.INVALID_ARGUMENT, str(error)) from None
+        raise MalformedRequest(StatusCode.INVALID_ARGUMENT, str(error)) from None
 
 
 def _context(request: HttpRequest) -> Context:

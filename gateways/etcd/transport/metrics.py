@@ -6,10 +6,10 @@ from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Metri
 from prometheus_client.exposition import choose_encoder
 from prometheus_client.registry import Collector
 
-from ...connections import EVICTED, OVER_BUDGET, REFUSED, ConnectionTracker
+from ...connections import EVICTED, MALFORMED, OVER_BUDGET, REFUSED, ConnectionTracker
 from ...http import HttpRequest, HttpResponse
 
-DROP_REASONS = {"refused": REFUSED, "idle": EVICTED, "memory": OVER_BUDGET}
+DROP_REASONS = {"refused": REFUSED, "idle": EVICTED, "memory": OVER_BUDGET, "malformed": MALFORMED}
 """Maps each value of the `reason` label to the log event that it counts."""
 
 

@@ -6,15 +6,17 @@ import ssl
 from asyncio import StreamReader, StreamReaderProtocol, Transport
 from collections.abc import Callable
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
 from typing import cast
 
-from ...connections import ConnectionTracker, connection_limit
+from ...connections import MALFORMED, ConnectionTracker, connection_limit
 from ...http import HttpRequest, HttpResponse, HttpServer
 from ..calls import Api
 from .connection import GrpcConnection
+from .fairness import PENALTY_S, Scheduler, Share
 from .http2 import PREFACE
-from .json_api import JsonApi
+from .json_api import JsonApi, MalformedRequestResponse
 from .metrics import GatewayMetrics
 
 HANDSHAKE_TIMEOUT_S = 10.0
@@ -59,6 +61,7 @@ class Port:
         self._api = api
         self._methods = {method.path: method for method in api.methods}
         self._json_api = JsonApi(api.methods)
+        self._scheduler = Scheduler()
 
     async def open(self, listener: socket.socket, tls: ssl.SSLContext | None = None) -> None:
         """Start accepting connections on a bound socket."""
@@ -86,16 +89,25 @@ class Port:
         for connection in self.connections:
             connection.abort()
 
-    async def _handle_http(self, request: HttpRequest) -> HttpResponse:
+    async def _handle_http(self, share: Share, request: HttpRequest) -> HttpResponse:
         if request.path == "/metrics":
             return GatewayMetrics(self.connections, await self._api.node_metrics()).respond(request)
-        return await self._json_api.handle(request)
+        if request.method == "POST":  # health checks are no reason to limit other connections
+            share.record_activity()
+        response = await self._json_api.handle(request)
+        if isinstance(response, MalformedRequestResponse):
+            await asyncio.sleep(PENALTY_S)  # the connection's next request waits for this response
+            if share.record_malformed():
+                self.connections.count_drop(MALFORMED)
+                return response._replace(headers=(("Connection", "close"),))
+        return response
 
     def _protocol_for(self, first_bytes: bytes) -> asyncio.Protocol:
+        share = Share(self._scheduler)
         if first_bytes.startswith(PREFACE):
-            return GrpcConnection(self._methods, self.connections, self._message_bytes_max)
+            return GrpcConnection(self._methods, self.connections, share, self._message_bytes_max)
         body_bytes_max = JSON_EXPANSION * self._message_bytes_max()
-        server = HttpServer(self._handle_http, body_bytes_max, self.connections)
+        server = HttpServer(partial(self._handle_http, share), body_bytes_max, self.connections)
         return StreamReaderProtocol(StreamReader(), server.serve)
 
     def _message_bytes_max(self) -> int:

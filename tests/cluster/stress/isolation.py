@@ -10,7 +10,7 @@ import argparse
 import multiprocessing
 import sys
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from contextlib import suppress
 from functools import partial
 from itertools import count
@@ -179,6 +179,12 @@ class Latency(NamedTuple):
         ordered = sorted(samples_s)
         return cls(*(1_000 * ordered[int(part * (len(ordered) - 1))] for part in (0.5, 0.9, 1)))
 
+    def next_to(self, idle: "Latency") -> str:
+        return (
+            f"p90 {idle.p90:4.1f} -> {self.p90:6.1f} ms ({self.p90 / idle.p90:5.1f}x),"
+            f" p50 {self.p50:5.1f}, max {self.p100:4.0f}"
+        )
+
 
 def measure(clerk: Clerk, seconds: float) -> dict[str, Latency]:
     """Alternate between puts and linearizable gets, and return the latency of each."""
@@ -186,6 +192,11 @@ def measure(clerk: Clerk, seconds: float) -> dict[str, Latency]:
         "put": partial(clerk.put, "modest", "value"),
         "get": partial(clerk.get, "modest"),
     }
+    return measure_calls(calls, seconds)
+
+
+def measure_calls(calls: Mapping[str, Callable[[], object]], seconds: float) -> dict[str, Latency]:
+    """Make the calls in turn, and return the latency of each."""
     samples: dict[str, list[float]] = {name: [] for name in calls}
     deadline = time.monotonic() + seconds
     while time.monotonic() < deadline:
@@ -220,11 +231,7 @@ def run(name: str, nodes: int, seconds: float) -> bool:
         measure(clerk, SETTLE_S)
         grown_mb = (anonymous_bytes(pid) - memory) >> 20
     slowdowns = {call: attacked[call].p90 / idle[call].p90 for call in idle}
-    columns = [
-        f"{call} p90 {idle[call].p90:4.1f} -> {each.p90:6.1f} ms ({slowdowns[call]:5.1f}x),"
-        f" p50 {each.p50:5.1f}, max {each.p100:4.0f}"
-        for call, each in attacked.items()
-    ]
+    columns = [f"{call} {each.next_to(idle[call])}" for call, each in attacked.items()]
     print(f"{name:12}", *columns, f"{grown_mb:+4} MB", f"attacker {rate:,.0f}/s", sep=" | ")
     return max(slowdowns.values()) <= SLOWDOWN_MAX
 

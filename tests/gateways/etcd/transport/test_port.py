@@ -37,12 +37,13 @@ class Service:
 
     def __init__(self) -> None:
         self.ended = asyncio.Event()
-        self.sent = 0
+        self.sent = self.waiting = 0
         self.spool = Spool()
         self.methods: list[Method] = [
             UnaryMethod("/test.Test/Call", "/v3/call", BytesValue, self.call),
             StreamMethod("/test.Test/Count", "/v3/count", Int64Value, self.count),
             UnaryMethod("/test.Test/Large", "", BytesValue, self.large),
+            UnaryMethod("/test.Test/Lock", "", BytesValue, self.call, may_block=True),
         ]
 
     async def large(self, _: Message, __: Context) -> Response:
@@ -53,6 +54,7 @@ class Service:
         """Echo the request, unless its value is one of the commands "wait", "fail" or "context"."""
         assert isinstance(request, BytesValue)
         if request.value == b"wait":
+            self.waiting += 1
             try:
                 await asyncio.Event().wait()
             finally:

@@ -1,0 +1,171 @@
+"""Keeps one busy or misbehaving connection from delaying the others on a port.
+
+The calls of all connections wait in the same queues, in the gateway and in the nodes. A connection
+is therefore limited while it is much busier than another one that has recently made a call. One
+that is alone, or about as busy as the others, is not limited.
+"""
+
+import asyncio
+import math
+from collections import Counter, OrderedDict, defaultdict, deque
+from time import monotonic
+
+WINDOW_S, WINDOWS = 0.25, 4
+"""The limits are updated after each window, from the usage in this many windows."""
+
+IMBALANCE_MAX = 4
+"""A connection may use this many times as much as the least busy one."""
+
+RUNNING_MIN = 32
+"""A connection may always run this many calls at once."""
+
+BYTES_PER_CALL = 16_384
+"""A request counts as one more call for each multiple of this size."""
+
+READING_S_MIN = 0.1
+"""A connection may always spend this long on processing its input, in `WINDOWS` windows."""
+
+QUANTUM_S, REST_FACTOR = 0.0005, 3
+"""Once a paced connection has processed input for a quantum, it rests this many times as long."""
+
+PENALTY_S = 0.25
+"""How long a connection is paused after a malformed message. No rest is longer, either."""
+
+MALFORMED_MAX, FORGIVEN_S = 8, 10.0
+"""A connection is closed after this many malformed messages, each this soon after the last."""
+
+
+class Usage:
+    """What one connection has used in one window."""
+
+    __slots__ = ("calls", "reading_s")
+
+    def __init__(self) -> None:
+        self.calls = 0  # the most that were running or waiting at once
+        self.reading_s = 0.0
+
+
+class Scheduler:
+    """Derives the limits for the connections of one port from their recent usage.
+
+    Attributes:
+        running_max: How many calls a connection may run at once.
+        lightest: The connection with the fewest concurrent calls, which has no such limit.
+        paced: The connections that must rest after processing input.
+    """
+
+    def __init__(self) -> None:
+        self.running_max = math.inf
+        self.lightest: Share | None = None
+        self.paced: set[Share] = set()
+        self._windows = deque[defaultdict[Share, Usage]](maxlen=WINDOWS)
+
+    def usage(self, share: "Share") -> Usage:
+        """Return a connection's record for the current window."""
+        if not self._windows:
+            self._start_window()
+        return self._windows[-1][share]
+
+    def _start_window(self) -> None:
+        self._windows.append(defaultdict(Usage))
+        asyncio.get_running_loop().call_later(WINDOW_S, self._end_window)
+
+    def _end_window(self) -> None:
+        calls, reading_s = Counter[Share](), defaultdict[Share, float](float)
+        for window in self._windows:
+            for share, usage in window.items():
+                reading_s[share] += usage.reading_s
+                if usage.calls > calls[share]:
+                    calls[share] = usage.calls
+        self.lightest = min(calls, key=calls.__getitem__, default=None)
+        self.running_max = max(RUNNING_MIN, IMBALANCE_MAX * min(calls.values(), default=math.inf))
+        least_s = min((reading_s[share] for share in calls), default=math.inf)
+        reading_s_max = max(READING_S_MIN, IMBALANCE_MAX * least_s)
+        self.paced = {share for share, used_s in reading_s.items() if used_s > reading_s_max}
+        if not reading_s:
+            self._windows.clear()  # an idle port needs no timer
+            return
+        self._start_window()
+        for share in calls:
+            share.on_limits_changed()
+
+
+class Share:
+    """One connection's share of the port."""
+
+    def __init__(self, scheduler: Scheduler) -> None:
+        self._scheduler = scheduler
+        self._open = self._running = 0  # total weights; open calls are running or waiting
+        self._waiting = OrderedDict[asyncio.Future[None], int]()
+        self._unrested_s = 0.0
+        self._malformed, self._malformed_at = 0, -math.inf
+
+    @property
+    def is_paced(self) -> bool:
+        """Whether the connection must process its input in small slices, and rest between them."""
+        return self in self._scheduler.paced
+
+    def record_activity(self) -> None:
+        """Record a request, so that much busier connections are limited for a while."""
+        usage = self._scheduler.usage(self)
+        usage.calls = max(usage.calls, self._open, 1)
+
+    async def acquire(self, weight: int) -> None:
+        """Wait until a call that counts as `weight` calls may run. Call `release` after it."""
+        self._open += weight
+        self.record_activity()
+        if not self._waiting and self._has_capacity():
+            self._running += weight
+            return
+        turn = asyncio.get_running_loop().create_future()
+        self._waiting[turn] = weight
+        try:
+            await turn
+        except asyncio.CancelledError:
+            if turn.cancelled():
+                self._waiting.pop(turn, None)
+                self._open -= weight
+            else:
+                self.release(weight)
+            raise
+
+    def release(self, weight: int) -> None:
+        """Record that a call has finished, and start waiting ones."""
+        self._open -= weight
+        self._running -= weight
+        if self._waiting:
+            self._start_waiting()
+
+    def on_limits_changed(self) -> None:
+        """Start the waiting calls that now fit."""
+        self._start_waiting()
+        if self._waiting:
+            self.record_activity()  # or the scheduler would forget a connection that only waits
+
+    def charge(self, reading_s: float) -> float:
+        """Record time spent on processing input, and return how long to stop reading."""
+        self._scheduler.usage(self).reading_s += reading_s
+        if not self.is_paced:
+            return 0.0
+        self._unrested_s += reading_s
+        if self._unrested_s < QUANTUM_S:
+            return 0.0
+        rest_s, self._unrested_s = REST_FACTOR * self._unrested_s, 0.0
+        return min(rest_s, PENALTY_S)
+
+    def record_malformed(self) -> bool:
+        """Record a malformed message, and return whether the connection must be closed."""
+        now = monotonic()
+        self._malformed = 1 if now - self._malformed_at > FORGIVEN_S else self._malformed + 1
+        self._malformed_at = now
+        return self._malformed >= MALFORMED_MAX
+
+    def _has_capacity(self) -> bool:
+        return self._running < self._scheduler.running_max or self is self._scheduler.lightest
+
+    def _start_waiting(self) -> None:
+        while self._waiting and self._has_capacity():
+            turn, weight = self._waiting.popitem(last=False)
+            if not turn.cancelled():
+                self._running += weight
+                turn.set_result(None)
