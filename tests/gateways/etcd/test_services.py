@@ -196,7 +196,6 @@ def test_alarm_takes_effect_at_once_for_all_clients_and_does_not_use_spaces():
     run(scenario)
 
 
-@pytest.mark.xfail(strict=True, reason="the data size shrinks only at a later flush")
 def test_etcds_procedure_recovers_from_an_exceeded_quota(tmp_path):
     config = tmp_path / "config.yaml"
     config.write_text(f"storage: {{quota_bytes: {4 * 2**20}}}")
