@@ -570,7 +570,9 @@ class AdminWriter:
             raise Rejected(ErrorCode.COMPACTED, self._machine.compacted)
         if revision > self._txn.revision:
             raise Rejected(ErrorCode.FUTURE_REVISION, self._txn.revision)
-        self._txn.defer(partial(self._machine.compact, revision, keep_events=True))
+        # The events of `revision` keep the values that it deleted, which must not block recovery.
+        keep_events = not self._txn.catalog.is_out_of_space
+        self._txn.defer(partial(self._machine.compact, revision, keep_events=keep_events))
 
     def raise_revision(self, revision: int) -> bool:
         if revision > REVISION_MAX:

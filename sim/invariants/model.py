@@ -103,7 +103,7 @@ class Model:
             self.write = None
         self._commit(before)
         self.compacted = max(self.compacted, write.compact_to)
-        self.history_start = max(self.history_start, write.compact_to - 1)
+        self.history_start = max(self.history_start, write.history_start)
         if write.raise_to:
             self.history += [self.contents.copy()] * (write.raise_to - self.revision)
             self.revision = max(self.revision, write.raise_to)
@@ -308,6 +308,8 @@ class Model:
         if revision > self.revision:
             raise Rejected(ErrorCode.FUTURE_REVISION, self.revision)
         self.write.compact_to = max(self.write.compact_to, revision)
+        keeps_events = all(alarm.kind != NOSPACE for alarm in self.alarms)
+        self.write.history_start = max(self.write.history_start, revision - keeps_events)
 
     def raise_revision(self, revision: int) -> bool:
         assert self.write is not None
@@ -335,7 +337,7 @@ class _Write:
 
     def __init__(self) -> None:
         self.dropped_spaces = 0
-        self.compact_to = self.raise_to = 0
+        self.compact_to = self.history_start = self.raise_to = 0
 
 
 class ModelKeys:

@@ -20,7 +20,7 @@ from ...kv.commands.alarms import ListAlarms, SetAlarm
 from ...kv.commands.command import Bound, Command, Key, Name, Noop, Signed, SpaceName, Value
 from ...kv.commands.delete import Delete
 from ...kv.commands.increment import Increment
-from ...kv.commands.leases import LeaseIds, ListLeases, Renew, TimeToLive
+from ...kv.commands.leases import Grant, LeaseIds, ListLeases, Renew, TimeToLive
 from ...kv.commands.members import MoveLeader, RemoveMember, SetLearner, SetMember
 from ...kv.commands.put import Append, Put
 from ...kv.commands.scan import Scan
@@ -84,8 +84,8 @@ SPACE_CHANCE = 0.15
 NESTING_CHANCE = 0.2
 """The chance that an operation in a transaction is itself a transaction."""
 
-RENEWAL_CHANCE = 0.2
-"""The chance that a burst of calls also renews any one lease."""
+KEEP_ALIVE_CHANCE, KEEP_ALIVE_TICKS = 0.4, 10
+"""The chance that a region has a client that keeps a lease alive, and its mean interval."""
 
 TTL_MS_MAX = 1_000
 """The longest random TTL. It is long enough to outlast a leader, but expires within a run."""
@@ -394,15 +394,18 @@ class Workload:
         self._timeline = env.timeline
         self._random = env.timeline.random
         self._calls_left = env.plan.calls_max // len(env.plan.regions)
+        self._is_stopped = False
 
     def start(self) -> None:
         """Start making random calls."""
         for clerk in self.clerks:
             self._timeline.after(self._until_next_burst(), self._burst, clerk)
+        if self._random.random() < KEEP_ALIVE_CHANCE:
+            self._keep_alive(self.pick())
 
     def stop(self) -> None:
         """Stop making random calls."""
-        self._calls_left = 0
+        self._calls_left, self._is_stopped = 0, True
 
     def resume(self) -> None:
         """Resume all paused clients."""
@@ -441,10 +444,17 @@ class Workload:
             command_type = self._draw_command_type(clerk)
             key = self._random.choice(self._keys)
             clerk.call_random(command_type, key, self._draw_consistency(command_type))
-        for lease in self.calls.model.contents.leases:
-            if self._random.random() < RENEWAL_CHANCE:
-                clerk.renew(lease)
         self._timeline.after(self._until_next_burst(), self._burst, clerk)
+
+    def _keep_alive(self, clerk: SimulatedClerk) -> None:
+        """Renew a lease, or grant one. Its TTL is so short that renewals race with its expiry."""
+        if self._is_stopped:
+            return
+        if leases := self.calls.model.contents.leases:
+            clerk.renew(self._random.choice(list(leases)))
+        elif not any(type(call.command) is Grant for call in self.calls.pending):
+            clerk.call(Grant(0, self._random.randint(100, 400)))
+        self._timeline.after(units_until(self._random, KEEP_ALIVE_TICKS), self._keep_alive, clerk)
 
     def _draw_command_type(self, clerk: SimulatedClerk) -> type[Command]:
         plan, random = self._env.plan, self._random
