@@ -14,6 +14,7 @@ from ...messages.client_codec import OPERATIONS_MAX
 from ...messages.errors import ErrorCode
 from ...messages.peer import SYSTEM_REGION
 from ..commands import COMMANDS, OPCODES, Cost, revision_of
+from ..commands.leases import Renew
 from ..commands.scan import Count, Scan
 from .outcomes import NEVER, Completion, Failed, Ok, Outcome, Token, new_ok, rejected
 
@@ -23,6 +24,10 @@ LOST_CHECK_S = 1.0
 REQUEST_KEY_BYTES = 1_048_576
 """No more reads are added to a request once its keys total this many bytes."""
 
+LEASE_BYTES = 128
+"""A renewed lease counts as this many bytes, which keeps a request below the servers' limit."""
+
+_RENEW = OPCODES[Renew]
 _HEAVY_OPCODES = {opcode for opcode, spec in COMMANDS.items() if spec.cost is Cost.HEAVY}
 _RANGE_OPCODES = OPCODES[Scan], OPCODES[Count]
 _SINGLE_KEY_OPCODES = {opcode for opcode, spec in COMMANDS.items() if spec.single_key}
@@ -143,8 +148,10 @@ class ReadQueue:
         """
         requests = self._waiting_read_requests(first_id, lost_at)
         for consistency, unsent in self._unsent.items():
-            while unsent and self.in_flight < calls_max:
-                calls = _next_batch(unsent[: min(calls_max - self.in_flight, OPERATIONS_MAX)])
+            # Renewals must not wait for reads that a long command has blocked.
+            window = self._calls_max if consistency == RENEW else calls_max
+            while unsent and self.in_flight < window:
+                calls = _next_batch(unsent[: min(window - self.in_flight, OPERATIONS_MAX)])
                 del unsent[: len(calls)]
                 request_id = first_id + len(requests)
                 self._sent[request_id] = SentRequest(consistency, calls)
@@ -297,6 +304,8 @@ def _next_batch(calls: list[ReadCall]) -> list[ReadCall]:
             return calls[: index or 1]
         if operation[0] in _SINGLE_KEY_OPCODES:
             size += len(operation[1])
+        elif operation[0] == _RENEW:
+            size += LEASE_BYTES * len(operation[1])
     return calls
 
 

@@ -124,11 +124,6 @@ class Proposals:
         return len(self._new) + len(self._overflow)
 
     @property
-    def in_flight(self) -> bool:
-        """Whether a proposal has not been applied yet."""
-        return bool(self._proposed or self._appended)
-
-    @property
     def clients(self) -> Collection[bytes]:
         """The connections that are waiting for a response."""
         return self._count_by_client.keys()

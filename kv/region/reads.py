@@ -134,7 +134,7 @@ class Reads:
             self._submit_watch(client, request)
         elif request.consistency == STALE and self._region.is_joining:
             self._refuse(client, request.request_id, ErrorCode.NOT_LEADER)
-        elif not self._queue.has_capacity(client):
+        elif not self._queue.has_capacity(client, is_renewal=request.consistency == RENEW):
             self._refuse(client, request.request_id, ErrorCode.OVERLOADED)
         elif request.consistency == STALE:
             self._queue.add_with_index(WaitingRead(client, request), self._startup_index)
@@ -368,12 +368,16 @@ class ReadQueue:
         """Whether some reads were deferred to keep the current event loop iteration short."""
         return bool(self._postponed_counts)
 
-    def has_capacity(self, client: bytes) -> bool:
-        """Return whether another request of this client may be added."""
+    def has_capacity(self, client: bytes, *, is_renewal: bool = False) -> bool:
+        """Return whether another request of this client may be added.
+
+        Lease renewals have a higher limit, because blocked reads may have filled the queue.
+        """
         postponed = (
             self._postponed_counts.get(self._account_of(client), 0) if self._postponed_counts else 0
         )
-        return self.waiting < self._reads_max and postponed < POSTPONED_PER_CLIENT_MAX
+        reads_max = self._reads_max * (1 + is_renewal)
+        return self.waiting < reads_max and postponed < POSTPONED_PER_CLIENT_MAX
 
     def add(self, read: WaitingRead, *, lease: bool) -> None:
         """Add a read to the next batch."""

@@ -309,7 +309,7 @@ class Region:
         if is_timer_due or not (self.proposals.is_idle and self.applier.is_idle):
             self._advance_writes(now_ms, may_propose=may_propose)
         self.reads.turn(now_ms)
-        if self.renewals.needs_entry and self.proposals.is_idle and not self.applier.has_work:
+        if self.renewals.is_unproposed and self.proposals.is_idle and not self.applier.has_work:
             self._advance_writes(now_ms, may_propose=may_propose)
         while self._parked and self._parked[0].since_ms <= now_ms - PARKED_MS_MAX:
             self.refuse(*self._parked.pop(0)[1:], ErrorCode.NOT_LEADER)
@@ -386,8 +386,8 @@ class Region:
         requests = tuple([request for _, request in batch])
         # On a full disk, compact all history, because it keeps deleted data on disk.
         compact = self._compaction.revision if disk.has_space else machine.revision
-        renewed = self.renewals.for_entry(self._clock.unlogged_ms, self._lease_grace.ms)
         number = self.proposals.on_proposed(batch)
+        renewed = self.renewals.for_entry(number, self._clock.unlogged_ms, self._lease_grace.ms)
         payload = Payload(
             self._feature_level.agreed_level(self._times.now_ms, machine),
             self._clock.take(number),
@@ -423,6 +423,7 @@ class Region:
 
     def on_proposal_refused(self, message: ProposalRefused) -> None:
         self._clock.on_refused(message.number)
+        self.renewals.on_refused(message.number)
         self._refuse_all(self.proposals.on_refused(message.number), message.code)
 
     def on_committed(self, message: Committed) -> None:

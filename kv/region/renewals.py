@@ -7,7 +7,6 @@ its leases before it expires any. If the leader is deposed first, the next one r
 """
 
 from collections import deque
-from math import inf
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from ...messages.client import ReadRequest, ReadResponse
@@ -22,7 +21,7 @@ PROMISED_MAX = 50_000
 """The most leases that await an entry. Their IDs fit into one entry next to the largest request."""
 
 REQUEST_LEASES_MAX = 10_000
-"""A request for more leases fails with TOO_LARGE, and the client splits it."""
+"""A request for more leases fails with TOO_LARGE. Clerks send smaller ones."""
 
 RESPONSE_DELAY_MS_MAX = 100
 """A response waits this long for its entry, so that later reads normally see the renewal."""
@@ -44,8 +43,8 @@ class Renewals:
         self._promised: dict[int, int] = {}  # from lease ID to the first proposal that includes it
         self._responses: deque[_DelayedResponse] = deque()
         self._last_needed = 0  # the proposal that the latest request waits for
-        self._clock_ms: float = 0  # the replicated clock after the entries in flight
-        self._expired_ms: float = 0  # those entries expire the leases with deadlines up to here
+        self._applied_clock_ms = 0  # the replicated clock after the last complete entry
+        self._unapplied: dict[int, tuple[int, int]] = {}  # elapsed and grace time, by proposal
 
     @property
     def needs_entry(self) -> bool:
@@ -53,10 +52,9 @@ class Renewals:
         return self._last_needed > self._region.proposals.last_applied
 
     @property
-    def _knows_expiries(self) -> bool:
-        """Whether this leader can tell which leases the unapplied entries will expire."""
-        region = self._region
-        return region.is_current_leader and (self._clock_ms < inf or not region.proposals.in_flight)
+    def is_unproposed(self) -> bool:
+        """Whether a renewal has arrived since the last proposal."""
+        return self._last_needed > self._region.proposals.last_proposed
 
     def serve(self, client: bytes, request: ReadRequest, now_ms: int) -> int:
         """Renew the leases in a request that has a read index, and return their number."""
@@ -66,7 +64,7 @@ class Renewals:
             region.redirect(client, 0, request.request_id)
         elif count > REQUEST_LEASES_MAX:
             region.refuse(client, 0, request.request_id, ErrorCode.TOO_LARGE)
-        elif len(self._promised) + count > PROMISED_MAX or not self._knows_expiries:
+        elif len(self._promised) + count > PROMISED_MAX or not region.is_current_leader:
             region.refuse(client, 0, request.request_id, ErrorCode.OVERLOADED)
         else:
             self._last_needed = region.proposals.last_proposed + 1
@@ -77,20 +75,20 @@ class Renewals:
             self._responses.append(_DelayedResponse(self._last_needed, due_ms, client, response))
         return count
 
-    def for_entry(self, elapsed_ms: int, grace_ms: int) -> tuple[int, ...]:
-        """Return the leases that the next entry must renew. Call it before proposing that entry."""
-        region = self._region
-        if not region.proposals.in_flight:
-            # Entries of earlier terms may advance the clock by any amount.
-            self._clock_ms = region.machine.sessions.clock_ms if region.is_current_leader else inf
-            self._expired_ms = 0
-        self._clock_ms += elapsed_ms
-        self._expired_ms = max(self._expired_ms, self._clock_ms - grace_ms)
+    def for_entry(self, proposal: int, elapsed_ms: int, grace_ms: int) -> tuple[int, ...]:
+        """Record a new proposal's effect on the clock, and return the leases that it must renew."""
+        self._unapplied[proposal] = elapsed_ms, grace_ms
         return tuple(self._promised)
+
+    def on_refused(self, proposal: int) -> None:
+        """Handle a proposal that never entered the log. Later ones repeat its promises."""
+        self._unapplied.pop(proposal, None)
 
     def on_applied(self, now_ms: int) -> None:
         """Release the promises that the latest entry has fulfilled."""
         applied = self._region.proposals.last_applied
+        self._applied_clock_ms = self._region.machine.sessions.clock_ms
+        self._unapplied.pop(applied, None)
         if self._promised:
             self._promised = {
                 lease: proposal for lease, proposal in self._promised.items() if proposal > applied
@@ -110,6 +108,7 @@ class Renewals:
     def on_deposed(self) -> None:
         """Drop all promises, because the next leader's first entry renews every lease."""
         self._promised.clear()
+        self._unapplied.clear()
         self._last_needed = 0
 
     def _renew(
@@ -119,8 +118,7 @@ class Renewals:
         states = list(map(table.get, leases))
         if guard is not None and any(state and state[2] not in (None, user) for state in states):
             return ErrorCode.PERMISSION_DENIED, 0
-        expired_ms = self._expired_ms if self._region.proposals.in_flight else 0
-        ttls_ms = []
+        expired_ms, ttls_ms = self._latest_expired_deadline(), []
         for lease, state in zip(leases, states, strict=True):
             if state and (lease in self._promised or table.deadline(state) > expired_ms):
                 self._promised[lease] = self._last_needed
@@ -128,3 +126,11 @@ class Renewals:
             else:
                 ttls_ms.append(0)
         return ErrorCode.OK, *ttls_ms
+
+    def _latest_expired_deadline(self) -> int:
+        """Return the time up to which the unapplied entries expire leases."""
+        clock_ms, expired_ms = self._applied_clock_ms, 0
+        for elapsed_ms, grace_ms in self._unapplied.values():
+            clock_ms += elapsed_ms
+            expired_ms = max(expired_ms, clock_ms - grace_ms)
+        return expired_ms

@@ -374,9 +374,11 @@ class Keyspace:
             return 0, None, 1
         memtables = self._memtables
         later = sum(len(memtable.versions) - memtable.index_of(before) for memtable in memtables)
-        if before <= self._disk.status.last:
-            later += FLUSHED_VERSION_COST * self._disk.count_versions_from(before)
-        if later > RECENT_BATCHES_MAX * self._layout.batch:
+        later_max = RECENT_BATCHES_MAX * self._layout.batch
+        if before <= self._disk.status.last and later <= later_max:
+            flushed = self._disk.count_versions_from(before, later_max // FLUSHED_VERSION_COST)
+            later += FLUSHED_VERSION_COST * flushed
+        if later > later_max:
             heads, rest, work = self._heads(start, end, before, reverse=False)
             return len(heads), rest, work
         count, high = self._disk.live.count(start, end)

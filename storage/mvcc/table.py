@@ -9,6 +9,7 @@ whole segments and checks them against their summaries, and a count adds up the 
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterable, Iterator, Sequence
 from itertools import islice, repeat
+from math import inf
 from operator import add, itemgetter, lt
 from struct import Struct
 from typing import NamedTuple
@@ -145,8 +146,8 @@ class Table:
         last = len(keys) if high == segment.end else bisect_left(keys, high[1:])
         return keys[first:last], bodies[first:last], (low[1:], high[1:])
 
-    def count(self, start: bytes, end: bytes) -> tuple[int, bytes]:
-        """Count the rows in `[start, end)`, stopping early if the range is very large.
+    def count(self, start: bytes, end: bytes, limit: float = inf) -> tuple[int, bytes]:
+        """Count the rows in `[start, end)`, stopping early beyond `limit` or in a very large range.
 
         Returns:
             The count, and the end of the part that was counted.
@@ -161,6 +162,8 @@ class Table:
             low = segment.end
             if low >= high:
                 return count, end
+            if count > limit:
+                break
         return count, low[1:]
 
     def value_bytes(self) -> int:

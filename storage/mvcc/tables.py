@@ -125,9 +125,9 @@ class Tables:
         _, bodies, (_, end) = self._versions.read(position, b"")
         return _decode_versions(bodies), end and end.ljust(len(position_of(0, 0)), b"\0")
 
-    def count_versions_from(self, position: Position) -> int:
-        """Count the versions from `position` on. The count stops at several hundred thousand."""
-        return self._versions.count(position, b"")[0]
+    def count_versions_from(self, position: Position, limit: int) -> int:
+        """Count the versions from `position` on. The count stops soon after it exceeds `limit`."""
+        return self._versions.count(position, b"", limit)[0]
 
     def blob(self, position: Position) -> bytes:
         """Return the large value that is stored separately for the version at `position`."""

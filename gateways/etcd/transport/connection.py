@@ -449,9 +449,8 @@ class GrpcConnection(asyncio.Protocol):
         if self._http2.is_finished:
             self._transport.close()
             return
-        self._tracker.set_buffered(
-            self, self._http2.buffered_bytes + self._transport.get_write_buffer_size()
-        )
+        unsent_bytes = self._http2.buffered_bytes + self._transport.get_write_buffer_size()
+        self._tracker.set_buffered(self, unsent_bytes + self._share.waiting_bytes)
         for stream in [*self._paused]:
             if self._http2.unsent_bytes(stream) <= UNSENT_BYTES_MAX:
                 self._paused.pop(stream).set_result(None)

@@ -105,6 +105,11 @@ class Share:
         """Whether the connection must process its input in small slices, and rest between them."""
         return self in self._scheduler.paced
 
+    @property
+    def waiting_bytes(self) -> int:
+        """The size of the requests that wait to run, each rounded down to BYTES_PER_CALL."""
+        return (self._open - self._running - len(self._waiting)) * BYTES_PER_CALL
+
     def record_activity(self) -> None:
         """Record a request, so that much busier connections are limited for a while."""
         usage = self._scheduler.usage(self)

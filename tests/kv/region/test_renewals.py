@@ -3,6 +3,7 @@
 import pytest
 
 from kvorum import op
+from kvorum.kv.client.session import WINDOW_INITIAL
 from kvorum.kv.commands import encode
 from kvorum.kv.region import applier, renewals
 from kvorum.kv.state import machine
@@ -111,3 +112,29 @@ def test_a_renewal_request_may_contain_nothing_else(node):
     replies = node.send(b"owner", get(1, b"k", consistency=RENEW))
 
     assert refusals(replies) == [(ErrorCode.BAD_REQUEST, "one:1")]
+
+
+def test_refused_proposals_do_not_make_a_lease_look_expired(node):
+    node.send(b"clerk", put(1, 2))  # it stays in flight
+    for number in range(3, 10):
+        node.now_ms += 60
+        node.send(b"clerk", put(1, number))
+        refusal = ProposalRefused(SYSTEM_REGION, node.log.pop().number, ErrorCode.OVERLOADED)
+        node.server.on_raft(refusal)
+
+    renew(node, 1)
+    node.now_ms += renewals.RESPONSE_DELAY_MS_MAX
+
+    assert ttls(node.turn()) == [(TTL_MS,)]
+
+
+def test_a_renewal_overtakes_a_full_window_of_blocked_reads():
+    cluster = DirectCluster()
+    lease = cluster.call(op.grant(60))
+    long = cluster.submit(op.put_many({f"k{number}": "" for number in range(500)}), "writer")
+    cluster.run_until(lambda: cluster.node.region.applier.is_mid_entry)
+    for _ in range(WINDOW_INITIAL):
+        cluster.submit(op.get("k"))
+
+    assert cluster.call(op.keep_alive(lease)) == [True]
+    assert long.outcome is None

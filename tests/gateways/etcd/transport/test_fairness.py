@@ -146,3 +146,19 @@ def test_a_connection_that_keeps_sending_invalid_json_is_closed():
         assert server.connections.dropped == {MALFORMED: 1}
 
     run_scenario(scenario)
+
+
+def test_waiting_requests_count_as_buffered_memory():
+    async def scenario() -> None:
+        scheduler = Scheduler()
+        scheduler.running_max, share = 1, Share(scheduler)
+        await share.acquire(5)
+        waiting = asyncio.create_task(share.acquire(3))
+        await asyncio.sleep(0)
+        assert share.waiting_bytes == 2 * fairness.BYTES_PER_CALL
+
+        share.release(5)
+        await waiting
+        assert share.waiting_bytes == 0
+
+    asyncio.run(scenario())
