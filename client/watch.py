@@ -143,7 +143,12 @@ class BaseWatch(Generic[V]):
         return event if codec is BYTES else op.decode_event(event, codec)
 
     def _pop_events(self) -> list[Event[V]]:
-        return [self._pop_event() for _ in range(len(self._events))]
+        codec: Codec[Any] = self._codec
+        if codec is not BYTES:
+            return [self._pop_event() for _ in range(len(self._events))]
+        events: list[Event[Any]] = list(self._events)
+        self._events.clear()
+        return events
 
     def _report(self, error: Exception, on_error: Callable[[Exception], object] | None) -> None:
         if on_error is None:

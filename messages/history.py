@@ -1,6 +1,7 @@
 """The types that describe a key and its place in the history of a space."""
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
+from operator import itemgetter
 from struct import Struct
 from typing import Any, NamedTuple
 
@@ -29,6 +30,14 @@ Row = tuple[bytes, int, int, int, bytes, int]
 
 KeyRange = tuple[bytes, bytes]
 """The keys in `[start, end)`. An empty end means no upper bound."""
+
+
+_KEY, _VALUE = itemgetter(0), itemgetter(4)
+
+
+def rows_bytes(rows: Sequence[Row]) -> int:
+    """Return the total size of the keys and values in some rows."""
+    return sum(map(len, map(_KEY, rows))) + sum(map(len, map(_VALUE, rows)))
 
 
 class Record(NamedTuple):

@@ -14,6 +14,9 @@ PAGE_BYTES = os.sysconf("SC_PAGE_SIZE")
 BLOCK_BYTES = 512
 """The unit of st_blocks, on every file system."""
 
+RETAINED_HEAP_BYTES = 16_777_216
+_M_TRIM_THRESHOLD, _M_MMAP_THRESHOLD = -1, -3
+
 GC_ALLOCATIONS = 20_000
 """The garbage collector's first threshold. At the default of 700, the objects of a batch of
 requests survive several collections, which then promote them to the older generations."""
@@ -67,6 +70,16 @@ def tune_garbage_collector() -> None:
     """Make collections rare and cheap. Call this once the process has imported its modules."""
     gc.freeze()
     gc.set_threshold(GC_ALLOCATIONS)
+
+
+def retain_heap() -> None:
+    """Keep a few megabytes of freed memory, instead of returning them to the system each time.
+
+    glibc would shrink the heap after each large response, and the next would fault it in again.
+    """
+    if mallopt := getattr(ctypes.CDLL(None), "mallopt", None):
+        mallopt(_M_MMAP_THRESHOLD, RETAINED_HEAP_BYTES // 4)
+        mallopt(_M_TRIM_THRESHOLD, RETAINED_HEAP_BYTES)
 
 
 def has_descriptors_for_clients(reserved: int = DESCRIPTORS_RESERVED) -> bool:

@@ -8,7 +8,7 @@ from ssl import SSLContext
 import click
 
 from ...actors.host.logging import EventLog
-from ...actors.host.resources import raise_descriptor_limit, tune_garbage_collector
+from ...actors.host.resources import raise_descriptor_limit, retain_heap, tune_garbage_collector
 from ...actors.net.sockets import PortUnavailable, listen
 from ...client import LIST_LENGTH_MAX
 from ...client.clerk import Clerk
@@ -170,6 +170,7 @@ def _prepare_process() -> None:
     exit_on_stop_signals()
     raise_descriptor_limit()
     tune_garbage_collector()
+    retain_heap()
 
 
 def _drop_reporter(config: Config, name: str) -> DropReporter:

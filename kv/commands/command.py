@@ -12,7 +12,7 @@ from types import GeneratorType
 from typing import Any, NamedTuple, NewType, Protocol, TypeVar
 
 from ...messages.errors import ErrorCode
-from ...messages.history import Chunk, EventChunk, KeyRange, Record
+from ...messages.history import Chunk, EventChunk, KeyRange, Record, rows_bytes
 from ...messages.meta import Alarm, MemberAddress, Space
 
 T = TypeVar("T")
@@ -322,7 +322,7 @@ def approximate_size(value: Any) -> int:  # noqa: ANN401 - any operation or resu
     if not isinstance(value, tuple):
         return 8
     if len(value) > _ROW_FIELDS and _is_row(value[0]):  # a page, in which some rows may be None
-        return 16 + sum([48 + len(row[0]) + len(row[4]) if row else 8 for row in value])
+        return 16 + 48 * len(value) + rows_bytes(list(filter(None, value)))
     size = 16
     for part in value:  # recursing into every field would dominate the cost of a scan
         if type(part) is bytes:

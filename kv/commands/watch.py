@@ -6,7 +6,7 @@ from operator import itemgetter
 from typing import NamedTuple
 
 from ...messages.codec import INTEGER_MAX
-from ...messages.history import Row, split_position
+from ...messages.history import Row, rows_bytes, split_position
 from .command import Bound, SpaceName, View
 
 PAGE_EVENTS, PAGE_BYTES = 1_000, 524_288
@@ -61,7 +61,7 @@ class Changes(NamedTuple):
             previous += chunk.previous
             if chunk.resume is None:
                 return self._filtered(keys.revision, rows, previous, 0)
-            size += sum([len(row[0]) + len(row[4]) for row in chunk.rows + chunk.previous if row])
+            size += rows_bytes([*chunk.rows, *filter(None, chunk.previous)])
             revision, offset = split_position(chunk.resume)
             after = revision - 1
         if after > self.after:  # leave the incomplete revision to the next response

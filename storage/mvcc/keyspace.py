@@ -9,6 +9,7 @@ and can continue after a flush.
 
 from bisect import bisect_left
 from collections.abc import Sequence
+from operator import itemgetter
 from typing import Any
 
 from ...messages.history import (
@@ -60,6 +61,7 @@ FLUSHED_VERSION_COST = 2
 NARROW_KEYS_MAX = 64
 """A watch on at most this many keys checks each key's history instead of reading all changes."""
 
+_ROW, _VALUE = itemgetter(ROW), itemgetter(VALUE)
 _new: Any = tuple.__new__  # twice as fast as calling a NamedTuple class
 
 
@@ -316,6 +318,8 @@ class Keyspace:
 
     def _rows(self, versions: Sequence[Version]) -> list[Row]:
         """Convert versions to rows, loading their values from disk if necessary."""
+        if _has_inline_values(versions):
+            return list(map(_ROW, versions))
         unloaded = [version[POSITION] for version in versions if type(version[VALUE]) is int]
         if unloaded:
             loaded = iter(self._disk.versions(unloaded))
@@ -567,8 +571,17 @@ def _without_values(versions: list[Version]) -> list[Row]:
     return [(each[0], each[1], each[2], each[3], b"", each[EXPIRY]) for each in versions]
 
 
+def _has_inline_values(versions: Sequence[Version]) -> bool:
+    return set(map(type, map(_VALUE, versions))) == {bytes}
+
+
 def _within_chunk_bytes(versions: list[Version]) -> tuple[int, int]:
     """Return how many leading versions it takes to reach CHUNK_BYTES, and their values' size."""
+    if (
+        _has_inline_values(versions)
+        and (size := sum(map(len, map(_VALUE, versions)))) < CHUNK_BYTES
+    ):
+        return len(versions), size
     size = 0
     for count, length in enumerate(map(value_length, versions), 1):
         size += length
