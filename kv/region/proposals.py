@@ -11,6 +11,7 @@ user if authentication is enabled, and otherwise a connection.
 
 from collections import Counter
 from collections.abc import Collection, Iterator
+from dataclasses import dataclass, field
 from heapq import heappop, heappush
 from math import inf
 from typing import Generic, NamedTuple, TypeVar
@@ -38,6 +39,10 @@ A write waits for the batch in flight, so one client's large batches would delay
 
 SMALL_COST_MAX = 8_192
 """While clients compete, requests up to this cost may go ahead in a batch of their own."""
+
+HUGE_BYTES_MIN, REST_FACTOR, REST_MS_MAX = 393_216, 4, 250
+"""While clients compete, the only one that writes requests of this size rests after each of them,
+for REST_FACTOR times as long as it took. Such a request cannot be split, and delays all others."""
 
 OPERATION_COST = 512
 """The fixed cost of an operation, in bytes of value. About 1,600 small writes fill a batch."""
@@ -92,6 +97,16 @@ _Appended = tuple[int, int, tuple[Pending, ...]]
 """A proposal's term, its number and its requests."""
 
 
+@dataclass(slots=True)
+class _Rest:
+    """The pause of the account that has sent the latest huge request."""
+
+    account: bytes = b""
+    started_ms: int = 0
+    until_ms: int = 0  # 0 while that request is in flight
+    held: Batch = field(default_factory=list)
+
+
 class Proposals:
     """A region's pending write requests, from when they are queued until they are answered.
 
@@ -117,6 +132,7 @@ class Proposals:
         self._answered: set[bytes] = set()  # the clients of batches committed since the last one
         self._proposed_at_ms = 0
         self._small_went_ahead = False
+        self._rest = _Rest()
 
     @property
     def queued(self) -> int:
@@ -131,7 +147,9 @@ class Proposals:
     @property
     def is_idle(self) -> bool:
         """Whether nothing is queued or in flight."""
-        return not (self._new or self._overflow or self._proposed or self._appended)
+        return not (
+            self._new or self._overflow or self._proposed or self._appended or self._rest.held
+        )
 
     def has_capacity(self, client: bytes, size: int, account: bytes = b"") -> bool:
         """Return whether another request of `size` bytes may be added for this client."""
@@ -145,11 +163,14 @@ class Proposals:
         """Queue a request for the next batch."""
         self._budget.add(pending.size)
         self._bytes += pending.size
-        self._cost += pending.cost
         self._count_by_client[pending.client] = self._count_by_client.get(pending.client, 0) + 1
         if pending.account:
             self._count_by_account[pending.account] += 1
-        self._new.append((pending, request))
+        if self._rest.until_ms and self._rest.account == (pending.account or pending.client):
+            self._rest.held.append((pending, request))
+        else:
+            self._cost += pending.cost
+            self._new.append((pending, request))
 
     def on_request(self, client: bytes) -> None:
         """Stop delaying the next batch of writes for `client`, whose request has now arrived."""
@@ -162,6 +183,8 @@ class Proposals:
         briefly for clients that are expected to write again (see `BatchDelay`).
         """
         self.is_delayed = False
+        if self._rest.account:
+            self._update_rest(now_ms)
         if self._proposed or self._appended:
             return now_ms - self._proposed_at_ms >= BATCH_MS_MAX
         if self._answered:
@@ -184,6 +207,8 @@ class Proposals:
         batch: Batch = []
         size = 0
         for pending, request in requests:
+            if is_shared and pending.size >= HUGE_BYTES_MIN and not self._rest.account:
+                self._rest = _Rest(pending.account or pending.client, started_ms=now_ms)
             if batch and (size + pending.size > PAYLOAD_BYTES_MAX or len(batch) == REQUESTS_MAX):
                 yield batch
                 batch, size = [], 0
@@ -223,6 +248,7 @@ class Proposals:
 
     def drop_queued(self) -> tuple[Pending, ...]:
         """Remove and return the requests that were never proposed."""
+        self._end_rest()
         queued = self._overflow.take(self._overflow.cost) + self._new
         self._new = []
         self._delay = BatchDelay()
@@ -237,6 +263,26 @@ class Proposals:
         self._proposed.clear()
         self._appended.clear()
         return self._release(tuple(pending for group in groups for pending in group))
+
+    def _update_rest(self, now_ms: int) -> None:
+        rest = self._rest
+        if rest.until_ms:
+            if now_ms >= rest.until_ms:
+                self._end_rest()
+        elif not (self._proposed or self._appended):
+            queued, self._new = self._overflow.take(self._overflow.cost) + self._new, []
+            for each in queued:
+                is_held = (each[0].account or each[0].client) == rest.account
+                (rest.held if is_held else self._new).append(each)
+            self._cost -= sum(pending.cost for pending, _ in rest.held)
+            rest.until_ms = now_ms + min(REST_MS_MAX, REST_FACTOR * (now_ms - rest.started_ms))
+            if any(pending.size >= HUGE_BYTES_MIN for pending, _ in self._new):
+                self._end_rest()
+
+    def _end_rest(self) -> None:
+        self._cost += sum(pending.cost for pending, _ in self._rest.held)
+        self._new += self._rest.held
+        self._rest = _Rest()
 
     def _dequeue(self, *, is_shared: bool) -> Batch:
         new, self._new = self._new, []

@@ -9,6 +9,7 @@ from contextlib import ExitStack, contextmanager
 from types import ModuleType
 
 from ...kv.commands import scan, transaction, watch
+from ...kv.region import proposals
 from ...kv.state import leases, machine
 from ...raft import replication
 
@@ -18,6 +19,7 @@ TINY_LIMITS: dict[ModuleType, dict[str, int]] = {
     watch: {"PAGE_EVENTS": 1},
     machine: {"SESSION_STEPS_MAX": 3, "ENTRY_STEPS_MAX": 5},
     leases: {"UNSAVED_RENEWALS_MAX": 0},
+    proposals: {"HUGE_BYTES_MIN": 600, "REST_MS_MAX": 20},
     replication: {"PROBE_BYTES_MAX": 100},
 }
 

@@ -300,10 +300,11 @@ class GrpcConnection(asyncio.Protocol):
             else:
                 # Reading continues meanwhile, so that cancellations and lease renewals get through.
                 await self._share.acquire(weight)
+                started_at = self._loop.time()
                 try:
                     response = await method.handler(request, call.context)
                 finally:
-                    self._share.release(weight)
+                    self._share.release_after(weight, self._loop.time() - started_at)
             self._http2.send_headers(stream, RESPONSE_HEADERS)
             call.headers_sent = True
             if not self._send_if_small(stream, response):

@@ -22,6 +22,9 @@ RUNNING_MIN = 32
 BYTES_PER_CALL = 16_384
 """A request counts as one more call for each multiple of this size."""
 
+HUGE_WEIGHT_MIN, HUGE_REST_FACTOR = 24, 4
+"""A request that counts as this many calls keeps its slots this many times longer than it ran."""
+
 READING_S_MIN = 0.1
 """A connection may always spend this long on processing its input, in `WINDOWS` windows."""
 
@@ -140,6 +143,14 @@ class Share:
         self._running -= weight
         if self._waiting:
             self._start_waiting()
+
+    def release_after(self, weight: int, duration_s: float) -> None:
+        """Like `release`, but a limited connection rests after a call that filled its share."""
+        if self._has_capacity() or weight < HUGE_WEIGHT_MIN:
+            self.release(weight)
+        else:
+            rest_s = min(PENALTY_S, HUGE_REST_FACTOR * duration_s)
+            asyncio.get_running_loop().call_later(rest_s, self.release, weight)
 
     def on_limits_changed(self) -> None:
         """Start the waiting calls that now fit."""

@@ -25,6 +25,7 @@ from tests.cluster.stress.isolation import SLOWDOWN_MAX, WARM_UP_S, Progress, me
 from tests.gateways.etcd.test_gateway import free_port, standalone
 
 PUT = framed(PutRequest(key=b"greedy", value=bytes(100)))
+LARGE_PUT = framed(PutRequest(key=b"large", value=bytes(2**20)))
 GET = framed(RangeRequest(key=b"greedy"))
 UNDECODABLE = length_prefix(2_000_001) + b"\x18\x01" * 1_000_000 + b"\xff"
 
@@ -86,6 +87,7 @@ def invalid_json(port: int, done: Progress) -> None:
 
 ATTACKS: dict[str, Callable[[int, Progress], None]] = {
     "puts": partial(pipeline, b"Put", PUT, 4_096),
+    "large-puts": partial(pipeline, b"Put", LARGE_PUT, 8),
     "ranges": partial(pipeline, b"Range", GET, 4_096),
     "malformed": partial(pipeline, b"Put", UNDECODABLE, 4),
     "junk-frames": junk_frames,

@@ -160,6 +160,7 @@ ATTACKS: dict[str, Attack] = {
     "scans": partial(pipeline_reads, [SCAN]),
     "sorts": partial(pipeline_reads, [SCAN._replace(limit=10, options=SORT_OPTIONS["version"])]),
     "puts": partial(pipeline_writes, 100),
+    "medium-puts": partial(pipeline_writes, 100_000),
     "large-puts": partial(pipeline_writes, 2**20),
     "slow-frames": slow_requests,
     "never-reads": never_read,

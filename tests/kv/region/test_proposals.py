@@ -2,11 +2,15 @@
 
 from collections import Counter
 
+import pytest
+
 from kvorum.kv.commands import FEATURE_LEVEL
 from kvorum.kv.region.host import WriteBudget
 from kvorum.kv.region.proposals import (
     BATCH_COST_MAX,
     BATCH_MS_MAX,
+    HUGE_BYTES_MIN,
+    REST_FACTOR,
     SHARED_COST_MAX,
     Pending,
     Proposals,
@@ -201,6 +205,25 @@ def test_while_clients_compete_small_requests_get_every_other_batch_to_themselve
         batches.append(set(served(proposals, number, is_shared=True)))
 
     assert batches == [{b"modest"}, {b"modest", b"greedy"}] * 2
+
+
+@pytest.mark.parametrize(
+    ("writers", "is_shared", "rests"), [(1, True, True), (1, False, False), (2, True, False)]
+)
+def test_the_only_writer_of_huge_requests_rests_while_clients_compete(writers, is_shared, rests):
+    proposals = Proposals(WriteBudget(10**9), 10**6)
+    for number in range(2 * writers):
+        client = b"greedy%d" % (number % writers)
+        proposals.add(Pending(client, 1, number, HUGE_BYTES_MIN, BATCH_COST_MAX), WRITE)
+    served(proposals, 100, is_shared=is_shared)
+    assert proposals.is_batch_due(110)
+    proposals.add(Pending(b"modest", 2, 1, 1, 1_000), WRITE)
+
+    assert (proposals.queued == 1) is rests
+    assert proposals.is_batch_due(110 + 10 * REST_FACTOR)
+    assert proposals.queued == 2 * writers
+    assert len(proposals.drop_queued()) == 2 * writers
+    assert proposals.is_idle
 
 
 def test_a_batch_is_split_into_entries_by_size():
