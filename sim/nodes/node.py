@@ -435,7 +435,8 @@ class _ServerChecks:
         limit = max(self._env.plan.pending_bytes_max, largest) + (len(server.regions) - 1) * largest
         assert server.backlog.write_bytes <= limit, "bounds: pending writes"
         for region in server.regions.values():
-            assert region.reads.waiting <= self._env.plan.reads_max, "bounds: waiting reads"
+            # Lease renewals may use as many places again.
+            assert region.reads.waiting <= 2 * self._env.plan.reads_max, "bounds: waiting reads"
             assert region.parked <= PARKED_MAX, "bounds: requests waiting for a leader"
 
 

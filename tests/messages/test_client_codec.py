@@ -70,7 +70,6 @@ REQUESTS: list[ClientRequest] = [
 REPLIES: list[ClientReply] = [
     Welcome(1, 1, "kvorum", 2, "127.0.0.1:7101", 500, 1_000, 1_800_000),
     SessionOpened(2, 9),
-    Busy(5, 7),
     WriteResponse(
         3,
         5,
@@ -95,6 +94,7 @@ REPLIES: list[ClientReply] = [
     LoginResponse(8, "ann", ""),
     Samples(9, ((1_000, 3, 1),)),
     ClientList(9, ((17, 1_000, 5),), (WatchedRange(b"", b"a", b"b", 2),)),
+    Busy(5, 7),
 ]
 GOLDEN = [
     (REQUESTS[1], "950202 cf7fffffffffffffff ce001b7740 00"),
@@ -111,6 +111,7 @@ GOLDEN = [
     (REPLIES[5], "9546030401a0"),
     (REPLIES[6], "93470792 92a66672616d657305 92a76261746368657300"),
     (REPLIES[8], "974a0809 9192a4726f6c6503 92920201920328 90 919807020003010004 05"),
+    (REPLIES[-1], "934d0507"),
 ]
 
 

@@ -121,6 +121,7 @@ def test_every_event_ends_with_check(event):
         "propose": ([b"x"],),
         "propose_membership": ([],),
         "read": (7,),
+        "set_log_trailing_bytes": (0,),
         "snapshot_failed": (2,),
         "snapshot_refused": (2, 9),
         "snapshot_sent": (InstallSnapshot(0, 1, 2, 3, 9, 3, Membership(), 0, b"", done=True),),

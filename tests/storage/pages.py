@@ -24,11 +24,15 @@ def pages_with(file: Path, text: bytes, kind: int = LEAF) -> list[tuple[int, byt
 def hide_rows(file: Path, text: bytes, keep: int | None = None) -> None:
     """Hide the last rows of each LMDB leaf page that contains `text`, by editing its header.
 
-    Unless the number of rows to `keep` is given, this clears a single bit.
+    Unless the number of rows to `keep` is given, this clears a single bit. If that would leave no
+    rows, it hides the last one.
     """
     with file.open("r+b") as stream:
         for start, page in pages_with(file, text):
             flags, lower, upper = _HEADER.unpack_from(page)
-            lower = lower & (lower - 1) if keep is None else _HEADER.size + 2 * keep
+            cleared = lower & (lower - 1)
+            if cleared <= _HEADER.size:
+                cleared = lower - 2
+            lower = cleared if keep is None else _HEADER.size + 2 * keep
             assert lower > _HEADER.size, "LMDB would crash on a leaf without rows"
             os.pwrite(stream.fileno(), _HEADER.pack(flags, lower, upper)[10:], start + 10)

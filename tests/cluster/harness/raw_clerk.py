@@ -13,6 +13,7 @@ from kvorum.actors.net.keys import CurveKeys
 from kvorum.messages.client import (
     STALE,
     VERSION,
+    Busy,
     ClientReply,
     ClientRequest,
     Hello,
@@ -79,9 +80,11 @@ class RawClerk:
         self._socket.send_multipart(frames)
 
     def receive(self, timeout_s: float | None = None) -> ClientReply | None:
-        """Return the next reply."""
-        frame = self.receive_bytes(timeout_s)
-        return None if frame is None else decode_reply(frame)
+        """Return the next reply that is not a progress report."""
+        while (frame := self.receive_bytes(timeout_s)) is not None:
+            if type(reply := decode_reply(frame)) is not Busy:
+                return reply
+        return None
 
     def receive_bytes(self, timeout_s: float | None = None) -> bytes | None:
         """Return the next reply without decoding it."""
