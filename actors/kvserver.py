@@ -36,7 +36,8 @@ The budget counts a response's `approximate_size`, which is at most 16 times its
 """
 
 TIMED_FRAME_BYTES_MIN = 2_048
-"""Smaller frames cannot be slow to decode. Writes are exempt, because they are queued fairly."""
+"""Decoding is timed only for frames of at least this size. Valid writes do not count toward the
+limit on that time, because they are queued fairly."""
 
 LARGE_RESPONSE_POLL_MS = 10
 """How often to check whether ZeroMQ has sent large responses, so that their budget is released."""

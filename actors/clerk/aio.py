@@ -155,17 +155,17 @@ class AsyncRunner:
     def submit(self, request: Request[T] | NodeRequest[T]) -> Future[T]:
         future: Future[T] = self.loop.create_future()
         if request.timeout is None:
-            timeout = patience_s = self._timeout
+            timeout = idle_timeout_s = self._timeout
         else:
-            timeout, patience_s = to_seconds(request.timeout, "timeout"), 0
+            timeout, idle_timeout_s = to_seconds(request.timeout, "timeout"), 0
         deadline = time.monotonic() + timeout
         if isinstance(request, NodeRequest):
             self.router.request((future, request), request, deadline)
         elif request.consistency is None:
             operation = encode(request.command)
-            self.router.write((future, request), operation, deadline, SYSTEM_REGION, patience_s)
+            self.router.write((future, request), operation, deadline, SYSTEM_REGION, idle_timeout_s)
         else:
-            read = ReadCall((future, request), encode(request.command), deadline, patience_s)
+            read = ReadCall((future, request), encode(request.command), deadline, idle_timeout_s)
             self.router.read(request.consistency, read)
             if request.consistency == WAIT:
                 future.add_done_callback(partial(self._cancel_if_cancelled, read))

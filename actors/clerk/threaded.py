@@ -254,17 +254,17 @@ class Runner:
         if self._is_closing:
             raise self._connections.error(self._make_error, Failed(ErrorCode.CLOSED), request)
         if request.timeout is None:
-            timeout = patience_s = self._timeout
+            timeout = idle_timeout_s = self._timeout
         else:
-            timeout, patience_s = to_seconds(request.timeout, "timeout"), 0
+            timeout, idle_timeout_s = to_seconds(request.timeout, "timeout"), 0
         deadline = time.monotonic() + timeout
         if isinstance(request, NodeRequest):
             self._enqueue(call, self.router.request, (call, request, deadline))
         elif request.consistency is None:
-            arguments = call, encode(request.command), deadline, SYSTEM_REGION, patience_s
+            arguments = call, encode(request.command), deadline, SYSTEM_REGION, idle_timeout_s
             self._enqueue(call, self.router.write, arguments)
         else:
-            read = ReadCall(call, encode(request.command), deadline, patience_s)
+            read = ReadCall(call, encode(request.command), deadline, idle_timeout_s)
             self._enqueue(call, self.router.read, (request.consistency, read))
             return read
         return None

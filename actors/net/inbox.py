@@ -31,8 +31,9 @@ MALFORMED_BYTES_MAX = 1_048_576
 """A connection is cut off after this many malformed bytes. Each frame counts as 1 KiB extra."""
 
 SLOW_FRAME_S, SLOW_MS_MAX, SLOW_SHARE = 0.001, 250, 0.02
-"""A connection is cut off once frames that each took SLOW_FRAME_S or longer to decode have used
-SLOW_MS_MAX more than SLOW_SHARE of the node's time."""
+"""A leaky bucket for each connection. A frame that takes at least SLOW_FRAME_S to decode adds that
+time, and the bucket drains at SLOW_SHARE seconds per second. At SLOW_MS_MAX, the connection is cut
+off."""
 
 BACKLOG_REQUESTS_MAX = 4
 """A connection is cut off if its unhandled bytes exceed this many requests of the largest size."""

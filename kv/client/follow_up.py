@@ -45,7 +45,7 @@ class FollowedCall(NamedTuple):
     operation: Operation
     consistency: int  # for the follow-up reads
     deadline: float
-    patience_s: float  # if set, each follow-up read gets this much time
+    idle_timeout_s: float  # if set, each follow-up read gets this much time
     region: int
     read: ReadCall | None = None  # the caller's handle, if the call is a read
     reads: FollowUpReads | None = None  # set once the first result has arrived

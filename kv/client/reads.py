@@ -44,7 +44,7 @@ class ReadCall:
     token: Token | None
     operation: Operation
     deadline: float
-    patience_s: float = 0  # if set, the deadline moves this far ahead whenever there is progress
+    idle_timeout_s: float = 0  # if set, each progress report restarts this timeout
     request_id: int = 0  # for a waiting read: the latest request that carried it
 
 
@@ -221,8 +221,8 @@ class ReadQueue:
         groups = [sent.calls for each, sent in self._sent.items() if request_id in (0, each)]
         for calls in groups if request_id else (*groups, *self._unsent.values()):
             for call in calls:
-                if call.patience_s:
-                    call.deadline = now + call.patience_s
+                if call.idle_timeout_s:
+                    call.deadline = now + call.idle_timeout_s
 
     def expire(self, now: float, code: ErrorCode) -> list[Completion]:
         """Fail the reads whose deadline has passed."""

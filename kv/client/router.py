@@ -114,19 +114,19 @@ class Router:
         operation: Operation,
         deadline: float,
         region: int = SYSTEM_REGION,
-        patience_s: float = 0,
+        idle_timeout_s: float = 0,
     ) -> None:
         """Submit a write. A region applies writes in the order of submission.
 
-        Whenever the server reports progress, the deadline moves to at least `patience_s` later.
+        If `idle_timeout_s` is set, each progress report from the server restarts that timeout.
         """
         session = self._sessions.get(region) or self.session(region)
         if failure := _validate(self._write_validator, operation):
             self._completed.append((token, failure))
             return
         if operation[0] in PARTIAL_OPCODES:
-            token = FollowedCall(token, operation, LINEARIZABLE, deadline, patience_s, region)
-        session.write(token, operation, deadline, patience_s)
+            token = FollowedCall(token, operation, LINEARIZABLE, deadline, idle_timeout_s, region)
+        session.write(token, operation, deadline, idle_timeout_s)
 
     def read(self, consistency: int, call: ReadCall, region: int = SYSTEM_REGION) -> None:
         """Submit a read. It may overtake writes that were submitted earlier."""
@@ -142,7 +142,7 @@ class Router:
                 call.operation,
                 consistency,
                 call.deadline,
-                call.patience_s,
+                call.idle_timeout_s,
                 region,
                 call,
             )
@@ -233,10 +233,10 @@ class Router:
         except StopIteration as stop:
             return Ok(stop.value, call.revision)
         # Reusing the caller's handle lets `cancel` stop the follow-up reads too.
-        read = call.read or ReadCall(None, operation, call.deadline, call.patience_s)
+        read = call.read or ReadCall(None, operation, call.deadline, call.idle_timeout_s)
         read.token, read.operation = call, operation
-        if read.patience_s:
-            read.deadline = self._now + read.patience_s
+        if read.idle_timeout_s:
+            read.deadline = self._now + read.idle_timeout_s
         self._has_unsent_follow_ups = True
         self.session(call.region).read(call.consistency, read)
         return None

@@ -602,8 +602,10 @@ class Session:
         """All known servers."""
         return tuple(self._selector.endpoints)
 
-    def write(self, token: Token, operation: Operation, deadline: float, patience_s: float) -> None:
-        if not self._writes.submit(token, operation, deadline, patience_s):
+    def write(
+        self, token: Token, operation: Operation, deadline: float, idle_timeout_s: float
+    ) -> None:
+        if not self._writes.submit(token, operation, deadline, idle_timeout_s):
             self._completed.append((token, Failed(ErrorCode.QUEUE_FULL)))
 
     def read(self, consistency: int, call: ReadCall) -> None:

@@ -50,7 +50,7 @@ class QueuedWrite:
     token: Token | None
     operation: Operation
     deadline: float
-    patience_s: float  # if set, the deadline moves this far ahead whenever there is progress
+    idle_timeout_s: float  # if set, each progress report restarts this timeout
     size: int
     cost: Cost
     unresolved_sends: int = 0  # transmissions that may have been executed, or may still be
@@ -117,7 +117,7 @@ class WriteQueue:
         return WriteRequest(self.session, self._first - 1, self._first, (), self._region)
 
     def submit(
-        self, token: Token, operation: Operation, deadline: float, patience_s: float = 0
+        self, token: Token, operation: Operation, deadline: float, idle_timeout_s: float = 0
     ) -> bool:
         """Queue a write that times out at `deadline`. Return False if the queue is full."""
         size = approximate_size(operation)
@@ -125,7 +125,7 @@ class WriteQueue:
         if len(self._calls) >= bounds.calls_max or self._bytes + size > bounds.bytes_max:
             return False
         cost = _FIXED_COSTS.get(operation[0]) or cost_of(operation)
-        self._calls.append(QueuedWrite(token, operation, deadline, patience_s, size, cost))
+        self._calls.append(QueuedWrite(token, operation, deadline, idle_timeout_s, size, cost))
         self._bytes += size
         self.pending += 1
         if deadline < self.due:
@@ -262,8 +262,8 @@ class WriteQueue:
     def extend(self, now: float) -> None:
         """Restart the timeouts of the writes that allow it."""
         for call in self._calls:
-            if call.patience_s:
-                call.deadline = now + call.patience_s
+            if call.idle_timeout_s:
+                call.deadline = now + call.idle_timeout_s
 
     def expire(self, now: float, code: ErrorCode) -> list[Completion]:
         """Abandon the writes whose deadline has passed."""

@@ -16,10 +16,8 @@ OPERATION_STEPS = 3
 """The cost of applying a plain put, in steps. One step is the cost of visiting one key."""
 
 GRACE_DELAYS = 3
-"""How many long commands can come between granting a lease and its first renewal in a transaction.
-
-They can delay the grant's response, the proposal of the renewal, and the entry that has it.
-"""
+"""Up to three long commands can delay a new lease's first renewal, if that is in a transaction:
+one each before the grant's response, the renewal's proposal and its application."""
 
 GRACE_MS_MIN = 1_000
 """After a leader has delayed writes, it postpones lease expiry for at least this long."""

@@ -3,11 +3,11 @@
 SHARED_MS = 1_000
 """Clients count as competing for this long after requests from two different clients."""
 
-REST_FACTOR, REST_MS_MAX = 2, 50
-"""A rest lasts REST_FACTOR times as long as the work that caused it, up to REST_MS_MAX."""
+COOLDOWN_FACTOR, COOLDOWN_MS_MAX = 2, 50
+"""A cooldown lasts COOLDOWN_FACTOR times as long as the work before it, up to COOLDOWN_MS_MAX."""
 
 
-class Rest:
+class Cooldown:
     """A short pause in serving a busy client's queued requests.
 
     Attributes:
@@ -25,7 +25,7 @@ class Rest:
     def update(self, now_ms: int, worked_ms: int) -> None:
         """Begin an iteration. The pause, if one was requested, is proportional to `worked_ms`."""
         if self._is_requested:
-            self._until_ms = now_ms + min(REST_MS_MAX, REST_FACTOR * worked_ms)
+            self._until_ms = now_ms + min(COOLDOWN_MS_MAX, COOLDOWN_FACTOR * worked_ms)
         self._is_requested, self.is_active = False, now_ms < self._until_ms
 
 
@@ -44,7 +44,7 @@ class Contention:
 
     def __init__(self) -> None:
         self.is_shared = False
-        self.reads, self.watches = Rest(), Rest()
+        self.reads, self.watches = Cooldown(), Cooldown()
         self._last_account = b""
         self._now_ms = self._shared_until_ms = 0
 

@@ -40,9 +40,9 @@ A write waits for the batch in flight, so one client's large batches would delay
 SMALL_COST_MAX = 8_192
 """While clients compete, requests up to this cost may go ahead in a batch of their own."""
 
-HUGE_BYTES_MIN, REST_FACTOR, REST_MS_MAX = 393_216, 4, 250
-"""While clients compete, the only one that writes requests of this size rests after each of them,
-for REST_FACTOR times as long as it took. Such a request cannot be split, and delays all others."""
+HUGE_BYTES_MIN, COOLDOWN_FACTOR, COOLDOWN_MS_MAX = 393_216, 4, 250
+"""If only one of the competing clients sends requests of at least HUGE_BYTES_MIN, its next write
+is delayed by COOLDOWN_FACTOR times the last one's duration. Such a request cannot be split."""
 
 OPERATION_COST = 512
 """The fixed cost of an operation, in bytes of value. About 1,600 small writes fill a batch."""
@@ -98,7 +98,7 @@ _Appended = tuple[int, int, tuple[Pending, ...]]
 
 
 @dataclass(slots=True)
-class _Rest:
+class _Cooldown:
     """The pause of the account that has sent the latest huge request."""
 
     account: bytes = b""
@@ -132,7 +132,7 @@ class Proposals:
         self._answered: set[bytes] = set()  # the clients of batches committed since the last one
         self._proposed_at_ms = 0
         self._small_went_ahead = False
-        self._rest = _Rest()
+        self._cooldown = _Cooldown()
 
     @property
     def queued(self) -> int:
@@ -148,7 +148,7 @@ class Proposals:
     def is_idle(self) -> bool:
         """Whether nothing is queued or in flight."""
         return not (
-            self._new or self._overflow or self._proposed or self._appended or self._rest.held
+            self._new or self._overflow or self._proposed or self._appended or self._cooldown.held
         )
 
     def has_capacity(self, client: bytes, size: int, account: bytes = b"") -> bool:
@@ -166,8 +166,10 @@ class Proposals:
         self._count_by_client[pending.client] = self._count_by_client.get(pending.client, 0) + 1
         if pending.account:
             self._count_by_account[pending.account] += 1
-        if self._rest.until_ms and self._rest.account == (pending.account or pending.client):
-            self._rest.held.append((pending, request))
+        if self._cooldown.until_ms and self._cooldown.account == (
+            pending.account or pending.client
+        ):
+            self._cooldown.held.append((pending, request))
         else:
             self._cost += pending.cost
             self._new.append((pending, request))
@@ -183,8 +185,8 @@ class Proposals:
         briefly for clients that are expected to write again (see `BatchDelay`).
         """
         self.is_delayed = False
-        if self._rest.account:
-            self._update_rest(now_ms)
+        if self._cooldown.account:
+            self._update_cooldown(now_ms)
         if self._proposed or self._appended:
             return now_ms - self._proposed_at_ms >= BATCH_MS_MAX
         if self._answered:
@@ -207,8 +209,8 @@ class Proposals:
         batch: Batch = []
         size = 0
         for pending, request in requests:
-            if is_shared and pending.size >= HUGE_BYTES_MIN and not self._rest.account:
-                self._rest = _Rest(pending.account or pending.client, started_ms=now_ms)
+            if is_shared and pending.size >= HUGE_BYTES_MIN and not self._cooldown.account:
+                self._cooldown = _Cooldown(pending.account or pending.client, started_ms=now_ms)
             if batch and (size + pending.size > PAYLOAD_BYTES_MAX or len(batch) == REQUESTS_MAX):
                 yield batch
                 batch, size = [], 0
@@ -248,7 +250,7 @@ class Proposals:
 
     def drop_queued(self) -> tuple[Pending, ...]:
         """Remove and return the requests that were never proposed."""
-        self._end_rest()
+        self._end_cooldown()
         queued = self._overflow.take(self._overflow.cost) + self._new
         self._new = []
         self._delay = BatchDelay()
@@ -264,25 +266,27 @@ class Proposals:
         self._appended.clear()
         return self._release(tuple(pending for group in groups for pending in group))
 
-    def _update_rest(self, now_ms: int) -> None:
-        rest = self._rest
-        if rest.until_ms:
-            if now_ms >= rest.until_ms:
-                self._end_rest()
+    def _update_cooldown(self, now_ms: int) -> None:
+        cooldown = self._cooldown
+        if cooldown.until_ms:
+            if now_ms >= cooldown.until_ms:
+                self._end_cooldown()
         elif not (self._proposed or self._appended):
             queued, self._new = self._overflow.take(self._overflow.cost) + self._new, []
             for each in queued:
-                is_held = (each[0].account or each[0].client) == rest.account
-                (rest.held if is_held else self._new).append(each)
-            self._cost -= sum(pending.cost for pending, _ in rest.held)
-            rest.until_ms = now_ms + min(REST_MS_MAX, REST_FACTOR * (now_ms - rest.started_ms))
+                is_held = (each[0].account or each[0].client) == cooldown.account
+                (cooldown.held if is_held else self._new).append(each)
+            self._cost -= sum(pending.cost for pending, _ in cooldown.held)
+            cooldown.until_ms = now_ms + min(
+                COOLDOWN_MS_MAX, COOLDOWN_FACTOR * (now_ms - cooldown.started_ms)
+            )
             if any(pending.size >= HUGE_BYTES_MIN for pending, _ in self._new):
-                self._end_rest()
+                self._end_cooldown()
 
-    def _end_rest(self) -> None:
-        self._cost += sum(pending.cost for pending, _ in self._rest.held)
-        self._new += self._rest.held
-        self._rest = _Rest()
+    def _end_cooldown(self) -> None:
+        self._cost += sum(pending.cost for pending, _ in self._cooldown.held)
+        self._new += self._cooldown.held
+        self._cooldown = _Cooldown()
 
     def _dequeue(self, *, is_shared: bool) -> Batch:
         new, self._new = self._new, []

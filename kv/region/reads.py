@@ -105,7 +105,7 @@ class Reads:
         self._startup_index = startup_index
         self._leader_seen_ms = 0
         self._now_ms = 0
-        self._resting_watcher: bytes | None = None  # the account whose polls used up a turn
+        self._throttled_watcher: bytes | None = None  # the account whose polls used up a turn
         self._slice_steps = host.limits.slice_steps
         self._views: dict[bytes | None, ReadView] = {}  # by user, shared by the reads of one turn
 
@@ -146,7 +146,7 @@ class Reads:
         if message.read_index is not None:
             region = self._region
             is_behind = region.machine.applied_index < message.read_index
-            may_overtake = self._may_overtake if is_behind and region.is_current_leader else None
+            may_overtake = self._may_overtake if is_behind and region.is_caught_up_leader else None
             self._queue.on_read_index(message.context, message.read_index, may_overtake)
             return
         for client, request in self._queue.on_refused(message.context):
@@ -167,9 +167,11 @@ class Reads:
             for context, lease in self._queue.start_batches(now_ms):
                 self._host.outbox.to_raft.append(ReadIndexRequest(self._region.id, context, lease))
             applied_index = self._region.machine.applied_index
-            rest, steps = contention.reads, self._slice_steps
-            if self._queue.serve(applied_index, self._serve, steps, is_resting=rest.is_active):
-                rest.request()
+            cooldown, steps = contention.reads, self._slice_steps
+            if self._queue.serve(
+                applied_index, self._serve, steps, is_cooling_down=cooldown.is_active
+            ):
+                cooldown.request()
             self._views.clear()
         if self._region.is_leader or self._region.leader_endpoint:
             self._leader_seen_ms = now_ms
@@ -285,15 +287,15 @@ class Reads:
         machine = self._region.machine
         results: dict[tuple[Guard | None, Changes], tuple[Any, int]] = {}  # with their sizes
         steps = 0
-        rest = self.contention.watches
-        resting = self._resting_watcher if rest.is_active else None
+        cooldown = self.contention.watches
+        throttled = self._throttled_watcher if cooldown.is_active else None
         for _ in range(WATCHES_PER_TURN):
             if steps > self._slice_steps:
-                if resting is None and (account := self.watches.only_due_account):
-                    self._resting_watcher = account
-                    rest.request()
+                if throttled is None and (account := self.watches.only_due_account):
+                    self._throttled_watcher = account
+                    cooldown.request()
                 return
-            if (watch := self.watches.pop_due(skipped=resting)) is None:
+            if (watch := self.watches.pop_due(skipped=throttled)) is None:
                 return
             user = self._host.user_of(watch.client)
             cache_key = machine.auth.guard(user), watch.command
@@ -439,13 +441,13 @@ class ReadQueue:
         execute: Callable[[bytes, ReadRequest], int],
         steps_max: int,
         *,
-        is_resting: bool = False,
+        is_cooling_down: bool = False,
     ) -> bool:
         """Run the reads whose read index has been applied, by passing them to `execute`.
 
         `execute` returns the cost of a read, roughly in keys visited. If the reads cost more than
         `steps_max`, each user gets an equal share, and the remaining reads are postponed. With
-        `is_resting`, users who already have postponed reads are not served. Without authentication,
+        `is_cooling_down`, users who already have postponed reads are not served. Without authentication,
         each connection counts as a user.
 
         Returns:
@@ -457,7 +459,7 @@ class ReadQueue:
         for queue in (self._indexed, self._stale):
             while queue and queue[0][0] <= applied_index:
                 ready += queue.popleft()[1]
-        if is_resting:
+        if is_cooling_down:
             busy = self._postponed_counts
             behind = deque(read for read in ready if self._account_of(read.client) in busy)
             ready = deque(read for read in ready if self._account_of(read.client) not in busy)
@@ -469,7 +471,7 @@ class ReadQueue:
             self._postpone(ready)
         steps = work = 0
         while steps < steps_max:
-            if not ready and (is_resting or not self._postponed_counts):
+            if not ready and (is_cooling_down or not self._postponed_counts):
                 break
             client, request = ready.popleft() if ready else self._next_postponed()
             self.waiting -= 1

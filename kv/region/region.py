@@ -191,7 +191,7 @@ class _Times:
 @dataclass(slots=True)
 class _FlushStatus:
     is_wanted: bool = False  # at the end of the entry that is being applied
-    is_requested: bool = False  # unlike `state.is_flushing`, it outlasts an install
+    is_requested: bool = False  # unlike `state.is_flushing`, a snapshot does not reset it
     had_alarm: bool = False
     quota_index: int = 0  # if set, the quota cannot be checked until this index is flushed
 
@@ -226,7 +226,7 @@ class Region:
         return self.role.role == "leader"
 
     @property
-    def is_current_leader(self) -> bool:
+    def is_caught_up_leader(self) -> bool:
         """Whether this node leads the region, and has applied all entries of earlier terms."""
         return self.is_leader and self.machine.applied.last_included_term == self.role.term
 

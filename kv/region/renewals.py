@@ -64,7 +64,7 @@ class Renewals:
             region.redirect(client, 0, request.request_id)
         elif count > REQUEST_LEASES_MAX:
             region.refuse(client, 0, request.request_id, ErrorCode.TOO_LARGE)
-        elif len(self._promised) + count > PROMISED_MAX or not region.is_current_leader:
+        elif len(self._promised) + count > PROMISED_MAX or not region.is_caught_up_leader:
             region.refuse(client, 0, request.request_id, ErrorCode.OVERLOADED)
         else:
             self._last_needed = region.proposals.last_proposed + 1
@@ -128,7 +128,7 @@ class Renewals:
         return ErrorCode.OK, *ttls_ms
 
     def _latest_expired_deadline(self) -> int:
-        """Return the time up to which the unapplied entries expire leases."""
+        """Return the latest lease deadline that the unapplied entries may expire."""
         clock_ms, expired_ms = self._applied_clock_ms, 0
         for elapsed_ms, grace_ms in self._unapplied.values():
             clock_ms += elapsed_ms

@@ -237,7 +237,7 @@ class Admission:
         entry of its own term.
         """
         system, guard = self._regions[SYSTEM_REGION], self._auth.guard(user)
-        if guard is None or not system.is_current_leader:
+        if guard is None or not system.is_caught_up_leader:
             return None
         for index, operation in enumerate(operations):
             command = decode(operation)

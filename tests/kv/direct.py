@@ -66,16 +66,18 @@ class DirectCluster:
         self.requests: list[ClientRequest] = []
         self.turn_ms = 1
 
-    def submit(self, request: Request[Any], client: str = "main", patience_s: float = 0) -> Call:
-        """Submit a request. It times out only after `patience_s` without progress, if given."""
+    def submit(
+        self, request: Request[Any], client: str = "main", idle_timeout_s: float = 0
+    ) -> Call:
+        """Submit a request. It times out only after `idle_timeout_s` without progress, if given."""
         if client not in self.routers:
             self.routers[client] = Router([SERVER], Random(client), self.node.now_ms / 1000)
         call, operation = Call(request), encode_command(request.command)
-        deadline = self.node.now_ms / 1000 + patience_s if patience_s else NEVER
+        deadline = self.node.now_ms / 1000 + idle_timeout_s if idle_timeout_s else NEVER
         if request.consistency is None:
-            self.routers[client].write(call, operation, deadline, patience_s=patience_s)
+            self.routers[client].write(call, operation, deadline, idle_timeout_s=idle_timeout_s)
         else:
-            call.read = ReadCall(call, operation, deadline, patience_s)
+            call.read = ReadCall(call, operation, deadline, idle_timeout_s)
             self.routers[client].read(request.consistency, call.read)
         return call
 

@@ -22,20 +22,23 @@ RUNNING_MIN = 32
 BYTES_PER_CALL = 16_384
 """A request counts as one more call for each multiple of this size."""
 
-HUGE_WEIGHT_MIN, HUGE_REST_FACTOR = 24, 4
-"""A request that counts as this many calls keeps its slots this many times longer than it ran."""
+HUGE_WEIGHT_MIN, COOLDOWN_FACTOR = 24, 4
+"""On a limited connection, a request that counts as at least HUGE_WEIGHT_MIN calls holds its slots
+for an extra COOLDOWN_FACTOR times its duration."""
 
 READING_S_MIN = 0.1
 """A connection may always spend this long on processing its input, in `WINDOWS` windows."""
 
-QUANTUM_S, REST_FACTOR = 0.0005, 3
-"""Once a paced connection has processed input for a quantum, it rests this many times as long."""
+QUANTUM_S, PAUSE_FACTOR = 0.0005, 3
+"""After QUANTUM_S of processing its input, a throttled connection pauses PAUSE_FACTOR times as
+long."""
 
 PENALTY_S = 0.25
 """How long a connection is paused after a malformed message. No rest is longer, either."""
 
-MALFORMED_MAX, FORGIVEN_S = 8, 10.0
-"""A connection is closed after this many malformed messages, each this soon after the last."""
+MALFORMED_MAX, MALFORMED_RESET_S = 8, 10.0
+"""A connection is closed after MALFORMED_MAX malformed messages. The count resets after
+MALFORMED_RESET_S without one."""
 
 
 class Usage:
@@ -100,7 +103,7 @@ class Share:
         self._scheduler = scheduler
         self._open = self._running = 0  # total weights; open calls are running or waiting
         self._waiting = OrderedDict[asyncio.Future[None], int]()
-        self._unrested_s = 0.0
+        self._busy_s = 0.0
         self._malformed, self._malformed_at = 0, -math.inf
 
     @property
@@ -149,8 +152,8 @@ class Share:
         if self._has_capacity() or weight < HUGE_WEIGHT_MIN:
             self.release(weight)
         else:
-            rest_s = min(PENALTY_S, HUGE_REST_FACTOR * duration_s)
-            asyncio.get_running_loop().call_later(rest_s, self.release, weight)
+            pause_s = min(PENALTY_S, COOLDOWN_FACTOR * duration_s)
+            asyncio.get_running_loop().call_later(pause_s, self.release, weight)
 
     def on_limits_changed(self) -> None:
         """Start the waiting calls that now fit."""
@@ -163,16 +166,16 @@ class Share:
         self._scheduler.usage(self).reading_s += reading_s
         if not self.is_paced:
             return 0.0
-        self._unrested_s += reading_s
-        if self._unrested_s < QUANTUM_S:
+        self._busy_s += reading_s
+        if self._busy_s < QUANTUM_S:
             return 0.0
-        rest_s, self._unrested_s = REST_FACTOR * self._unrested_s, 0.0
-        return min(rest_s, PENALTY_S)
+        pause_s, self._busy_s = PAUSE_FACTOR * self._busy_s, 0.0
+        return min(pause_s, PENALTY_S)
 
     def record_malformed(self) -> bool:
         """Record a malformed message, and return whether the connection must be closed."""
         now = monotonic()
-        self._malformed = 1 if now - self._malformed_at > FORGIVEN_S else self._malformed + 1
+        self._malformed = 1 if now - self._malformed_at > MALFORMED_RESET_S else self._malformed + 1
         self._malformed_at = now
         return self._malformed >= MALFORMED_MAX
 

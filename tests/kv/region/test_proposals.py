@@ -9,8 +9,8 @@ from kvorum.kv.region.host import WriteBudget
 from kvorum.kv.region.proposals import (
     BATCH_COST_MAX,
     BATCH_MS_MAX,
+    COOLDOWN_FACTOR,
     HUGE_BYTES_MIN,
-    REST_FACTOR,
     SHARED_COST_MAX,
     Pending,
     Proposals,
@@ -220,7 +220,7 @@ def test_the_only_writer_of_huge_requests_rests_while_clients_compete(writers, i
     proposals.add(Pending(b"modest", 2, 1, 1, 1_000), WRITE)
 
     assert (proposals.queued == 1) is rests
-    assert proposals.is_batch_due(110 + 10 * REST_FACTOR)
+    assert proposals.is_batch_due(110 + 10 * COOLDOWN_FACTOR)
     assert proposals.queued == 2 * writers
     assert len(proposals.drop_queued()) == 2 * writers
     assert proposals.is_idle

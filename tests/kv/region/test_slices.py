@@ -273,7 +273,7 @@ def test_a_long_request_outlasts_the_clients_default_timeout(request_):
     cluster.fill(200)
     cluster.turn_ms, started_ms = 50, cluster.node.now_ms
 
-    cluster.wait(cluster.submit(request_, patience_s=0.7))
+    cluster.wait(cluster.submit(request_, idle_timeout_s=0.7))
 
     assert cluster.node.now_ms - started_ms > 1_400
 

@@ -18,7 +18,7 @@ from kvorum.kv.client.op import (
 )
 from kvorum.kv.commands import encode
 from kvorum.kv.region import reads, watches
-from kvorum.kv.region.contention import REST_FACTOR
+from kvorum.kv.region.contention import COOLDOWN_FACTOR
 from kvorum.kv.region.region import PARKED_MS_MAX
 from kvorum.messages.client import (
     WAIT,
@@ -282,5 +282,5 @@ def test_a_client_with_many_watches_does_not_delay_another_clients_event():
 
     assert first[b"modest"] == 1 and first[b"greedy"] < 10
     assert node.turn() == []  # the backlog rests
-    node.now_ms += 5 * REST_FACTOR
+    node.now_ms += 5 * COOLDOWN_FACTOR
     assert node.turn()

@@ -270,7 +270,7 @@ def test_a_light_read_does_not_share_a_turn_with_a_backlog_of_long_ones():
     node.now_ms += 10  # the duration of that turn
 
     assert [to for to, _ in node.send(b"bob", get(1, b"b", consistency=STALE))] == [b"bob"]
-    node.now_ms += 10 * contention.REST_FACTOR - 1
+    node.now_ms += 10 * contention.COOLDOWN_FACTOR - 1
     assert node.turn() == []
     node.now_ms += 1
     assert [to for to, _ in node.turn()] == [b"ann"]
