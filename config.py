@@ -35,8 +35,10 @@ LAG_MAX = 1_000
 """A learner has caught up, and can be promoted, once it is at most this many entries behind."""
 
 LARGE_VALUE_BYTES, ELECTION_MS_PER_MIB = 5 * MIB, 40
-"""A node copies and encrypts a value in one step. If values may be larger than this, the election
-timeouts are raised in proportion to their size."""
+"""If values may exceed LARGE_VALUE_BYTES, election timeouts grow with the value size limit.
+
+The rate is ELECTION_MS_PER_MIB. A node is unresponsive while it copies and encrypts a value.
+"""
 
 LAUNCHER_RECORD = "launcher.json"
 """The file in the data directory in which `kvorum up` records how it started the cluster."""

@@ -74,7 +74,7 @@ class BootstrapActor(Actor):
         self._listen_ticks = 0 if others else ticks
 
     def sockets(self) -> dict[Socket, Handler]:
-        """Poll the peer port and the client port."""
+        """Return the sockets of the peer port and the client port, with their message handlers."""
         return {
             self._transport.listener.router: self._on_peer,
             self._port.listener.router: self._port.on_client,

@@ -36,11 +36,14 @@ The budget counts a response's `approximate_size`, which is at most 16 times its
 """
 
 TIMED_FRAME_BYTES_MIN = 2_048
-"""Decoding is timed only for frames of at least this size. Valid writes do not count toward the
-limit on that time, because they are queued fairly."""
+"""The minimum size of a client frame whose processing time is measured.
+
+A client that keeps sending slow frames is disconnected. Valid writes are exempt, because they are
+queued fairly.
+"""
 
 LARGE_RESPONSE_POLL_MS = 10
-"""How often to check whether ZeroMQ has sent large responses, so that their budget is released."""
+"""How often to check whether ZeroMQ has sent large responses, to release their reserved memory."""
 
 
 class KVServerActor(Actor):
@@ -173,7 +176,7 @@ class KVServerActor(Actor):
             self._inbox.on_decoded(client, time.thread_time() - started_s)
 
     def _notice_disconnection(self) -> None:
-        """Switch to the listener's new socket if it has closed all connections."""
+        """Switch to the listener's new socket after all client connections were dropped."""
         if self._router is not self._listener.router:
             self._router, self.has_new_sockets = self._listener.router, True
             self._inbox.forget_connections()

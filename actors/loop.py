@@ -34,7 +34,7 @@ MESSAGE_BYTES = 1_024
 """The overhead added to each message's size, so that `DRAIN_BYTES_MAX` also limits small ones."""
 
 PARTS_MAX = 50_000
-"""The most frames received of one multipart message.
+"""The maximum number of frames to receive from one multipart message.
 
 At this limit, the actor must close the socket.
 """
@@ -42,8 +42,8 @@ At this limit, the actor must close the socket.
 LATE_TICKS_MAX = 10_000
 """The most timer ticks that an actor catches up on after the process was paused or suspended.
 
-This many ticks outlast every Raft lease and timeout. Delivering the ticks of a whole night would
-stall the node for minutes.
+The limit is high enough to expire every Raft lease and timeout. Without it, catching up after a
+suspend of several hours would stall the node for minutes.
 """
 
 _CLOCK = getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC)

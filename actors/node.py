@@ -97,7 +97,10 @@ def run(config: Config, name: str, data: Path, partitioned: Event | None = None)
 
 
 def _serve_or_repair(process: NodeProcess, member: MemberFile) -> int:
-    """Return the exit code, or `FINISHED` if the node has replaced its data and can start again."""
+    """Run the node, or repair its data if that data is damaged or stale.
+
+    Returns the exit code, or `FINISHED` if the node has replaced its data and can start again.
+    """
     try:
         directory = open_environments(member)
         try:

@@ -52,7 +52,10 @@ class StandbyPort:
         self._role = role
 
     def explain(self, reason: str) -> None:
-        """Record why the node is waiting. Call this every tick; a lasting reason is logged once."""
+        """Record why the node is waiting. Call this on every tick.
+
+        A reason that stays the same for `REASON_TICKS` is logged once, and reported in the status.
+        """
         self._reason_ticks = self._reason_ticks + 1 if reason == self._latest_reason else 0
         self._latest_reason = reason
         if self._reason_ticks >= REASON_TICKS and reason != self.reason:

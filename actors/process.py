@@ -25,7 +25,11 @@ from .net.sockets import IO_THREADS, Context, PortUnavailable
 from .net.zap import ZapActor
 
 CLEAN, FAILED, REFUSED = 0, 1, 2
-"""Exit codes: stopped on request; an actor or the disk failed; an operator must intervene."""
+"""The exit codes of a node's process.
+
+`CLEAN` means that it stopped on request, `FAILED` that an actor or the disk failed, and `REFUSED`
+that an operator must intervene.
+"""
 
 FINISHED = -1
 """Returned instead of an exit code when bootstrap or repair is done and the process continues."""
@@ -42,7 +46,7 @@ _FINISHED = "finished"
 
 
 class NodeProcess:
-    """A node's settings and event log, and the means to run one set of actors after another.
+    """Runs the actors of each phase of a node's process: bootstrap, serving and repair.
 
     Args:
         config: The cluster's configuration.

@@ -51,7 +51,7 @@ class ServerQueue:
         self._has_readers = False  # a read index has been passed on since the last tick
 
     def add(self, messages: list[ToServer]) -> None:
-        """Queue messages."""
+        """Queue messages for the KVServer, and set `is_due` if any of them is urgent."""
         self.messages += messages
         for message in messages:
             if type(message) is Committed:
@@ -61,7 +61,7 @@ class ServerQueue:
                 self._has_readers |= type(message) is ReadIndexResponse
 
     def tick(self) -> None:
-        """Make the queued messages due."""
+        """Mark the queued messages as ready to send, so that none waits longer than one tick."""
         self.is_due, self._has_readers = bool(self.messages), False
 
     def take(self) -> list[ToServer]:

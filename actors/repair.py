@@ -1,8 +1,9 @@
 """Repairs a node whose log or state is damaged, before the node starts Raft (decision 0053).
 
-A damaged state is replaced with a peer's snapshot, and the node keeps its log, term and vote. A
-node with a damaged log may have forgotten its promises, so it has to rejoin as a new member. Until
-either is possible, the node leaves its data as it is, and reports what it is waiting for.
+A damaged state machine is replaced with a peer's snapshot, and the node keeps its log, term and
+vote. A node with a damaged log may have lost its vote or entries that it acknowledged, so it has to
+rejoin as a new member. Until the repair is possible, the node leaves its data unchanged, and
+reports what it is waiting for.
 """
 
 import time
@@ -115,7 +116,7 @@ class StateRepairActor(Actor):
         self._search = MemberSearch(process.context, process.config, process.key)
 
     def sockets(self) -> dict[Socket, Handler]:
-        """Poll the peer port and the client port."""
+        """Return the sockets of the peer port and the client port, with their message handlers."""
         return {
             self._transport.listener.router: self._on_peer,
             self._port.listener.router: self._port.on_client,
@@ -172,11 +173,11 @@ class LogRepairActor(Actor):
         self._probe = ClusterProbe(process.context, self._endpoints, self._encryption)
 
     def sockets(self) -> dict[Socket, Handler]:
-        """Poll the client port."""
+        """Return the socket of the client port, with its message handler."""
         return {self._port.listener.router: self._port.on_client}
 
     def tick(self) -> None:
-        """Check on the other nodes, and finish if they have a quorum."""
+        """Poll the other nodes' statuses, and stop this actor once those nodes have a quorum."""
         process, cluster_id = self._process, self._process.key.cluster
         if self._port.listener.enforce_limits():
             self.has_new_sockets = True

@@ -13,7 +13,7 @@ BUSY_CPU_SHARE = 0.1
 """The node counts as busy while its other threads use more than this share of a core."""
 
 BUSY_VERIFY_S = 0.005
-"""On a busy node, verification gets only this much time per tick."""
+"""The time per tick that a busy node spends on verifying its stored state."""
 
 
 class StateWriterActor(Actor):
@@ -51,7 +51,7 @@ class StateWriterActor(Actor):
             verification.step()
 
     def wait_ms(self, until_tick_ms: int) -> int:
-        """Return how long to wait for a request: not at all while verifying an idle node."""
+        """Return how long to wait for a request, or 0 if an idle node has state to verify."""
         return until_tick_ms if self._is_busy or not self._writer.verification.has_work else 0
 
     def close(self) -> None:

@@ -18,19 +18,25 @@ from .file import (
 )
 
 BLOCK_KEYS, BLOCK_BYTES = 1_000, 262_144
-"""The size of a block. Each is restored in one transaction, during which other clients wait."""
+"""The key count and the size in bytes at which a backup block is full.
+
+Each block is restored in one transaction, during which other clients wait.
+"""
 
 CATCH_UP_S, CATCH_UP_POLL_S = 10.0, 0.05
 """How long to wait for a follower to reach the backup's revision, and how often to retry."""
 
 THROTTLE_RATIO = 6
-"""While clients write, the backup sleeps this many times as long as each page took to read.
+"""The ratio of sleep time to read time for each page of keys, while clients are writing.
 
-At full speed it would halve the write throughput of a host that has no idle core.
+An unthrottled backup would halve the write throughput of a host that has no idle core.
 """
 
 THROTTLE_S_MAX = 120.0
-"""The limit on the total sleep, so that the backup ends before its revision is compacted."""
+"""The maximum total time that a backup sleeps for throttling.
+
+The limit helps the backup finish before its revision is compacted.
+"""
 
 LIST_SPACES: Request[Any] = op.spaces()._replace(parse=None)
 """Lists the spaces with their names as bytes, which need not be valid UTF-8."""

@@ -28,10 +28,16 @@ BLOCK_TIMEOUT_S = 60.0
 """The timeout for writing a block, which may have to wait behind several large values."""
 
 REVISION_GAP = 10**9
-"""How far the restored revision is above the backup's, since the old cluster may have advanced."""
+"""The margin that a restore adds to the backup's revision.
+
+The original cluster may have advanced since the backup, and revisions must not go backwards.
+"""
 
 SECOND_PASS_REVISIONS = 10**9
-"""The revisions reserved for creating the keys with a TTL, and for their expirations meanwhile."""
+"""The number of revisions reserved for the restore's second pass, which creates keys with a TTL.
+
+Keys that expire during that pass also consume revisions.
+"""
 
 
 class Restore:

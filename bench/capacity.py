@@ -2,8 +2,8 @@
 
     python -m kvorum.bench.capacity [--keys 1000000] [--value-bytes 10000]
 
-The defaults write 10 GB to each node. The script prints the write rate and the memory after each
-tenth, and exits with 1 if the resync caused an election or a key is missing.
+The defaults write 10 GB to each node. The script prints the write rate and memory use after each
+10% of the keys. It exits with 1 if the resync caused an election or a key is missing.
 """
 
 import argparse

@@ -1,4 +1,4 @@
-"""Damages the files of a running cluster at random, and checks that every case ends well.
+"""Corrupts a running cluster's files at random, and checks that it recovers without data loss.
 
     python -m kvorum.bench.damage [--cases 1000] [--seed 1] [--keys 5000]
 
@@ -35,7 +35,10 @@ web: {access: none}
 """
 
 KINDS = ("bit", "header bit", "zeroed page", "truncation")
-"""The kinds of damage. Page headers get their own, because a random bit rarely hits one."""
+"""The kinds of file corruption to inject.
+
+"header bit" flips a bit in an LMDB page header, which a flip at a random offset would rarely hit.
+"""
 
 PAGE_BYTES = os.sysconf("SC_PAGE_SIZE")
 HEADER_BYTES = 48  # LMDB's page header and the first few offsets of rows

@@ -49,7 +49,7 @@ Json = dict[str, Any]
 
 
 class Resource(NamedTuple):
-    """A kind of Kubernetes object, and how to build the object with a given number."""
+    """A Kubernetes resource type: its name, API path, and a function that builds test objects."""
 
     name: str
     path: str
@@ -129,7 +129,7 @@ class ControlPlane:
         return connection.getresponse()
 
     def pages(self, resource: Resource) -> Iterator[Json]:
-        """Yield the pages of a list of all objects' metadata."""
+        """List the metadata of all Kubernetes objects of this type, yielding one page at a time."""
         token = ""
         with closing(self.connect()) as connection:
             while True:
@@ -210,7 +210,7 @@ class Failure(NamedTuple):
 
 
 class Workload:
-    """Creates the objects of one resource, while a watch records which of them it has seen."""
+    """Creates Kubernetes objects of one type, and records which of them a watch reports."""
 
     def __init__(self, plane: ControlPlane, resource: Resource, count: int) -> None:
         self.resource, self.count = resource, count
@@ -223,7 +223,7 @@ class Workload:
         threading.Thread(target=self._watch, args=(version,), daemon=True).start()
 
     def create(self, numbers: range) -> None:
-        """Create the objects with the given numbers."""
+        """Create one Kubernetes object per index in `numbers`, and record each outcome."""
         with closing(self._plane.connect()) as connection:
             for number in numbers:
                 body, started = self.resource.build(number), time.monotonic()

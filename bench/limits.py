@@ -29,7 +29,10 @@ QUICK_DIVISOR, QUICK_COUNT_MIN = 200, 500
 
 
 class Step(NamedTuple):
-    """One run of the Go client; see systems/etcdload/steps.go. Only titled steps are measured."""
+    """One benchmark step, run by the Go etcd client in systems/etcdload/steps.go.
+
+    A step without a `title` is not measured.
+    """
 
     name: str
     prefix: str
@@ -86,7 +89,7 @@ class Result(NamedTuple):
     error: str
 
     def cells(self) -> list[str]:
-        """Return the figures as table cells."""
+        """Format the duration, CPU time, longest read stall and memory growth as table cells."""
         if self.error:
             return ["failed", "", "", ""]
         return [
@@ -98,7 +101,7 @@ class Result(NamedTuple):
 
 
 class LargeGateway(EtcdGateway):
-    """Kvorum with a raised size limit, which keeps its history as long as etcd does."""
+    """Kvorum's etcd gateway, configured to accept large values and to keep history for a day."""
 
     name = "kvorum"
 
@@ -110,7 +113,7 @@ class LargeGateway(EtcdGateway):
 
 
 class LargeEtcd(Etcd):
-    """etcd with a raised size limit."""
+    """An etcd cluster configured to accept requests of up to REQUEST_BYTES_MAX."""
 
     background_s = 1.0
 
@@ -179,7 +182,10 @@ def _run_group(system: Server, steps: list[Step], *, settles: bool) -> Iterator[
 
 @contextmanager
 def _probing(client: Command) -> Iterator[list[int]]:
-    """Keep reading a key during the block. Afterwards, the list holds the longest wait in ms."""
+    """Read a key continuously during the `with` block, to measure how long reads stall.
+
+    Yields an empty list. When the block exits, the longest read latency in ms is appended to it.
+    """
     stalls: list[int] = []
     pipe = subprocess.PIPE
     command = [*client, "probe", "probe"]

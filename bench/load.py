@@ -49,7 +49,11 @@ WATCHED = b"watched/"
 """The prefix that clients watch."""
 
 ROUND_PUTS_MAX, ROUND_EVENTS = 16, 10_000
-"""A watch round has up to 16 puts, and fewer if they would cause over 10,000 events."""
+"""Limits on each batch of puts in the watch benchmark.
+
+A batch has up to ROUND_PUTS_MAX puts, and fewer if the watchers would otherwise receive more than
+ROUND_EVENTS events in total.
+"""
 
 STAMP = Struct(">Id")
 """The header of a watched value: the writer's PID and the time of the put."""

@@ -40,7 +40,7 @@ class Recorder:
         self.deadline = -math.inf
 
     def finish(self, now: float) -> None:
-        """Count the time since the last successful operation toward the longest pause."""
+        """Update `longest_pause_s` with the time from the last success to the end of the run."""
         self.longest_pause_s = max(self.longest_pause_s, now - self.ended)
 
     def end_minute(self) -> None:

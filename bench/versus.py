@@ -2,9 +2,9 @@
 
     python -m kvorum.bench.versus [--quick] [--rows put-1000,get-1,gap] [--save]
 
-All systems run at once, but only one is under load at a time. Each round measures every row on
-every system, and the tables show the medians over the rounds. The `keys` and `gap` rows kill nodes,
-so they start a fresh cluster each time.
+All systems run at once, but only one is under load at a time. Each round runs every workload (one
+table row) on every system, and the tables show the medians over the rounds. The `keys` and `gap`
+workloads kill nodes, so they start a fresh cluster each time.
 """
 
 import argparse

@@ -1,4 +1,4 @@
-"""The click classes and the error handling that both commands are built on."""
+"""The click classes and error handling shared by the `kvorum` and `clerk` commands."""
 
 import difflib
 import os

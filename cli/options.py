@@ -1,4 +1,4 @@
-"""The connection options of both commands, their KVORUM_* variables, and password input."""
+"""The connection options of `kvorum` and `clerk`, their KVORUM_* variables, and password input."""
 
 import getpass
 import os

@@ -370,7 +370,7 @@ class Admin:
         """Create another random login key for a user, and return it. Earlier keys stay valid.
 
         Raises:
-            ValueError: The user already has four keys, counting the password.
+            ValueError: The user already has four login keys, counting the password.
             LookupError: The user does not exist.
         """
         secret = new_secret()

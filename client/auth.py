@@ -7,7 +7,10 @@ from ..kv.client.op import Text, key_range, to_bytes
 from ..messages.access import ADMIN, PASSWORD_BYTES, READ, SALT_DIGITS, WRITE, Permission
 
 SECRET_BYTES = PASSWORD_BYTES + 8
-"""The length of a login key. Servers tell it from a password's secret by the extra bytes."""
+"""The length of a login key.
+
+It is longer than a secret derived from a password, so that servers can distinguish the two.
+"""
 
 FINGERPRINT_DIGITS = 12
 

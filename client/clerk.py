@@ -49,7 +49,7 @@ IN_FLIGHT_MAX = 16_384
 TRANSACT_ATTEMPTS = 32
 
 TRANSACT_BACKOFF_S = 0.002
-"""The longest random pause between attempts grows by this much with each conflict."""
+"""The backoff step of `transact`: after the nth conflict, it waits up to n times this long."""
 
 
 class Clerk(hints.ClerkHints, Generic[V]):
@@ -913,7 +913,7 @@ class Clerk(hints.ClerkHints, Generic[V]):
         consistency: Consistency = "linearizable",
         timeout: float | None = None,
     ) -> op.LeaseInfo | None:
-        """Return a lease's TTL and remaining seconds and its keys, or None if it does not exist."""
+        """Return a lease's granted TTL, remaining time and keys, or None if it does not exist."""
         return self._call(op.time_to_live(lease, consistency=consistency, timeout=timeout))
 
     def leases(
@@ -1174,7 +1174,7 @@ class Clerk(hints.ClerkHints, Generic[V]):
 
     @property
     def credentials(self) -> Credentials | None:
-        """The user name and password or key that this client logs in with.
+        """The user name, and the password or login key, that this client logs in with.
 
         After the first successful login, a password is replaced by the secret derived from it.
         """

@@ -63,7 +63,7 @@ LEASE_METHODS = {
 
 
 def argument_hints(hints: Mapping[str, str]) -> Callable[[F], F]:
-    """Make a function reject these keyword arguments with a `TypeError` that includes the hint."""
+    """Make a function reject the keyword arguments in `hints` with a helpful `TypeError`."""
 
     def decorate(function: F) -> F:
         @wraps(function)

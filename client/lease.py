@@ -100,7 +100,7 @@ class RenewalSchedule:
         self._renew_at[lease] = requested_at + lease.ttl / RENEWALS_PER_TTL
 
     def remove(self, lease: BaseLease) -> None:
-        """Stop renewing a lease, which makes it lost."""
+        """Stop renewing a lease, and mark it as lost."""
         lease._invalidate()  # noqa: SLF001
         self._renew_at.pop(lease, None)
 

@@ -39,7 +39,7 @@ _ENDPOINT = re.compile(r"([^/\s@:\0]+|\[[0-9A-Fa-f:]+\])(?::([0-9]{1,5}))?")
 
 
 class KeyFile(NamedTuple):
-    """The contents of a user's key file."""
+    """The contents of a file that stores a user's login key."""
 
     credentials: Credentials
     public_key: str | None

@@ -27,8 +27,11 @@ logger = logging.getLogger("kvorum")
 THREAD_NAME = "kvorum-watch"
 
 FORK_GRACE_S = 0.1
-"""How long a forked child waits before it resumes its callbacks. By then, a child that was forked
-only to call `exec` is gone, and a daemon has closed its inherited file descriptors."""
+"""How long a forked child process waits before it resumes its watch callbacks.
+
+The delay gives the child time to call `exec`, or to close its inherited file descriptors if it is
+becoming a daemon.
+"""
 
 _AnyFuture = Future[WatchResponse] | asyncio.Future[WatchResponse]
 

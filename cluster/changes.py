@@ -142,8 +142,8 @@ class MemberChanges:
     def replace(self, old: str, new: str) -> ChangeResult:
         """Replace the member `old` with the node `new`.
 
-        `new` catches up as a learner first, and becomes a voter before `old` is removed. If `old`
-        is down, the last two steps are swapped.
+        `new` first catches up as a learner. It is then promoted to voter, and `old` is removed. If
+        `old` is down, it is removed before the promotion, so that the quorum does not grow.
         """
         old_id = self._node_id(old)
         node = self._node_to_add(new, replacing=old_id)

@@ -41,7 +41,7 @@ ALLOWED_STATES = {
     "partition": {ChildState.RUNNING},
     "heal": {ChildState.PARTITIONED},
 }
-"""Maps an action to the process states in which it is allowed. Unlisted actions always are."""
+"""Maps an action to the process states that allow it. Other actions are allowed in any state."""
 
 
 class RestartPolicy(NamedTuple):

@@ -11,7 +11,7 @@ from pathlib import Path
 
 TIMESTAMP = re.compile(r"\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d\.\d{3}Z")
 TIMESTAMP_END_MAX = 40
-"""In both log formats, a line's timestamp ends within this many characters."""
+"""How many characters at the start of a log line are searched for its timestamp."""
 
 
 def log_path(data: Path, name: str) -> Path:

@@ -25,7 +25,10 @@ POLL_INTERVAL_S = 0.1
 FIRST_POLL_TIMEOUT_S = 1.0
 
 GRACE_S = 3.0
-"""How long a problem, such as a silent node, must last to count. Busy nodes may respond late."""
+"""How long a problem, such as an unresponsive node, must persist before it is reported.
+
+The delay avoids false alarms for busy nodes that respond late.
+"""
 
 STALL_TIMEOUT_S = 60.0
 """Stop waiting for a node to catch up once it has made no progress for this long."""

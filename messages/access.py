@@ -30,10 +30,10 @@ OPERATOR = b""
 SALT_DIGITS = 32
 
 PASSWORD_BYTES = 32
-"""The length of a secret derived from a password. Keys are longer, which tells the two apart."""
+"""The length of a login secret derived from a password. Random login keys are longer."""
 
 SECRETS_MAX = 4
-"""The most secrets per user. Several are needed to rotate a key without downtime."""
+"""The most login secrets per user. Having several lets a user rotate them without downtime."""
 
 
 class User(NamedTuple):

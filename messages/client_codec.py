@@ -64,7 +64,7 @@ REPLY_BYTES_MAX = 2 * VALUE_BYTES_LIMIT + 8 * 1024 * 1024
 """The size limit for a response. A watch event can carry both a new and a previous value."""
 
 OPERATIONS_MAX = 256
-"""The most operations in one request. A request is the unit in which clients take turns."""
+"""The most operations in one request, which limits how long one request delays other clients."""
 
 ARRAY_LENGTH_MAX = 4_096
 """The most elements of any array in a request."""

@@ -60,7 +60,7 @@ ARRAY_LEN_MAX = max(ENTRIES_MAX, REMOVED_MAX)
 
 GROUP_MAX = 2**32 - 1
 INTEGER_MAX = 2**63 - 1
-"""The limit for all other integers, so that they fit in a signed 64-bit type."""
+"""The largest integer in a field without a limit of its own. It fits a signed 64-bit type."""
 
 TAGS: dict[type, int] = {  # part of the wire format: append only, never renumber
     RequestVote: 1,

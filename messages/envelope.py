@@ -24,7 +24,7 @@ VERSION = 1
 """The version of the peer protocol. Frames of any other version are refused."""
 
 ENVELOPE_BYTES_MAX = 2 * FRAME_BYTES_MAX
-"""Larger frames are refused. A sender closes a frame once it reaches half of this."""
+"""The size limit for a frame between nodes. A sender starts a new frame at half this size."""
 
 CLUSTER_BYTES_MAX = 256
 

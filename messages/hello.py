@@ -18,7 +18,10 @@ TAG = 15
 NODE_IDS = 2**16
 NODE_ID_MAX = NODE_IDS - 1
 INCARNATION_MAX = 2**47 - 1
-"""Small enough that a node ID and an incarnation combine into a server ID below 2^63."""
+"""The largest incarnation (ID of a data directory).
+
+It is small enough to combine with a node ID into a Raft server ID below 2^63.
+"""
 
 
 class MemberStage(StrEnum):

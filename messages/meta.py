@@ -14,7 +14,7 @@ ENDPOINT = re.compile(r"[A-Za-z0-9][A-Za-z0-9.-]*:[0-9]{1,5}")
 """Matches host:port. ZeroMQ raises an error when asked to connect to anything else."""
 
 SPACES_MAX = 64
-"""Each space needs two LMDB databases, and every LMDB transaction pays for all open databases."""
+"""The most keyspaces. Each needs two LMDB databases, and open databases slow LMDB transactions."""
 
 INDEX_DATABASE = SPACES_MAX
 """The number of the database that lists the leases, their keys, and the keys with a TTL."""
@@ -61,7 +61,10 @@ class MemberAddress(NamedTuple):
 
 
 Members = dict[int, MemberAddress | None]
-"""By node ID; None marks a removed node. Unlisted nodes have the addresses in config.yaml."""
+"""Maps the ID of each added or changed node to its addresses, or to None if it was removed.
+
+Nodes that are not listed have the addresses in config.yaml.
+"""
 
 
 class Meta(NamedTuple):

@@ -14,7 +14,7 @@ from .codec import ENTRY_BYTES_MAX, CodecError
 from .packing import pack
 
 PAYLOAD_BYTES_MAX = 512 * 1024
-"""An entry ends at this size. A larger request gets an entry of its own."""
+"""The size limit for the batch of requests in a log entry. A larger request gets its own entry."""
 
 REQUESTS_MAX = 4_096
 """The most requests in one entry."""

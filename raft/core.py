@@ -181,7 +181,7 @@ def unreachable(raft: Raft, peer: int) -> None:
 
 @checked
 def set_log_trailing_bytes(raft: Raft, size: int) -> None:
-    """Change how many bytes of saved entries the log keeps for lagging followers."""
+    """Set how many bytes of compactable entries the log retains for lagging followers."""
     raft.config = raft.config._replace(log_trailing_bytes=size)
 
 

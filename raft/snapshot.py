@@ -219,7 +219,7 @@ def _compactable_index(raft: Raft) -> int:
 
 
 def _index_before_bytes(raft: Raft, last: int, bytes_max: int) -> int:
-    """Return the index to compact to, so that about `bytes_max` bytes remain up to index `last`."""
+    """Return the compaction index that retains about `bytes_max` bytes of the log up to `last`."""
     log = raft.log
     excess = log.bytes_between(log.truncated_index, last) - bytes_max
     if excess <= 0:

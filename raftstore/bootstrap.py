@@ -35,7 +35,10 @@ from ..messages.peer import NOBODY
 from ..raft.state.record import RandomSource
 
 ROUND_NUMBER_BITS = 62
-"""Round numbers are random and this wide, so that they never repeat, even across restarts."""
+"""The size in bits of the random ID of each round of the startup handshake.
+
+The IDs are large enough not to repeat, even across restarts.
+"""
 
 
 class Bootstrap:

@@ -75,7 +75,10 @@ snapshot. That follower can catch up only from the log.
 """
 
 REMOVE_TICKS = 10
-"""The interval between attempts to remove a server. An earlier removal may still be uncommitted."""
+"""The interval between attempts to remove a server from the Raft group.
+
+An attempt is refused while an earlier membership change is uncommitted.
+"""
 
 SILENT_TIMEOUTS = 3
 """A follower counts as unresponsive after this many election timeouts without a message.
@@ -462,9 +465,10 @@ class DelayedSends:
 
 
 def _awaited(raft: Raft) -> tuple[int | None, int | None]:
-    """Identify the oldest write and the oldest read that are waiting for a quorum.
+    """Return the commit index and the oldest unconfirmed read round, to detect a stalled quorum.
 
-    Each value is None if nothing is waiting. A value that stays the same shows a stall.
+    The first is None if all entries are committed, and the second if no read is waiting. Any other
+    value that is unchanged between two calls means that no progress was made.
     """
     is_committed = raft.commit_index == raft.log.last_index
     oldest = raft.read_rounds[0].read_round if raft.read_rounds else None

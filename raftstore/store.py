@@ -36,10 +36,10 @@ JOIN_TICKS = 20
 """The interval between join requests from a node that is not a voter yet."""
 
 ANNOUNCE_TICKS = 50
-"""The interval at which a node that was added or moved announces its address."""
+"""The interval at which a node that was added, or changed its address, announces its address."""
 
 ANNOUNCEMENT_TTL_TICKS = 4 * ANNOUNCE_TICKS
-"""An announced address expires after this long, so that a wrong one does not persist."""
+"""How long an address that another node announced stays valid, in case it is wrong."""
 
 
 class StoreTurn(NamedTuple):

@@ -45,13 +45,13 @@ SAMPLED = {
 }
 
 RARE_MAX, SAMPLED_MAX = 4_096, 1_024
-"""How many trace rows are retained for `RARE` and for `SAMPLED` message types."""
+"""How many messages the trace retains: election messages, and sampled replication messages."""
 
 ROWS_MAX = 2_048
 """The maximum number of trace rows in one response. The remaining rows follow in the next one."""
 
 WATCHED_TICKS = 300
-"""How long sampling stays on after the dashboard's last request."""
+"""How long the trace keeps sampling Raft messages after the dashboard's last request."""
 
 TERMS_MAX = 8
 """How many of the log's most recent terms a response to the dashboard lists."""

@@ -32,7 +32,7 @@ QUEUE_METHODS = {
     **dict.fromkeys(("put_nowait", "push", "enqueue"), "use put(value)"),
     "task_done": "call done() on the job that take() returned",
 }
-"""Hints for users who guess the methods of other queues."""
+"""Maps method names from other queue libraries to the hint shown in the `AttributeError`."""
 
 
 class AsyncJob(AsyncLeaseHolder, Generic[V]):
@@ -102,7 +102,10 @@ class AsyncJob(AsyncLeaseHolder, Generic[V]):
 
 
 class AsyncQueue(AttributeHints, Generic[V]):
-    """A first-in, first-out job queue; see `AsyncClerk.queue`. Iterating takes jobs forever."""
+    """A first-in, first-out job queue; see `AsyncClerk.queue`.
+
+    Iterating over the queue claims one job at a time, and waits whenever none is available.
+    """
 
     _hints = QUEUE_METHODS
 

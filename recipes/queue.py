@@ -33,7 +33,7 @@ QUEUE_METHODS = {
     **dict.fromkeys(("put_nowait", "push", "enqueue"), "use put(value)"),
     "task_done": "call done() on the job that take() returned",
 }
-"""Hints for users who guess the methods of other queues."""
+"""Maps method names from other queue libraries to the hint shown in the `AttributeError`."""
 
 
 class Job(LeaseHolder, Generic[V]):
@@ -103,7 +103,10 @@ class Job(LeaseHolder, Generic[V]):
 
 
 class Queue(AttributeHints, Generic[V]):
-    """A first-in, first-out job queue; see `Clerk.queue`. Iterating takes jobs forever."""
+    """A first-in, first-out job queue; see `Clerk.queue`.
+
+    Iterating over the queue claims one job at a time, and waits whenever none is available.
+    """
 
     _hints = QUEUE_METHODS
 

@@ -11,7 +11,7 @@ from ..raft.state.record import RaftConfig
 from .transcript import TICK
 
 LEASE_CLOCKS = {10: 4, 50: 20}
-"""Maps each `lease_drift_percent` to the largest safe error of a single clock, in percent."""
+"""Maps each `lease_drift_percent` setting to the percent error it tolerates in one clock."""
 
 SERVERS_MAX = 9
 """The maximum number of servers in a simulation, including removed and never-added ones."""
@@ -67,7 +67,7 @@ FAULTS = {
     "abort_snapshot": (10, 40),
     "unreachable": (5, 30),
 }
-"""The kinds of fault, each with the mean intervals in ticks that a seed may choose from."""
+"""Maps each kind of fault to the possible mean intervals between its occurrences, in ticks."""
 
 REQUESTS = {
     "read": (1, 3, 10),
@@ -76,7 +76,7 @@ REQUESTS = {
     "forget_leader": (20, 80),
     "save": (4, 15, 60),
 }
-"""The kinds of request other than proposals, with their possible mean intervals."""
+"""Maps each kind of request, except proposals, to its possible mean intervals in ticks."""
 
 
 def draw(random: Random) -> Swarm:

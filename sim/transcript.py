@@ -7,11 +7,11 @@ from typing import NamedTuple
 from ..messages.peer import Entry, Membership
 
 TICK = 1000
-"""Units of simulated time in one tick of an exact clock."""
+"""The length of one Raft tick in simulated time units, on a clock without drift."""
 
 
 class Note(NamedTuple):
-    """One event. Server 0 stands for the simulation itself."""
+    """One entry in the simulation's event log. `server` is 0 if it concerns no single server."""
 
     now: int
     server: int

@@ -51,10 +51,11 @@ def check_usable(environment: Path) -> None:
 
 @contextmanager
 def crash_reports(node: Path, log_event: Callable[..., None]) -> Iterator[None]:
-    """Record fatal signals in the node's directory, and act on the report of the previous run.
+    """Write a stack trace on a fatal signal, and check whether the previous run left one.
 
-    LMDB trusts its pages, so a damaged one can kill the process with SIGSEGV, SIGBUS or SIGABRT. If
-    the previous run died that way, the environment that it was using is marked as damaged.
+    LMDB does not validate its pages, so a damaged page can kill the process with SIGSEGV, SIGBUS or
+    SIGABRT. If the previous run crashed inside LMDB, the environment that it was using (the log or
+    the state) is marked as damaged.
     """
     with (node / CRASH_REPORT).open("a+", errors="replace") as file:
         file.seek(0)
@@ -72,7 +73,7 @@ def crash_reports(node: Path, log_event: Callable[..., None]) -> Iterator[None]:
 
 
 def damage_behind(report: str) -> Damaged | None:
-    """Return the damage that a `faulthandler` report points to, or None if it is unrelated."""
+    """Return a `Damaged` error if a `faulthandler` report shows a storage crash, or else None."""
     stack = report.partition("\nCurrent thread ")[2].partition("\n\n")[0]
     frames = [(Path(file), function) for file, function in _FRAME.findall(stack)]
     if not frames or "storage" not in frames[0][0].parts[-3:-1]:

@@ -30,7 +30,10 @@ _CREATING = "creating"
 _SUPERVISOR_SUFFIXES = {".log", ".pid"}
 
 IncarnationFactory = Callable[[Path], int]
-"""Returns the incarnation for a new directory, and may write `MEMBER_KEY` into it."""
+"""A function that returns the ID (incarnation) of a new data directory.
+
+It may also write the node's secret key to the directory's `MEMBER_KEY` file.
+"""
 
 
 class NodeDirectory(NamedTuple):

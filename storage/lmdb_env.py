@@ -20,16 +20,19 @@ MAP_BYTES = 1 << 40
 """The size of the memory map. It reserves address space only, because the files are sparse."""
 
 MAP_BYTES_MIN = 1 << 30
-"""A node refuses to start if the system grants less address space than this."""
+"""The smallest memory map that a node accepts. With less address space, it refuses to start."""
 
 READERS_MAX = 126
 DATABASES_MAX = 2 * DATABASES + 8
 
 RESERVE_BYTES = 64 * 1024 * 1024
-"""Commands are refused below this much free space, so that terms and votes still fit."""
+"""The disk space reserved for persisting Raft terms and votes when the disk is nearly full.
+
+Client commands are refused when less than this is free.
+"""
 
 FULL_BYTES = 1024 * 1024
-"""LMDB may report a full disk as an I/O error. Below this much free space, assume it did."""
+"""The free space below which an LMDB I/O error is interpreted as a full disk."""
 
 UNWRITTEN_PAGES_MAX = 64
 """How many pages may be missing at the end of an intact file (see `_check_length`)."""
@@ -37,7 +40,7 @@ UNWRITTEN_PAGES_MAX = 64
 UNMAP_INTERVAL_S = 0.1
 
 BLOCK_BYTES = 512
-"""The unit of `st_blocks`."""
+"""The size of the blocks that `os.stat` counts in `st_blocks`."""
 
 RESERVE = "reserve"
 """The name of the file in log/ that holds reserved disk space (see storage/reserve.py)."""
@@ -279,7 +282,9 @@ def _open(path: Path, readers_max: int, *, metasync: bool) -> lmdb.Environment:
                 raise Damaged(path.name, error) from error
             # LMDB maps at least as many pages as the file claims to have.
             if claimed_bytes(path / "data.mdb") > MAP_BYTES:
-                raise Damaged(path.name, f"{path} claims an impossible size") from error
+                raise Damaged(
+                    path.name, f"the header of {path} has an invalid page count"
+                ) from error
             if not _mentions(error, _MAP_TOO_LARGE_MESSAGES) or map_bytes <= MAP_BYTES_MIN:
                 raise StorageUnusable(f"cannot open {path}: {error}") from error
             map_bytes //= 2

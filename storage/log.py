@@ -30,13 +30,16 @@ from .tail import KEY as TAIL_KEY
 from .tail import TAIL_BYTES_MAX, Row, Tails, row_size
 
 CHUNK_ENTRIES_MAX = 1_000
-"""The most entries per call into LMDB, so that no call blocks other threads for long."""
+"""The maximum number of log entries per LMDB call, to avoid blocking other threads for long."""
 
 DELETIONS_MAX = 20_000
 """The most compacted entries that one write deletes. Later writes delete the rest."""
 
 DELETIONS_MIN = 32
-"""A write may delete this many compacted entries, plus twice as many as it appends."""
+"""The base number of compacted entries that each log write may delete from disk.
+
+The limit grows by two for each entry that the write appends, up to `DELETIONS_MAX`.
+"""
 
 _KEY = Struct(">QQ")
 _HEAD = Struct(">QB")
@@ -387,4 +390,4 @@ def _root_key(name: bytes, region: int) -> bytes:
 
 _ROOT_BYTES = row_size(Row(*_hard_state_row(0, _NO_HARD_STATE), is_root=True))
 _ENTRY_BYTES = row_size(Row(*_encode_entry(0, 1, Entry(1, NOOP, b"")), is_root=False))
-"""The bytes that a hard state, and an entry without its payload, take in a recovery copy."""
+"""The size of a log entry, excluding its payload, in a write's crash recovery copy (tail.py)."""

@@ -1,4 +1,4 @@
-"""Commits Raft's log writes and handles a full disk. Both actors and simulations run it."""
+"""Commits Raft's log writes and handles a full disk, in both production and simulations."""
 
 from collections.abc import Callable, Sequence
 from contextlib import suppress
@@ -10,7 +10,7 @@ from .errors import OutOfSpace
 from .log import LogWrite
 
 SLOW_WRITE_NS = 100_000_000
-"""A write that takes longer is logged."""
+"""The duration above which a Raft log write is reported as slow."""
 
 LogResponse = LogWritten | DiskSpace
 
@@ -31,7 +31,7 @@ class Log(Protocol):
         """Return the reusable space inside the log file."""
 
     def unmap_pages(self) -> None:
-        """Release the memory of pages that were read."""
+        """Unmap the log file's pages that were read, to reduce resident memory."""
 
 
 class DiskReserve(Protocol):
@@ -50,7 +50,7 @@ class DiskReserve(Protocol):
         """Free the reserved disk space for use. Return False if no space was reserved."""
 
     def refill(self) -> None:
-        """Reserve the space again if it is available."""
+        """Reserve the emergency disk space again after `release`, if enough space is free."""
 
 
 class LogWriter:

@@ -1,8 +1,8 @@
 """Unmaps the pages of an LMDB file that this process has read, to keep resident memory low.
 
-The kernel could reclaim them under pressure. But a flush reads pages all over the file, and the
-kernel maps 15 more around each, so a node would appear to need as much memory as it has data.
-Nothing is unmapped on a system without /proc/self/maps.
+The kernel could reclaim the pages under memory pressure. However, a flush reads pages all over the
+file, and the kernel maps 15 neighboring pages with each one, so a node would appear to need as much
+memory as it has data. Nothing is unmapped on a system without /proc/self/maps.
 """
 
 import ctypes

@@ -28,7 +28,10 @@ RETRY_S = 0.3
 
 @contextmanager
 def replacement_state(member: MemberFile, reserve_bytes: int) -> Iterator[StateStore]:
-    """Create an empty state next to the damaged one. Fill it, and then call `switch_state`."""
+    """Yield an empty state store that will replace the damaged one.
+
+    The caller installs a snapshot in it, and then calls `switch_state`.
+    """
     path = member.directory
     shutil.rmtree(path / NEW_STATE, ignore_errors=True)
     if (path / STATE).exists():  # otherwise an interrupted switch has just moved it there

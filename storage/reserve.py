@@ -64,7 +64,7 @@ class Reserve:
         return self._file_bytes + free_bytes(self._file.parent)
 
     def release(self) -> bool:
-        """Truncate the file to free its space. Return False if it was already empty."""
+        """Truncate the reserve file to free its space. Return False if it was already empty."""
         if not self._file_bytes:
             return False
         os.truncate(self._file, 0)

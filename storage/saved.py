@@ -18,7 +18,7 @@ from .errors import STATE, Damaged
 from .lmdb_env import Disk
 
 Slot = tuple["lmdb._Database", ...]  # noqa: SLF001 lmdb has no public name for this type
-"""The databases of a state, one per space.
+"""A set of LMDB databases, one per keyspace, that holds one copy of the state machine.
 
 All are opened at startup, because opening a database takes the writer's lock, which a reader must
 never wait for.
@@ -43,7 +43,7 @@ class StateHeader(NamedTuple):
 
 
 EMPTY = StateHeader(0, installed=False, snapshot=Snapshot(0, 0, Membership()), meta=b"")
-"""The header of a state to which nothing has been applied."""
+"""The header of a new state machine, which has not applied any log entries."""
 
 
 def open_slots(disk: Disk) -> tuple[Slot, Slot]:

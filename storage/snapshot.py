@@ -38,7 +38,10 @@ from .saved import (
 from .state import LAYOUT, StateStore, databases_of
 
 BLOCK_BYTES = 1024 * 1024
-"""The raw size of a chunk. Even incompressible data stays far below `ENTRY_BYTES_MAX`."""
+"""The uncompressed size of a snapshot chunk.
+
+Even an incompressible chunk stays far below `ENTRY_BYTES_MAX`.
+"""
 
 BOUNDARIES_MAX = 4_096
 """How many chunk offsets a reader remembers: the first one and the most recent ones."""
@@ -47,7 +50,7 @@ BLOCK_BYTES_MAX = 4 * 1024 * 1024
 """A chunk that would decompress to more than this is refused up front."""
 
 COMPRESSION_LEVEL = 1
-"""The fastest level, because compression is more often the bottleneck than the network."""
+"""The zstd level for snapshot chunks. It is low because CPU is usually the bottleneck."""
 
 _CHUNK = Struct(">IBI")
 _PREFIX = Struct(">IB")

@@ -25,10 +25,10 @@ from .saved import Slot, open_slots, read_header, read_slot, write_header
 LAYOUT = Layout()
 
 UNMAP_BYTES = 16_777_216
-"""Verification releases the memory-mapped pages that it has read after every this many bytes."""
+"""How many bytes a check for damaged rows reads before it unmaps the pages, to limit memory use."""
 
 _FREED = b"freed"
-"""A dummy key for `StateStore._reuse_freed_pages`."""
+"""The key of a dummy write, whose commit lets LMDB reuse recently freed pages."""
 
 
 class Frozen(NamedTuple):

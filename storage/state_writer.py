@@ -29,9 +29,10 @@ from .snapshot import SnapshotCorrupt, UnknownOffset
 from .verification import Verifiable, Verification
 
 READER_IDLE_S_MAX = 10.0
-"""An open snapshot pins its disk pages, so it is closed after this long without a read.
+"""The idle time after which a snapshot reader is closed, so that LMDB can reuse its pages.
 
-By then the follower has finished or died. One that only lost chunks asks again much sooner.
+By then the follower has finished or failed. A follower that only lost chunks needs them resent much
+sooner.
 """
 
 INVALID_CHUNK = b"\0"

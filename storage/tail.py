@@ -10,9 +10,9 @@ because LMDB reuses freed pages three transactions later at the earliest. Decisi
 rationale and the measurements.
 
 Every write leaves a tail. It is empty if the write is large or does more than append, and such a
-write is synced twice. Each tail names its predecessor, so any successor of the tail that LMDB shows
-is a lost write. A tail also names its transaction, and is not replayed if a transaction without a
-tail has committed since.
+write is synced twice. Each tail names its predecessor, so a tail that follows the last one visible
+through LMDB belongs to a write that was rolled back. A tail also records its transaction ID, and is
+not replayed if a transaction without a tail has committed since.
 """
 
 import os
@@ -26,13 +26,19 @@ from zlib import crc32
 import lmdb
 
 TAIL_BYTES_MAX = 65_536
-"""A larger append is synced twice, which is cheaper than writing it twice."""
+"""The size of the largest log append that gets a recovery copy (a tail) to save one fsync.
+
+For a larger append, the second fsync is cheaper than writing the copy.
+"""
 
 KEY = b"tail"
-"""The key of the tail in the environment's root database."""
+"""The key in LMDB's root database that holds the recovery copy of the latest log write."""
 
 REPLAY_FILE = "tail"
-"""The file that holds lost tails during their replay, which may overwrite them in LMDB."""
+"""The file that backs up the recovery copies (tails) of log writes while they are replayed.
+
+The replay may overwrite the originals in the LMDB file.
+"""
 
 _MAGIC = b"\xf0kvtail\x01"
 _FILE_ID_BYTES = 16

@@ -45,21 +45,27 @@ RECEIVE_FRAMES_MAX = 1_024
 """The maximum number of frames received from one connection per loop iteration."""
 
 UNSENT_FRAMES_MAX = CALLS_MAX
-"""A server with more queued frames counts as unreachable. Each watched range is one frame, and all
-of them are sent in one turn after a server switch."""
+"""The most frames queued for one server before it counts as unreachable.
+
+The limit is high because a client that switches servers resends one frame per watched range, all at
+once.
+"""
 
 CONNECT_S = 0.1
 """How long frames wait for a new connection before the server counts as unreachable."""
 
 RECONNECT_S = 1.5
-"""A connection is replaced if a per-node request times out after this much silence. ZeroMQ would
-never retry a failed handshake, and would keep queueing requests for a paused node."""
+"""How long a server may be silent before a timed-out request to it triggers a reconnect.
+
+This applies to requests for one specific node, such as status requests. ZeroMQ would never retry a
+failed handshake, and would keep queueing requests for a paused node.
+"""
 
 RECENT_S = 2.0
 """A server that sent a message this recently is reported as reachable in error messages."""
 
 SHORT_TIMEOUT_S = 0.01
-"""A request that times out this quickly says nothing about the state of the cluster."""
+"""If a request's timeout is shorter than this, its error blames the timeout, not the cluster."""
 
 # Plain integers, because enum members doubled the cost of checking a socket.
 READABLE, WRITABLE = int(zmq.POLLIN), int(zmq.POLLOUT)
@@ -68,7 +74,7 @@ NO_BLOCK, EVENTS = int(zmq.NOBLOCK), int(zmq.EVENTS)
 AnyRequest = Request[Any] | NodeRequest[Any]
 
 ErrorFactory = Callable[[Failed | Unknown, Command | None, SizeLimits, str], Exception]
-"""Builds the exception for an outcome, given the command, the limits and a diagnosis."""
+"""Builds a failed request's exception from its outcome, command, size limits and error details."""
 
 _LISTS_ADDRESSES = {ErrorCode.UNAUTHENTICATED, ErrorCode.INVALID_CREDENTIALS, ErrorCode.BAD_VERSION}
 

@@ -33,10 +33,10 @@ STALE_S = RECONNECT_S
 """A node whose latest status is older than this counts as down."""
 
 COUNTERS_INTERVAL_S = 1.0
-"""Counters are polled less often, because they cost a node more than its status."""
+"""The interval between polls of a node's counters, which cost more to produce than its status."""
 
 SMOOTHING = 0.3
-"""The weight of the latest interval in the write rate."""
+"""The weight of the newest sample in the exponential moving average of a node's write rate."""
 
 _ANY_READ = (encode(op.get("-").command),)
 

@@ -1,9 +1,9 @@
-"""The blocking transport.
+"""The transport of the blocking client.
 
-One thread at a time is the runner. It alone touches the router and the sockets, and other threads
-hand it their calls. A caller that finds no runner takes the role until its own call completes,
-which saves two context switches. A background thread handles calls that nobody is blocked on.
-See docs/decisions/0006-clerk-io-thread.md.
+One thread at a time runs the I/O loop. Only that thread uses the router and the sockets, and other
+threads queue their calls for it. If no thread is running the loop, a caller runs it until its own
+call completes, which saves two context switches. A background thread handles calls that no caller
+is blocked on. See docs/decisions/0006-clerk-io-thread.md.
 """
 
 import math

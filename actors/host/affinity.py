@@ -20,7 +20,11 @@ UPDATE_INTERVAL_S = 0.25
 """How often a node re-evaluates its CPU pinning. It leaves a busy core within two intervals."""
 
 IDLE_TO_STAY, IDLE_TO_BIND = 0.25, 0.3
-"""The average idle fraction of all cores that a node needs to stay pinned, and to become pinned."""
+"""The minimum idle fraction, averaged over all CPU cores, for pinning a node to one core.
+
+An unpinned node needs `IDLE_TO_BIND` to become pinned. Below `IDLE_TO_STAY`, a pinned node is
+unpinned if its threads are starved of CPU time.
+"""
 
 CORE_IDLE_MIN = 0.1
 """A core counts as too busy for a pinned node when it is idle for less than this fraction."""

@@ -28,15 +28,21 @@ connections round-robin, so all others have been served once by then.
 """
 
 MALFORMED_BYTES_MAX = 1_048_576
-"""A connection is cut off after this many malformed bytes. Each frame counts as 1 KiB extra."""
+"""A client is disconnected once its malformed frames total this many bytes.
+
+Each frame counts as its size plus 1 KiB.
+"""
 
 SLOW_FRAME_S, SLOW_MS_MAX, SLOW_SHARE = 0.001, 250, 0.02
-"""A leaky bucket for each connection. A frame that takes at least SLOW_FRAME_S to decode adds that
-time, and the bucket drains at SLOW_SHARE seconds per second. At SLOW_MS_MAX, the connection is cut
-off."""
+"""The leaky bucket that disconnects a client whose frames are too slow to decode.
+
+A frame that takes at least `SLOW_FRAME_S` adds its decoding time to the connection's bucket, which
+drains at `SLOW_SHARE` seconds per second. The client is disconnected when the bucket reaches
+`SLOW_MS_MAX`.
+"""
 
 BACKLOG_REQUESTS_MAX = 4
-"""A connection is cut off if its unhandled bytes exceed this many requests of the largest size."""
+"""A client is disconnected if its unprocessed input exceeds this many maximum-size requests."""
 
 INSPECTION_GROWTH_BYTES = 33_554_432
 """The connections' backlogs are measured each time the heap grows by this much."""
@@ -126,14 +132,14 @@ class Inbox:
             return
 
     def on_malformed(self, client: bytes, size: int) -> None:
-        """Record a malformed frame, and cut off the client if it has sent too many such bytes."""
+        """Record a malformed frame, and disconnect the client at `MALFORMED_BYTES_MAX`."""
         connection = self._connections[client]
         connection.malformed_bytes += MESSAGE_BYTES + size
         if connection.malformed_bytes >= MALFORMED_BYTES_MAX:
             self._expel(client)
 
     def on_decoded(self, client: bytes, cpu_s: float) -> None:
-        """Record a frame's cost, and cut off a client that keeps sending expensive frames."""
+        """Record a frame's decoding time, and disconnect a client with too many slow frames."""
         if cpu_s < SLOW_FRAME_S:
             return
         connection, now_s = self._connections[client], time.monotonic()
@@ -144,7 +150,10 @@ class Inbox:
             self._expel(client)
 
     def tick(self, now_s: float) -> None:
-        """Cut off the connections that are filling the heap, and close those cut off earlier."""
+        """Stop reading from clients whose input is filling the heap.
+
+        Such a client's socket is closed by a later tick, after `HOLD_S`.
+        """
         if self._held and self._held[0][0] <= now_s:
             while self._held and self._held[0][0] <= now_s:
                 self._held.popleft()[1].close()
@@ -156,7 +165,10 @@ class Inbox:
         self._inspected_bytes = min(self._inspected_bytes, size)
 
     def forget_connections(self) -> None:
-        """Start afresh after the listener has closed all connections. Their IDs may be reused."""
+        """Clear all per-connection state after the listener has closed all connections.
+
+        New connections may reuse the old routing IDs.
+        """
         self._connections.clear()
         self._latest.clear()
         self._closed.clear()
@@ -210,7 +222,7 @@ class Inbox:
                 connection.is_expelled = True
 
     def _cut_off(self, descriptor: int, received_bytes_min: int) -> bool:
-        """Stop receiving from a client, without telling it for HOLD_S, so that it cannot retry.
+        """Stop reading from a client's socket, but keep it open for `HOLD_S` to delay a reconnect.
 
         Return False, and do nothing, if the descriptor is not a connection to the client port that
         has received at least `received_bytes_min` bytes.

@@ -40,7 +40,7 @@ RECEIVED_BYTES_MAX = 4_096
 """The message size limit of an outgoing connection, which only ever receives the ZMTP handshake."""
 
 BULK_MESSAGES = frozenset({AppendEntries, InstallSnapshot, StateChunk, TimeoutNow})
-"""These use a second connection, so that heartbeats and votes never queue behind data.
+"""The message types sent on a second connection, so that they never delay heartbeats or votes.
 
 TimeoutNow must follow the leader's last entries, or the successor would campaign without them.
 """

@@ -1,4 +1,4 @@
-"""Plots the throughput, latency and memory of a sweep."""
+"""Plots throughput, latency and memory use against the parameter that a benchmark varies."""
 
 from collections.abc import Sequence
 from pathlib import Path
@@ -17,7 +17,7 @@ DOTS_PER_INCH = 120
 
 
 def draw(sweep: Sweep, points: Sequence[Point], notes: str, file: Path) -> None:
-    """Plot a sweep's points, and save the figure as SVG and PNG with `notes` as its caption."""
+    """Plot benchmark results against the varied parameter, as SVG and PNG captioned by `notes`."""
     mpl.rcParams["svg.hashsalt"] = "kvorum"  # makes the SVG reproducible
     figure = Figure(figsize=INCHES, layout="constrained")
     throughput, latency, memory = figure.subplots(3, 1, sharex=True)

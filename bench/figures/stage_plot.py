@@ -1,4 +1,4 @@
-"""Plots the stages of a put, with one panel per load."""
+"""Plots how a put's latency divides into processing steps, with one panel per measured load."""
 
 from collections.abc import Sequence
 from itertools import accumulate

@@ -13,7 +13,10 @@ INSTALL = "redis is not installed; run: apt-get install redis-server"
 PROGRAMS = ("redis-server", "redis-benchmark")
 FASTEST_PER_S = 50_000
 PER_CLIENT_PER_S = 5_000
-"""Throughput estimates, for converting a duration to redis-benchmark's operation count."""
+"""The estimated operations per second of one client.
+
+redis-benchmark takes an operation count, not a duration, so the count has to be estimated.
+"""
 
 
 class Redis(System):

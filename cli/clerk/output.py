@@ -21,7 +21,7 @@ encode_json = JSONEncoder(ensure_ascii=False).encode
 
 
 class Result(NamedTuple):
-    """The outcome of a command, in both output formats."""
+    """The outcome of a command, as both JSON fields and plain text."""
 
     fields: dict[str, Any]
     text: bytes = b""

@@ -11,7 +11,7 @@ from .session import BYTES
 F = TypeVar("F", bound=Callable[..., Any])
 
 KeyRange = tuple[bytes, bytes]
-"""`[start, end)`. An empty bound is open."""
+"""The key range `[start, end)`. An empty `start` or `end` means no bound on that side."""
 
 
 class AliasedChoice(click.Choice[str]):

@@ -25,7 +25,7 @@ from .ranges import Query, prefix_or_bounds, snapshot_options
 from .session import WRITE_EXIT_CODES, Session, pass_session
 
 LINE_BYTES_MAX = 6 * (KEY_BYTES_LIMIT + VALUE_BYTES_LIMIT) + 1_024
-"""A JSON escape takes up to six characters per byte."""
+"""The maximum length of an imported line. JSON escaping takes up to six characters per byte."""
 
 CHUNK_KEYS, CHUNK_BYTES = 5_000, 4 * 1024 * 1024
 """The maximum number of keys and bytes that an import has in flight."""

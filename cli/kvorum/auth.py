@@ -55,7 +55,7 @@ def permission_arguments(command: Callable[..., None]) -> Callable[..., None]:
 
 @click.group(cls=Group)
 def user() -> None:
-    """Manage users and their passwords, keys and roles."""
+    """Manage users and their passwords, login keys and roles."""
 
 
 @user.command(
@@ -71,7 +71,7 @@ def user() -> None:
 @click.option("--key", type=FILE, metavar="FILE", help="Write a key file instead of a password.")
 @with_admin
 def add_user(admin: Admin, name: str, roles: tuple[str, ...], key: Path | None) -> None:
-    """Add a user with a password or a key file.
+    """Add a user with a password or a login key.
 
     Without :PASSWORD, the password is read from KVORUM_NEW_PASSWORD, piped input or a prompt.
     """
@@ -97,7 +97,7 @@ def delete_user(admin: Admin, name: str) -> None:
 @user.command("list", examples=["kvorum user list"])
 @with_admin
 def list_users(admin: Admin) -> None:
-    """List users with their roles and key fingerprints.
+    """List users with their roles and login key fingerprints.
 
     Fingerprints are listed oldest first. A password also has a fingerprint.
     """
@@ -110,7 +110,7 @@ def list_users(admin: Admin) -> None:
 @click.argument("name", metavar="USER")
 @with_admin
 def passwd(admin: Admin, name: str) -> None:
-    """Set a user's password and revoke all their keys.
+    """Set a user's password and revoke their login keys.
 
     The password is read from KVORUM_NEW_PASSWORD, piped input or a prompt.
     """
@@ -143,7 +143,7 @@ def revoke_role(admin: Admin, name: str, role_name: str) -> None:
 @click.argument("file", type=FILE)
 @with_admin
 def add_key(admin: Admin, name: str, file: Path) -> None:
-    """Create another key for a user and write it to FILE.
+    """Create a login key for a user and write it to FILE.
 
     Existing keys stay valid until they are revoked, so keys can be rotated without downtime.
     """
@@ -156,7 +156,7 @@ def add_key(admin: Admin, name: str, file: Path) -> None:
 @click.argument("fingerprint")
 @with_admin
 def revoke_key(admin: Admin, name: str, fingerprint: str) -> None:
-    """Revoke one of a user's keys.
+    """Revoke one of a user's login keys.
 
     `kvorum user list` shows the fingerprints.
     """

@@ -28,7 +28,7 @@ PIPE_WIDTH = 160
 """The table width when standard output is not a terminal."""
 
 OPTIONAL_COLUMNS = ("term", "commit", "applied", "pid", "client")
-"""On a narrow terminal, these are dropped from the right."""
+"""The status table's columns that are omitted, last one first, if the terminal is too narrow."""
 
 ROLE_STYLES = {
     "leader": "bold green",

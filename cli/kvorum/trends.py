@@ -21,7 +21,7 @@ PADDING_WIDTH = 10
 BARS = "▁▂▃▄▅▆▇█"
 
 METRICS = ("writes/s", "lag", "memory", "disk")
-"""Lag is the number of the leader's log entries that a node does not have."""
+"""The metrics shown as sparklines. "lag" counts the leader's log entries that a node lacks."""
 
 Sample = Mapping[str, float]
 """One node's values at one moment, keyed by metric."""

@@ -1,7 +1,7 @@
 """The API behind the web page's key browser. Keys and values are sent as base64.
 
-The browser uses stale reads, so it also works without a leader. It has no credentials, so it shows
-nothing when authentication is enabled.
+The key browser uses stale reads, so it also works without a leader. It has no credentials, so it
+shows nothing when authentication is enabled.
 """
 
 from base64 import b64decode

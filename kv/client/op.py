@@ -72,7 +72,7 @@ CONSISTENCY_LEVELS = {
 }
 
 TTL_S_MAX = 10**9
-"""About thirty years."""
+"""The longest allowed TTL in seconds, about thirty years."""
 
 _EQUAL, _NOT_EQUAL = RELATIONS.index(eq), RELATIONS.index(ne)
 

@@ -25,7 +25,10 @@ REQUEST_KEY_BYTES = 1_048_576
 """No more reads are added to a request once its keys total this many bytes."""
 
 LEASE_BYTES = 128
-"""A renewed lease counts as this many bytes, which keeps a request below the servers' limit."""
+"""The size that each lease in a renewal counts for when reads are batched into a request.
+
+This keeps the number of leases per request below the server's limit.
+"""
 
 _RENEW = OPCODES[Renew]
 _HEAVY_OPCODES = {opcode for opcode, spec in COMMANDS.items() if spec.cost is Cost.HEAVY}
@@ -217,7 +220,7 @@ class ReadQueue:
         self.lost_at = max(earliest, now + LOST_CHECK_S)
 
     def extend(self, now: float, request_id: int = 0) -> None:
-        """Restart the timeouts of one request's reads, or of all reads, if they allow it."""
+        """Restart the idle timeouts of the reads in one request, or of all reads if the ID is 0."""
         groups = [sent.calls for each, sent in self._sent.items() if request_id in (0, each)]
         for calls in groups if request_id else (*groups, *self._unsent.values()):
             for call in calls:

@@ -28,8 +28,11 @@ from .reads import ReadCall
 from .session import WATCH_LOST_S, Observer, Outgoing, Session, SharedState
 
 ID_BITS = 41
-"""Each session draws request IDs from its own range of this size, so the upper bits of a
-response's ID identify the session. The range after the last region's is for per-node requests."""
+"""Each session has its own range of 2**ID_BITS request IDs.
+
+The upper bits of a response's ID therefore identify the session. The range after the last region's
+is for requests to a specific node.
+"""
 
 NODE_CALLS_RANGE = 2**20
 

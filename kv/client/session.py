@@ -49,22 +49,29 @@ BOUNDS = Bounds(
 )
 
 SILENCE_S = 0.3
-"""After this long without a result, ask other servers who leads. After twice as long without any
-message, switch servers."""
+"""How long a client waits for a result before it asks other servers who the leader is.
+
+After twice as long without any message, the client switches servers.
+"""
 
 SILENCE_S_MAX = 10.0
-"""Each switch away from a silent server doubles the client's patience, up to this limit. Otherwise
-a response that takes long to transfer, such as a large value on a slow link, would never arrive."""
+"""The upper limit for the timeout after which a client leaves an unresponsive server.
+
+The timeout doubles with each such switch. Otherwise a response that takes long to transfer, such as
+a large value on a slow link, would never arrive.
+"""
 
 CHECK_S = 0.1
-"""How often to check those timeouts."""
+"""How often a client checks whether its server has stopped responding."""
 
 RESEND_S = 2.0
 """If a server sends messages but no result for this long, resend. Doubles with each attempt."""
 
 RESEND_BYTES_PER_S = 524_288
-"""The resend timeout grows with the bytes in flight at this rate. Large writes wait longest in a
-server's fair queue, and duplicates would only make that queue longer."""
+"""The resend timeout grows by one second for every RESEND_BYTES_PER_S bytes in flight.
+
+Large writes wait longest in a server's queue, and duplicates would only make that queue longer.
+"""
 
 UPLOAD_BYTES_PER_S = 4_194_304
 """The assumed upload speed, which extends how long the client waits for a silent server.
@@ -88,10 +95,10 @@ PROBE_S = 5.0
 """While only watches are pending, how often to check that the server is still alive."""
 
 WATCH_LOST_S = 65.0
-"""Servers answer a long-poll read within a minute.
+"""How long a client waits for the response to a long poll before it resends the request.
 
-After this long it counts as lost, for example because the connection broke and came back while this
-process was blocked.
+Servers respond within a minute. A request can be lost if, for example, the connection broke and was
+restored while this process was blocked.
 """
 
 MEMBERS_S = 5.0
@@ -103,18 +110,22 @@ WINDOW_INITIAL, WINDOW_MAX = 64, 8_192
 BACKOFF_S_MIN, BACKOFF_S_MAX = 0.005, 0.2
 
 BACKOFF_BYTES = 131_072
-"""Each multiple of this in a refused request adds one backoff period, because a server has to
-receive the whole request before it can refuse it."""
+"""A refused request adds one backoff period for every BACKOFF_BYTES of its size.
+
+Large requests back off longer because a server has to receive a whole request to refuse it.
+"""
 
 SESSION_IDLE_S = 1_800.0
 """A session that was idle for this long is replaced. Servers keep it twice as long."""
 
 SESSION_BITS = 63
-"""Session IDs are random, so that another client cannot guess one and write in its name."""
+"""The number of random bits in a session ID, so that other clients cannot guess the ID."""
 
 ACKNOWLEDGE_S, ACKNOWLEDGE_S_MAX = 1.0, 64.0
-"""When an idle client acknowledges results so that servers can discard them, and the longest retry
-interval. A busy client acknowledges with its next write."""
+"""The initial and the maximum delay before an idle client sends or retries an acknowledgement.
+
+Acknowledging results lets servers discard them. A busy client does so with its next write.
+"""
 
 REDIRECTS = {
     ErrorCode.NOT_LEADER,

@@ -23,7 +23,10 @@ REQUEST_BYTES = 256 * 1024
 """The target size of a request. A larger write is sent alone."""
 
 TRANSMISSIONS_MAX = 1_024
-"""How many transmissions are remembered. An error for a forgotten one proves nothing."""
+"""The maximum number of send attempts that are tracked until their outcome is known.
+
+An error response to an untracked attempt does not prove that its writes were not executed.
+"""
 
 NOOP = encode(Noop())
 
@@ -260,7 +263,7 @@ class WriteQueue:
         return self.abandon([call for call in self._calls if call.size > size], ErrorCode.TOO_LARGE)
 
     def extend(self, now: float) -> None:
-        """Restart the timeouts of the writes that allow it."""
+        """Restart the timeout of each pending write that has an idle timeout."""
         for call in self._calls:
             if call.idle_timeout_s:
                 call.deadline = now + call.idle_timeout_s

@@ -33,7 +33,7 @@ Bound = NewType("Bound", bytes)
 """The inclusive start or the exclusive end of a key range. Empty means unbounded."""
 
 Signed = NewType("Signed", int)
-"""A 64-bit integer that may be negative. A field of type `int` may not."""
+"""A signed 64-bit integer. Command fields of plain type `int` must be non-negative."""
 
 Name = NewType("Name", bytes)
 """The name of a space, up to NAME_BYTES_MAX bytes."""
@@ -50,7 +50,7 @@ HISTORY_STEPS = 50
 """Reading a key at a past revision costs as much as visiting this many current keys."""
 
 REWRITTEN_BYTES_PER_STEP = 256
-"""Changing a key's expiry writes its value again, which a tiny request must not get for free."""
+"""Changing a key's expiry rewrites its value, which costs one work step per this many bytes."""
 
 DEADLINE_MS_MAX = 2**62
 

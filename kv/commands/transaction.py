@@ -21,7 +21,7 @@ reports a point in the history, at which the client then repeats the read.
 SMALL_RESULT_BYTES = 64
 
 REVISIONS_PER_STEP = 10
-"""An UNCHANGED compare costs as much as visiting one key per this many revisions that it checks."""
+"""How many revisions an UNCHANGED compare can check for the cost of visiting one key."""
 
 VALUE, VERSION, CREATE_REVISION, MOD_REVISION, LEASE, UNCHANGED = range(6)
 """Compare targets. UNCHANGED holds if no key in the range changed after revision `operand`."""

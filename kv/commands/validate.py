@@ -133,7 +133,7 @@ class Validator:
         if len(operations) > 1:
             costs = list(map(cost_of, operations))
             if Cost.HEAVY in costs:
-                raise CodecError("an expensive operation must be sent in a request of its own")
+                raise CodecError("a range operation or a large transaction needs its own request")
             if costs.count(Cost.LARGE_RESULT) > LARGE_RESULTS_MAX:
                 raise CodecError(
                     f"a request may contain at most {LARGE_RESULTS_MAX} transactions that read keys"
@@ -169,7 +169,7 @@ class Validator:
 
     def _check_is_unknown_read(self, opcode: int, index: int) -> None:
         if opcode in COMMANDS:
-            raise CodecError(f"opcode {opcode} is not allowed here")
+            raise CodecError(f"opcode {opcode} is not allowed in this kind of request")
         if not self._reads:
             raise UnknownOperation(opcode, index)
 

@@ -25,7 +25,7 @@ Servers ignore it.
 """
 
 NOW = INTEGER_MAX
-"""Passed as `after`, requests only the current revision."""
+"""A special value for `Changes.after` that requests the current revision and no events."""
 
 ChangesResult = tuple[int, tuple[Row, ...], tuple[Row | None, ...], int]
 

@@ -9,15 +9,20 @@ from ..commands.command import Sliced
 from ..state.machine import Response, StateMachine
 
 APPLIED_REPORT_BYTES, APPLIED_REPORT_MS = 1_048_576, 10
-"""Raft is told the applied index after this many bytes or milliseconds. It needs the index only for
-limits measured in megabytes, so a message per entry would be wasted."""
+"""How many applied bytes, or how much time, triggers a report of the applied index to Raft.
+
+Raft needs the index only for limits measured in megabytes, so a report per entry is unnecessary.
+"""
 
 OPERATION_STEPS = 3
 """The cost of applying a plain put, in steps. One step is the cost of visiting one key."""
 
 GRACE_DELAYS = 3
-"""Up to three long commands can delay a new lease's first renewal, if that is in a transaction:
-one each before the grant's response, the renewal's proposal and its application."""
+"""After delaying writes, a leader postpones lease expiry by this multiple of the longest delay.
+
+If a new lease is first renewed in a transaction, a long command can delay each of three steps: the
+response to the grant, proposing the renewal, and applying the renewal.
+"""
 
 GRACE_MS_MIN = 1_000
 """After a leader has delayed writes, it postpones lease expiry for at least this long."""

@@ -8,8 +8,11 @@ CHECKPOINTS = 64
 
 
 SCAN_IDLE_MS, SCAN_BYTES_FACTOR = 10_000, 16
-"""A paginated scan keeps its revision readable for this long after each page, even beyond
-`history_bytes`, until the history reaches this multiple of that limit."""
+"""Limits on how long a paginated scan can postpone the compaction of the revision it reads.
+
+The revision stays readable for SCAN_IDLE_MS after each page, unless the history reaches
+SCAN_BYTES_FACTOR times `history_bytes`.
+"""
 
 
 class Checkpoint(NamedTuple):

@@ -23,7 +23,7 @@ class Cooldown:
         self._is_requested = not self.is_active
 
     def update(self, now_ms: int, worked_ms: int) -> None:
-        """Begin an iteration. The pause, if one was requested, is proportional to `worked_ms`."""
+        """Update `is_active`, and start any requested pause, proportional to `worked_ms`."""
         if self._is_requested:
             self._until_ms = now_ms + min(COOLDOWN_MS_MAX, COOLDOWN_FACTOR * worked_ms)
         self._is_requested, self.is_active = False, now_ms < self._until_ms

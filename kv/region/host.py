@@ -20,7 +20,10 @@ USER_UNSENT_BYTES_MAX = TOTAL_UNSENT_BYTES_MAX // 2
 """The limit for large responses that are queued for all connections of one user."""
 
 _ALERTING_CODES = ErrorCode.NOT_LEADER, ErrorCode.OVERLOADED, ErrorCode.DISK_FULL
-"""Their counters are exported from the start, because Prometheus misses a series' first value."""
+"""The error codes whose counters are exported from startup, even while they are 0.
+
+Otherwise Prometheus would miss the first increase of each counter.
+"""
 
 
 class Limits(NamedTuple):

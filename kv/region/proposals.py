@@ -25,40 +25,48 @@ BATCH_MS_MAX = 50
 """A batch blocks the next one for at most this long, in case the network or a disk is slow."""
 
 BATCH_COST_MAX = 1024 * 1024
-"""The limit for the cost of all writes in flight; one more request may exceed it.
+"""The limit for the total cost of the writes in flight: their bytes plus a per-write overhead.
 
-A whole batch is handled in one event loop iteration. Batches of 64 MiB kept leaders from sending
-heartbeats for longer than an election timeout.
+The last request may exceed the limit. A whole batch is handled in one event loop iteration. Batches
+of 64 MiB kept leaders from sending heartbeats for longer than an election timeout.
 """
 
 SHARED_COST_MAX = BATCH_COST_MAX // 8
-"""While clients compete, each one with pending writes adds only this much to the batch limit.
+"""When several clients are active, a batch may cost this much per client with pending writes.
 
 A write waits for the batch in flight, so one client's large batches would delay all the others.
 """
 
 SMALL_COST_MAX = 8_192
-"""While clients compete, requests up to this cost may go ahead in a batch of their own."""
+"""When several clients are active, requests up to this cost may be proposed before larger ones."""
 
 HUGE_BYTES_MIN, COOLDOWN_FACTOR, COOLDOWN_MS_MAX = 393_216, 4, 250
-"""If only one of the competing clients sends requests of at least HUGE_BYTES_MIN, its next write
-is delayed by COOLDOWN_FACTOR times the last one's duration. Such a request cannot be split."""
+"""Throttling for the only one of several active clients that sends very large requests.
+
+A request of at least HUGE_BYTES_MIN, which cannot be split, delays the client's next write by
+COOLDOWN_FACTOR times the request's duration, up to COOLDOWN_MS_MAX.
+"""
 
 OPERATION_COST = 512
-"""The fixed cost of an operation, in bytes of value. About 1,600 small writes fill a batch."""
+"""The overhead in bytes that each write adds to a batch's cost. About 1,600 small writes fit."""
 
 RANKS_MAX = 100_000
 """A fair queue forgets its idle clients once it tracks this many."""
 
 MISSING_SHARE_MAX = 1 / 20
-"""A delayed batch is proposed as soon as at most this share of the expected clients is missing."""
+"""A batch stops waiting for more writes once at most this fraction of its clients is missing.
+
+A client is missing if it is expected to write again but has not done so (see `BatchDelay`).
+"""
 
 FEW_MISSING_SHARE = 1 / 8
-"""If at most this share is missing, it is proposed after one millisecond without a request."""
+"""A batch waits only 1 ms for another write if at most this fraction of its clients is missing."""
 
 CLIENTS_PER_MS = 16
-"""Otherwise it tolerates one more millisecond of silence per this many expected clients, or the
-previous batch's commit latency if that is longer."""
+"""A delayed batch waits 1 ms longer for the next write per this many expected clients.
+
+It waits for the previous batch's commit latency instead if that is longer.
+"""
 
 DELAY_MS = 10
 """A batch is delayed for at most this long, or for twice the previous batch's commit latency.
@@ -67,16 +75,16 @@ A write that misses the batch waits for a whole commit, so slow commits justify 
 """
 
 COMMIT_MS_MAX = 20
-"""A higher commit latency does not lengthen the delay further."""
+"""The cap on the commit latency that is used to compute how long a batch waits for more writes."""
 
 LARGE_BATCH_BYTES = 65_536
 """A batch of this size is never delayed, because its per-entry overhead is already negligible."""
 
 SLOW_CLIENTS_MAX = 4_096
-"""At this limit, the record of slow clients is cleared."""
+"""The most clients remembered as too slow to delay a batch for. Beyond it, all are forgotten."""
 
 SKIPPED_MAX = 64
-"""A slow client is waited for again after at most this many batches."""
+"""The most consecutive batches that do not wait for a client after its write arrived too late."""
 
 
 class Pending(NamedTuple):
@@ -94,12 +102,12 @@ Batch = list[tuple[Pending, LogRequest]]
 
 
 _Appended = tuple[int, int, tuple[Pending, ...]]
-"""A proposal's term, its number and its requests."""
+"""A batch that Raft has appended to the log: (term, proposal ID, requests)."""
 
 
 @dataclass(slots=True)
 class _Cooldown:
-    """The pause of the account that has sent the latest huge request."""
+    """The delay imposed on the user or connection that last sent a very large write request."""
 
     account: bytes = b""
     started_ms: int = 0

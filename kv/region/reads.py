@@ -208,9 +208,9 @@ class Reads:
             self._refuse(client, request.request_id, ErrorCode.OVERLOADED)
 
     def _may_overtake(self, request: ReadRequest) -> bool:
-        """Return whether a request need not wait for the long command that is being applied.
+        """Return whether a read can be served before the command being applied has finished.
 
-        This is for a leader, which has acknowledged no write that it has not applied.
+        This is safe only on a leader, because a leader applies each write before acknowledging it.
         """
         revision = self._region.machine.revision
         return request.consistency == RENEW or all(
@@ -447,8 +447,8 @@ class ReadQueue:
 
         `execute` returns the cost of a read, roughly in keys visited. If the reads cost more than
         `steps_max`, each user gets an equal share, and the remaining reads are postponed. With
-        `is_cooling_down`, users who already have postponed reads are not served. Without authentication,
-        each connection counts as a user.
+        `is_cooling_down`, users who already have postponed reads are not served. Without
+        authentication, each connection counts as a user.
 
         Returns:
             Whether one request exceeded the work limit, or only one user's reads are left over.

@@ -48,9 +48,9 @@ That time is not logged: a paused leader must not expire sessions and leases whe
 """
 
 BUSY_INTERVAL_MS, BUSY_MS_MAX = 250, 600_000
-"""Clients that wait for a long command are told so this often, which keeps them from timing out.
+"""How often, and for how long at most, clients waiting for a long command get a `Busy` message.
 
-The messages stop after BUSY_MS_MAX, because the disk may have hung.
+The messages keep clients from timing out. They stop eventually because the disk may have hung.
 """
 
 MachineFactory = Callable[[Keyspaces, Snapshot, bytes], StateMachine]
@@ -232,7 +232,10 @@ class Region:
 
     @property
     def is_joining(self) -> bool:
-        """Whether this node's state predates its admission, and may lack acknowledged writes."""
+        """Whether this node has yet to apply the log entry that added it to the cluster.
+
+        Until then, its state may lack acknowledged writes.
+        """
         membership = self.machine.membership
         server = self._setup.server_id
         return not (

@@ -18,13 +18,19 @@ if TYPE_CHECKING:
     from .region import Region
 
 PROMISED_MAX = 50_000
-"""The most leases that await an entry. Their IDs fit into one entry next to the largest request."""
+"""The most leases whose renewal the leader has accepted but not yet applied through the log.
+
+Their IDs must fit into one log entry together with the largest request.
+"""
 
 REQUEST_LEASES_MAX = 10_000
-"""A request for more leases fails with TOO_LARGE. Clerks send smaller ones."""
+"""The most leases that one request may renew. A larger request fails with TOO_LARGE."""
 
 RESPONSE_DELAY_MS_MAX = 100
-"""A response waits this long for its entry, so that later reads normally see the renewal."""
+"""The longest that a renewal's response waits for the renewal's log entry to be applied.
+
+Waiting means that later reads normally see the renewal.
+"""
 
 
 class _DelayedResponse(NamedTuple):
@@ -35,7 +41,7 @@ class _DelayedResponse(NamedTuple):
 
 
 class Renewals:
-    """The lease renewals that a leader has promised but not applied yet."""
+    """The lease renewals that a leader has accepted but not yet applied through the log."""
 
     def __init__(self, region: "Region", host: Host) -> None:
         self._region = region
@@ -57,7 +63,7 @@ class Renewals:
         return self._last_needed > self._region.proposals.last_proposed
 
     def serve(self, client: bytes, request: ReadRequest, now_ms: int) -> int:
-        """Renew the leases in a request that has a read index, and return their number."""
+        """Serve a renewal request whose read index is known, and return its number of leases."""
         region, user = self._region, self._host.user_of(client)
         count = sum([len(leases) for _, leases in request.operations])
         if not region.is_leader:
@@ -76,16 +82,19 @@ class Renewals:
         return count
 
     def for_entry(self, proposal: int, elapsed_ms: int, grace_ms: int) -> tuple[int, ...]:
-        """Record a new proposal's effect on the clock, and return the leases that it must renew."""
+        """Return the IDs of the leases that a new log entry must renew.
+
+        Also record how far the entry advances the replicated clock.
+        """
         self._unapplied[proposal] = elapsed_ms, grace_ms
         return tuple(self._promised)
 
     def on_refused(self, proposal: int) -> None:
-        """Handle a proposal that never entered the log. Later ones repeat its promises."""
+        """Forget a proposal that Raft refused. Later proposals include its lease renewals."""
         self._unapplied.pop(proposal, None)
 
     def on_applied(self, now_ms: int) -> None:
-        """Release the promises that the latest entry has fulfilled."""
+        """Stop tracking the renewals in the entry that was just applied, and send due responses."""
         applied = self._region.proposals.last_applied
         self._applied_clock_ms = self._region.machine.sessions.clock_ms
         self._unapplied.pop(applied, None)
@@ -96,7 +105,7 @@ class Renewals:
         self.send_responses(now_ms)
 
     def send_responses(self, now_ms: int) -> None:
-        """Respond to the requests whose entry has been applied, or is late."""
+        """Respond to the renewals that have been applied or have waited RESPONSE_DELAY_MS_MAX."""
         region, responses = self._region, self._responses
         while responses and (
             responses[0].proposal <= region.proposals.last_applied or responses[0].due_ms <= now_ms
@@ -106,7 +115,7 @@ class Renewals:
             self._host.outbox.replies.append((client, response))
 
     def on_deposed(self) -> None:
-        """Drop all promises, because the next leader's first entry renews every lease."""
+        """Drop all pending renewals, because the next leader's first entry renews every lease."""
         self._promised.clear()
         self._unapplied.clear()
         self._last_needed = 0

@@ -57,7 +57,10 @@ class WaitingWatch:
 
 
 OrderedSet = dict[WaitingWatch, None]
-"""A `set` would iterate in an order that depends on memory addresses, and break seed replay."""
+"""A set that iterates in insertion order, which keeps simulations deterministic.
+
+The order of a built-in `set` would depend on memory addresses.
+"""
 
 OrderedQueue = OrderedDict[WaitingWatch, None]
 """An ordered set from which the oldest element can be removed in constant time."""
@@ -89,7 +92,7 @@ class Watches:
 
     @property
     def only_due_account(self) -> bytes | None:
-        """The account that all due polls belong to, or None if there are none or several."""
+        """The only user or connection with long polls ready to run, or None if not exactly one."""
         return next(iter(self._due)) if len(self._due) == 1 else None
 
     def has_capacity(self, client: bytes) -> bool:

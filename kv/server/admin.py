@@ -45,7 +45,10 @@ QUEUED_MAX = 64
 """The most listing requests, and the most Raft view requests, that may wait."""
 
 LISTINGS_PER_TURN, RAFT_VIEW_INTERVAL_MS = 4, 10
-"""These requests need no login and take up to 2 ms each, so their rate is limited."""
+"""Rate limits for listing requests (per event loop iteration) and for `RaftViewRequest`.
+
+Both kinds of request need no login and take up to 2 ms each.
+"""
 
 ListingRequest = MembersRequest | SamplesRequest | ClientsRequest
 AdminRequest = Hello | StatusRequest | CountersRequest | RaftViewRequest | ListingRequest

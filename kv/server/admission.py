@@ -30,8 +30,10 @@ LOGINS_MAX = 65_536
 """The most authenticated connections. Beyond it, the oldest one has to log in again."""
 
 FAILED_LOGINS_MAX = 10
-"""After this many failed logins for one user within a second, password logins are OVERLOADED for
-the rest of it. Key logins are not throttled, or an attacker could lock those users out."""
+"""The most failed logins per user and second before password logins fail with OVERLOADED.
+
+Logins with a login key are not throttled, or an attacker could lock those users out.
+"""
 
 SESSION_OPENS_MAX = 20
 """The sessions that a connection may open per second. At this rate it cannot fill the session

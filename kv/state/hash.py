@@ -16,8 +16,8 @@ from .stores import Keyspace
 SCRUB_INTERVAL_MS = 10_000
 """How often, on the replicated clock, a few more stored keys are added to the state hash.
 
-This is not a setting, because all replicas must agree on it. A million keys take three hours, while
-clients write.
+This is not a setting, because all replicas must agree on it. Hashing a million keys takes three
+hours, and makes progress only while clients write.
 """
 
 SCRUB_KEYS, SCRUB_BYTES = 1_000, 1_048_576

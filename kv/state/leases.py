@@ -27,7 +27,7 @@ Beyond this number, the oldest renewals are moved to the index database.
 """
 
 ALLOCATED_ID_MAX = 2**62
-"""Allocated IDs continue above any ID that a client chose below this value."""
+"""Client-chosen lease IDs below this value advance the counter that allocates new lease IDs."""
 
 Lease = tuple[int, int, bytes | None]
 """The TTL in ms, the time of the last renewal, and the user who granted the lease, if any."""

@@ -61,7 +61,10 @@ INITIAL_REVISION = 1
 """The revision of an empty store, as in etcd."""
 
 SESSION_STEPS_MAX = 20_000
-"""One session's share of the work in one entry. The operation that exceeds it still completes."""
+"""The most work that one session may do in one log entry, roughly in keys visited.
+
+The operation that exceeds the limit still completes.
+"""
 
 EXPIRED_KEYS_MAX = 1_000
 """The most keys whose TTL one log entry expires. A separate, equal budget applies to leases.
@@ -497,7 +500,10 @@ class StateMachine:
         self._record(session, count, () if is_plain else tuple(map(_result, revisions, values)))
 
     def _record(self, session: Session, count: int, results: tuple[Result, ...]) -> None:
-        """Store a request's results. Empty `results` mean that each write made one revision."""
+        """Cache the results of `count` writes in their session, to deduplicate retries.
+
+        Empty `results` mean that each write succeeded and advanced the revision by one.
+        """
         self.operations_executed += count
         batch = BatchResult(session.last_sequence + count, self.revision, results)
         self.sessions.record(session, batch)

@@ -19,13 +19,16 @@ SESSIONS_MAX = 100_000
 """At this limit, the least recently used sessions are evicted."""
 
 EVICTION_BATCH = 1_000
-"""Sessions are evicted in batches, because each eviction invalidates pending OpenSessions."""
+"""How many sessions are evicted at once when the session table is full.
+
+Evictions are batched because each one invalidates the OpenSession requests in flight.
+"""
 
 SESSION_IDLE_MS = 3_600_000
 """An unused session expires after this time. It is not a setting: all replicas must agree on it."""
 
 CLOCK_UPDATES = 8
-"""While sessions exist, the leader logs the time at least this often per SESSION_IDLE_MS."""
+"""The minimum number of replicated clock updates per SESSION_IDLE_MS while sessions exist."""
 
 UNACKNOWLEDGED_MAX = 1_024
 """The most executed requests per session whose results the client has not acknowledged."""
@@ -36,8 +39,11 @@ RESULT_BYTES_MAX = 1_048_576
 """A session with more bytes of unacknowledged results than this cannot execute further requests."""
 
 TOTAL_RESULT_BYTES_MAX = 16_777_216
-"""Beyond this total, the sessions with the largest results are evicted. Each flush serializes all
-results and blocks every thread while it does, for 10 ms per megabyte."""
+"""The limit for the total size of the write results that all sessions have cached.
+
+Beyond it, the sessions with the largest results are evicted. Each flush serializes all results and
+blocks every thread while it does, for 10 ms per megabyte.
+"""
 
 
 @dataclass(slots=True)

@@ -54,7 +54,7 @@ class Log:
         return self._entries[-1].term if self._entries else self.truncated_term
 
     def term_at(self, index: int) -> int | None:
-        """Return the term of the entry at `index`, or None if it is not known."""
+        """Return the term at `index`, or None if it is before `truncated_index` or past the end."""
         if index == self.truncated_index:
             return self.truncated_term
         if self.truncated_index < index <= self.last_index:

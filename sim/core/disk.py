@@ -10,7 +10,10 @@ from .machine import SimulatedState
 
 
 class SimulatedDisk:
-    """One server's durable state. `entries` holds the log after `base`."""
+    """A simulated server's disk: its term and vote, its Raft log and its saved state machine.
+
+    `base` is the point up to which the log is compacted, and `entries` holds the entries after it.
+    """
 
     __slots__ = ("base", "entries", "hard_state", "installing", "state")
 

@@ -6,7 +6,7 @@ from ...messages.peer import InstallSnapshot
 from .machine import SimulatedState, as_bytes, from_bytes
 
 PINNED_MAX = 4
-"""How many snapshots are kept for sending. An evicted one is replaced by a newer one."""
+"""The maximum number of snapshots kept for sending to followers. The oldest is evicted first."""
 
 
 class StagedChunk(NamedTuple):

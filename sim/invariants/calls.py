@@ -189,7 +189,10 @@ class ClientCalls:
             self._effects.append((call, command, True))
 
     def begin_renewal(self, lease: int) -> Callable[[Outcome], None]:
-        """Return a callback for a renewal, which checks that the lease then lasts for its TTL."""
+        """Record the start of a lease renewal, and return the callback for its outcome.
+
+        If the renewal succeeds, the lease must not expire within one TTL of the request.
+        """
         grant, requested_ms = (lease, self.model.grants[lease]), self.model.clock_ms
 
         def on_outcome(outcome: Outcome) -> None:
@@ -208,10 +211,12 @@ class ClientCalls:
         assert expired_ms >= promised_ms, f"renewal: {message}"
 
     def check_read(self, operation: Operation, revisions: range, value: Any) -> None:  # noqa: ANN401
-        """Check a read's result against the model.
+        """Check that a read returned the same result as the reference model.
 
-        `revisions` runs from the oldest revision that the read may see to the one at which the
-        server responded. A long read that was paused may have started at any of them.
+        `revisions` is the range of revisions that the read is allowed to see. A Scan or Count may
+        be executed in several steps while writes continue, so it may match any revision in the
+        range. Any other read must match the last one, which is the server's revision when it
+        responded.
         """
         command: Any = decode(operation)
         is_sliced = type(command) in (Scan, Count)
@@ -248,7 +253,10 @@ class ClientCalls:
         assert value == expected, f"read: expected {expected} at revision {revision}, got {value}"
 
     def _first_events(self, past: Model, watch: Changes, revision: int, offset: int) -> object:
-        """Return the expected watch response up to `revision` plus `offset` later changes."""
+        """Return the expected response for a watch that received only some of its pending events.
+
+        The response holds the events up to `revision`, and the first `offset` changes after it.
+        """
         assert (revision, offset) > (watch.after, watch.offset), f"read: no progress in {watch}"
         self._stats["revisions split between responses"] += offset > 0
         _, rows, previous, _ = past.read(encode(watch))

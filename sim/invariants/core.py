@@ -121,7 +121,7 @@ class Invariants:
             assert caught_up or disk.hard_state.current_term > term, "membership: learner lags"
 
     def check_bounds(self, raft: Raft) -> None:
-        """Check that every queue is within its limit."""
+        """Check that a server's pending reads and messages stay within their size limits."""
         config = raft.config
         servers = len(self._disks)
         waiting = [*raft.forwarded.values()]

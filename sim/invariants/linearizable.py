@@ -30,7 +30,7 @@ LOOKAHEAD_READS = 8
 """How many upcoming reads the search examines to detect a dead end early."""
 
 PROBE = b"\0probe"
-"""A value that no client writes. It reveals whether an operation keeps the previous value."""
+"""A sentinel value, used to test whether an operation overwrites a value or appends to it."""
 
 READ_TYPES = frozenset(spec.command for spec in COMMANDS.values() if spec.kind is not Kind.WRITE)
 
@@ -265,9 +265,9 @@ def _read_indexes(operations: Sequence[ObservedOperation]) -> Iterable[int]:
 
 
 def _may_originate(operation: ObservedOperation, later: bytes | None) -> bool:
-    """Return whether this operation, followed by appends, could leave the value `later`.
+    """Return whether the value `later` could result from this write and any appends after it.
 
-    Only an operation that overwrites the key counts.
+    Returns False for reads and appends, because they do not overwrite the key's value.
     """
     if operation.is_read:
         return False

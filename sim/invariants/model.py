@@ -32,7 +32,7 @@ Change = tuple[int, bytes, Record | None]
 """A space ID, a key, and the key's new record, or None if it was deleted."""
 
 Expiry = tuple[int, int, bytes]
-"""The `Record.expiry` of a key, the ID of its space, and the key."""
+"""An entry in the index of leased and expiring keys: `(Record.expiry, space ID, key)`."""
 
 
 class Contents:
@@ -150,7 +150,7 @@ class Model:
         self._expire_keys(added)
 
     def expiries(self) -> list[Expiry]:
-        """Return the leased and expiring keys that the real store's index must list, in order."""
+        """Return the expected contents of the real store's index of leased and expiring keys."""
         entries = [entry for space_id in self.contents.states for entry in self._expiries(space_id)]
         return sorted([*self.contents.orphans, *entries], key=lambda e: (abs(e[0]), *e[1:]))
 

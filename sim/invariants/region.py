@@ -1,7 +1,8 @@
-"""Checks that the replicas of one region agree. The guarantees to clients are in calls.py.
+"""Checks that the replicas of one region (Raft group) stay consistent with each other.
 
-Every replica must apply the same entries and reach the same states. Raft's own properties are
-covered by core.py; only those that a driver could break are checked again here.
+Every replica must apply the same entries and reach the same states. calls.py checks what clients
+observe, and core.py checks Raft's safety properties. This module repeats only the Raft checks that
+a bug in the node's I/O code could violate.
 """
 
 from collections import Counter
@@ -139,7 +140,7 @@ class RegionInvariants:
             )
 
     def check_slice(self, node: int, machine: StateMachine) -> None:
-        """Check that readers see exactly the last committed revision while an entry is paused."""
+        """Check that reads do not see an unfinished write while a log entry is partly applied."""
         self._stats["pauses inside an entry"] += 1
         if node == self._corrupt_node:
             return
@@ -194,7 +195,7 @@ class CheckedMachine(StateMachine):
         invariants.check_state(node, self.applied_index, self)
 
     def apply_in_slices(self, log_index: int, entry: Entry) -> Sliced[list[Response]]:
-        """Apply a log entry, and check the state at every pause and at the end."""
+        """Apply a log entry in steps, and check the invariants between steps and at the end."""
         invariants, node = self._replica
         if invariants.on_apply(node, log_index, entry):
             assert invariants.reference is not None
@@ -214,7 +215,8 @@ class CheckedMachine(StateMachine):
 class ReferenceMachine(StateMachine):
     """An extra replica that applies each entry first, and checks the results against a model.
 
-    It never pauses, flushes or restarts. The nodes do, and must still reach the same states.
+    This replica applies each entry in one step, and never flushes or restarts. The simulated nodes
+    must reach the same states despite their interruptions, flushes and restarts.
     """
 
     supported_level = 2**16

@@ -52,9 +52,10 @@ from .writers import UNITS_PER_S
 OPERATOR_COMMANDS = (SetMember, SetLearner, RemoveMember, MoveLeader, SetAlarm)
 
 UNVERSIONED_READS = (TimeToLive, ListLeases, ListAlarms, Ttl, Clock)
-"""Reads whose results are not determined by the revision, so the model cannot check them alone.
+"""Read commands whose results can change without a new revision, such as a remaining TTL.
 
-They are generated only inside transactions.
+The reference model checks standalone reads by revision, so these are generated only in
+transactions.
 """
 
 WRITE_COMMANDS = [
@@ -85,13 +86,13 @@ NESTING_CHANCE = 0.2
 """The chance that an operation in a transaction is itself a transaction."""
 
 KEEP_ALIVE_CHANCE, KEEP_ALIVE_TICKS = 0.4, 10
-"""The chance that a region has a client that keeps a lease alive, and its mean interval."""
+"""The chance that a region has a lease-renewing client, and the mean ticks between renewals."""
 
 TTL_MS_MAX = 1_000
-"""The longest random TTL. It is long enough to outlast a leader, but expires within a run."""
+"""The maximum random TTL: long enough to span a leader change, short enough to expire in a run."""
 
 CLERKS_PER_REGION_MAX = 10
-"""The number of clerk numbers per region. The tens digit of a clerk's number is its region."""
+"""The maximum number of clients per region. A client's ID divided by this gives its region."""
 
 
 @cache
@@ -253,7 +254,7 @@ class SimulatedClerk:
         return call
 
     def renew(self, lease: int) -> None:
-        """Renew a lease outside the log, as `keep_alive` does."""
+        """Send a lease renewal, which does not go through the Raft log, as `keep_alive` does."""
         deadline = self._now() + self._timeline.random.choice(self._env.plan.timeouts_s)
         operation = encode_operation(Renew((lease,)))
         call = ReadCall(self._calls.begin_renewal(lease), operation, deadline)
@@ -447,7 +448,10 @@ class Workload:
         self._timeline.after(self._until_next_burst(), self._burst, clerk)
 
     def _keep_alive(self, clerk: SimulatedClerk) -> None:
-        """Renew a lease, or grant one. Its TTL is so short that renewals race with its expiry."""
+        """Periodically renew a random lease, or grant a new one if none exists.
+
+        New leases get a short TTL, so that renewals race with expiry.
+        """
         if self._is_stopped:
             return
         if leases := self.calls.model.contents.leases:

@@ -17,7 +17,7 @@ UPGRADED_LEVEL = INITIAL_FEATURE_LEVEL + 1
 
 
 class NodeCluster:
-    """Starts the nodes, and restarts them after they crash.
+    """Starts the simulated nodes, and restarts them after they crash.
 
     Attributes:
         invariants: The checker of each region.

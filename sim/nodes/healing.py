@@ -23,10 +23,16 @@ from .operator import Operator
 from .watchers import SimulatedWatcher
 
 TICKS_MAX = 4_000
-"""The timeout of each wait, 40 s. It is long because clerks back off exponentially."""
+"""How long to wait for each recovery condition: 40 s of simulated time.
+
+The timeout is long because clients retry with exponential backoff.
+"""
 
 UNRELATED_KEY = b"unrelated"
-"""The key that is written while another key is corrupt. Writing that key would repair it."""
+"""The key that the corruption check keeps writing to while it waits for detection.
+
+It differs from the corrupted key, because overwriting the corrupted value would repair it.
+"""
 
 WRITE_TICKS = 20
 """The interval between writes to UNRELATED_KEY."""
@@ -147,7 +153,7 @@ class NodeHealing:
         )
 
     def check_isolation(self, stalled: int) -> None:
-        """Drop the `stalled` region's peer messages, and check that others keep serving."""
+        """Drop the Raft messages of region `stalled`, and check that other regions keep serving."""
         config, network = self._timeline.swarm.config, self._cluster.network
         fault, key = RegionFault(stalled, None), self._keys[0]
         self._renew_sessions()

@@ -1,7 +1,7 @@
-"""Shrinks the limits that decide how results and entries are split.
+"""Lowers size limits, such as keys per scan page, so that simulations reach them.
 
-These are constants rather than settings, because all replicas must agree on them. A simulation has
-only a few small keys, and would never reach their real values.
+The limits are constants rather than settings, because all replicas must agree on them. A simulation
+has only a few small keys, and would never reach the production values.
 """
 
 from collections.abc import Iterator
@@ -26,7 +26,7 @@ TINY_LIMITS: dict[ModuleType, dict[str, int]] = {
 
 @contextmanager
 def tiny_limits() -> Iterator[None]:
-    """Replace the constants with TINY_LIMITS for the duration of a `with` block."""
+    """Override the production size limits with TINY_LIMITS for the duration of a `with` block."""
     with ExitStack() as stack:
         for module, limits in TINY_LIMITS.items():
             for name, value in limits.items():

@@ -94,7 +94,7 @@ class ClientNetwork:
         self._last_arrival: dict[tuple[str, int, bool], int] = {}
 
     def attach(self, number: int, clerk: ReceivingClerk) -> None:
-        """Deliver the frames for this client number to `clerk`."""
+        """Register `clerk` to receive the frames addressed to the client with ID `number`."""
         self._clerks[number] = clerk
 
     def to_node(self, name: str, node: int, frame: bytes) -> None:

@@ -1,6 +1,7 @@
-"""One run of a node's process: the KVServer, Raft and their two writers, wired as in actors/.
+"""Simulates a node's process: KVServer, Raft, and the log and state writers.
 
-The cores are the production classes. This module replaces only the threads, sockets and disks.
+These are the production classes, connected as in actors/. This module replaces only the threads,
+sockets and disks.
 """
 
 from collections.abc import Callable, Mapping

@@ -126,7 +126,7 @@ class SimulatedStore:
         return self.applied_index, self._visible.meta
 
     def freeze(self, meta: bytes, snapshot: Snapshot, retention: Mapping[int, int]) -> None:
-        """Set the memtables aside for `flush`, and start new ones."""
+        """Freeze the memtables for `flush` to write, and start empty ones for new writes."""
         assert self._frozen is None, "the previous flush was not released"
         assert snapshot.last_included_index >= self.applied_index
         self._frozen = Frozen(self.keyspaces.freeze(), snapshot, retention, meta)

@@ -1,4 +1,4 @@
-"""Draws the settings and faults that a node simulation adds to those of sim/swarm.py."""
+"""Randomly chooses the settings and faults of a whole-node simulation, extending sim/swarm.py."""
 
 from random import Random
 from typing import NamedTuple
@@ -20,7 +20,7 @@ NODE_FAULTS = {
     "restart_clerk": (30, 100),
     "status": (5, 20),
 }
-"""The faults of nodes and clerks, each with the mean intervals in ticks that a seed may choose."""
+"""Maps each kind of node or client fault to its possible mean intervals in ticks."""
 
 PARTITION_FAULTS = ("partition_link", "partition_one_way", "partition", "isolate_leader", "depose")
 

@@ -39,8 +39,11 @@ Respond = Callable[[list[Any]], None]
 UNITS_PER_S = 100_000
 
 CHUNKS_MAX = 64
-"""A larger snapshot gets larger chunks. On a network that reorders messages, each chunk can take a
-retry timeout to arrive, so hundreds of chunks would outlast the liveness checks."""
+"""The approximate maximum number of chunks per snapshot. Larger snapshots use larger chunks.
+
+On a network that reorders messages, each chunk can take a retry timeout to arrive, so a transfer of
+hundreds of chunks would make the liveness checks time out.
+"""
 
 VERIFY_INTERVAL_S, VERIFY_STEP_BYTES = 2.0, 500
 
@@ -201,12 +204,12 @@ class SimulatedState:
         return Verifier(DATABASES, self.disk.states[self.region].layout)
 
     def verify(self, verifier: Verifier, _size: int) -> None:
-        """Check only a few more rows, so that flushes happen in the middle of a verification."""
+        """Verify the next few stored rows. Steps are small so that flushes occur between them."""
         verifier.step(self.disk.states[self.region].durable.database, VERIFY_STEP_BYTES)
 
 
 class SimulatedReader:
-    """Stands in for `SnapshotReader`."""
+    """Simulates `SnapshotReader`, which reads a snapshot in chunks for sending to a follower."""
 
     def __init__(self, state: SimulatedState, chunk_bytes: int) -> None:
         durable = state.disk.states[state.region].durable
@@ -222,11 +225,11 @@ class SimulatedReader:
         return self._data[offset:end], end >= len(self._data)
 
     def expected_bytes(self, _offset: int) -> int:
-        """Return 0, meaning unknown."""
+        """Return 0, which means that the snapshot's total size is unknown."""
         return 0
 
     def close(self) -> None:
-        """Do nothing: the reader holds its own copy."""
+        """Do nothing: the snapshot is an in-memory copy, so there is nothing to release."""
 
 
 class SimulatedStager:

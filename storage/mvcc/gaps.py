@@ -1,7 +1,7 @@
 """Tracks ranges that contain only tombstones, so that scans can skip them.
 
-A tombstone stays in the memtable until the next flush. Without gaps, every read of a queue's head
-would step over all jobs that were dequeued since then.
+A tombstone stays in the memtable until the next flush. If these ranges (*gaps*) were not tracked,
+every read of the first key of a job queue would visit all jobs deleted since the last flush.
 """
 
 from bisect import bisect_left, bisect_right
@@ -12,7 +12,10 @@ GAP_KEYS_MIN = 8
 """Scans step through up to this many consecutive tombstones, which is faster than seeking."""
 
 GAPS_MAX = 10_000
-"""When there are more gaps than this, all are discarded, and scans rediscover them."""
+"""The maximum number of tracked ranges of deleted keys.
+
+Beyond this limit all ranges are discarded, and later scans rediscover them.
+"""
 
 _AFTER_ALL_KEYS = b"\xff" * (2 * KEY_BYTES_LIMIT)
 

@@ -47,7 +47,7 @@ CHUNK_BYTES = 524_288
 """One range read stops once the values that it returns reach this size."""
 
 BYTES_PER_WORK = 4_096
-"""Loading this many bytes takes about as long as visiting one row."""
+"""The number of value bytes that count as one unit of work, the cost of visiting one row."""
 
 RECENT_BATCHES_MAX = 20
 """The most batches of recent changes that a count or a watch examines in the memtables.
@@ -56,7 +56,10 @@ With more changes, a count scans the keys instead, and all watches are woken.
 """
 
 FLUSHED_VERSION_COST = 2
-"""A change on disk counts as this many towards that limit."""
+"""The cost of examining a change on disk, relative to a change in a memtable.
+
+A range count uses this weight when it applies the `RECENT_BATCHES_MAX` limit.
+"""
 
 NARROW_KEYS_MAX = 64
 """A watch on at most this many keys checks each key's history instead of reading all changes."""
@@ -154,7 +157,7 @@ class Keyspace:
         return self._index + 1 if revision == self._revision else 0
 
     def growth_in(self, revision: int) -> int:
-        """Return how many bytes of keys and values `revision` has added. It must be the latest."""
+        """Return the net bytes of keys and values added by `revision`, the latest revision."""
         return self.live_bytes - self._live_bytes_before if revision == self._revision else 0
 
     def undo(self, revision: int) -> int:
@@ -259,7 +262,7 @@ class Keyspace:
         return 0 if head is None else value_length(head)
 
     def _head(self, key: bytes, before: Position) -> Version | None:
-        """Return the key's version as of `before`, or None if the key did not exist then."""
+        """Return the key's last version before position `before`, or None if it did not exist."""
         head = self.memtable.newest.get(key) or (self.frozen and self.frozen.newest.get(key))
         if not head:
             disk = self._disk
@@ -576,7 +579,10 @@ def _has_inline_values(versions: Sequence[Version]) -> bool:
 
 
 def _within_chunk_bytes(versions: list[Version]) -> tuple[int, int]:
-    """Return how many leading versions it takes to reach CHUNK_BYTES, and their values' size."""
+    """Return the count and total value size of the first versions that fill one chunk.
+
+    The count includes the version that reaches `CHUNK_BYTES`, or all versions if none does.
+    """
     if (
         _has_inline_values(versions)
         and (size := sum(map(len, map(_VALUE, versions)))) < CHUNK_BYTES

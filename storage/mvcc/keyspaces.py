@@ -108,8 +108,8 @@ def flush(
 
     Args:
         databases: The write transaction. The caller has already truncated `changes.emptied`.
-        layout: The sizes to use.
-        changes: The memtables.
+        layout: The storage engine's size limits and batch sizes.
+        changes: The frozen memtables to write.
         retention: A dict from each database in use to the oldest revision that must stay readable.
         after_batch: Called after every thousand or so rows.
 
@@ -133,7 +133,7 @@ class Verifier:
 
     Args:
         count: The number of databases.
-        layout: The sizes to use.
+        layout: The storage engine's size limits and batch sizes.
 
     Attributes:
         is_done: Whether all rows have been checked.

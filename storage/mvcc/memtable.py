@@ -17,10 +17,10 @@ from .version import (
 )
 
 VERSION_OVERHEAD_BYTES = 250
-"""The estimated memory of a version beyond its key and value, so that empty values count too."""
+"""The estimated memory that one version of a key uses in addition to its key and value bytes."""
 
 SAMPLE_STEP = 50
-"""`Memtable.parts` samples one key in this many to choose the boundaries of its parts."""
+"""The interval between the keys that `Memtable.parts` samples to split the keys into ranges."""
 
 _POSITION = itemgetter(POSITION)
 

@@ -19,7 +19,7 @@ from ...messages.history import CorruptRecord, KeyRange
 from .database import LongKeys
 
 SUMMARY = b"s"
-"""The key prefix of summary rows, each of which holds the `Totals` of a run of rows."""
+"""The key prefix of summary rows, which hold the row count, size and checksum of a key range."""
 
 CACHED_SEGMENTS_MAX = 16
 VERIFIED_SEGMENTS_MAX = 100_000
@@ -139,7 +139,7 @@ class Table:
         low, high = self._bounds(start, end)
         segment = next(self._segments(high if reverse else low + b"\0"))
         if segment.start >= high if reverse else segment.start > low:
-            raise CorruptRecord(f"no checksum covers the rows after {low[:80]!r} is missing")
+            raise CorruptRecord(f"no checksum covers the rows after {low[:80]!r}")
         low, high = max(low, segment.start), min(high, segment.end)
         keys, bodies = self._cached_rows(segment)
         first = bisect_left(keys, low[1:])
@@ -147,10 +147,10 @@ class Table:
         return keys[first:last], bodies[first:last], (low[1:], high[1:])
 
     def count(self, start: bytes, end: bytes, limit: float = inf) -> tuple[int, bytes]:
-        """Count the rows in `[start, end)`, stopping early beyond `limit` or in a very large range.
+        """Count the rows in `[start, end)`, possibly stopping before `end`.
 
-        Returns:
-            The count, and the end of the part that was counted.
+        Counting stops once the count exceeds `limit`, or after `SUMMARIES_PER_COUNT` segments (runs
+        of rows). Return the count, and the key at which counting stopped.
         """
         low, high = self._bounds(start, end)
         count = 0
@@ -183,7 +183,7 @@ class Table:
         keys, values = self._load(segment)
         _check_all(keys, values)
         if list(map(self._database.get, keys)) != values:  # `get_many` may skip branch pages
-            raise CorruptRecord(f"lookups miss the stored rows at {segment.start[:80]!r}")
+            raise CorruptRecord(f"the rows at {segment.start[:80]!r} cannot be found by key")
         if len(self._verified) >= VERIFIED_SEGMENTS_MAX:
             self._verified.clear()
         self._verified.add(segment.end)
@@ -325,7 +325,11 @@ class Table:
     def _cut(
         self, start: bytes, end: bytes, keys: list[bytes], values: list[bytes]
     ) -> Iterator[Segment]:
-        """Group the rows of `[start, end)` into segments (runs of rows) that are 3/4 full."""
+        """Split the rows of `[start, end)` into segments (runs of consecutive rows).
+
+        Each segment is filled to at most 3/4 of the row and byte limits in `SegmentLimit`, unless a
+        single row is larger. This leaves space for later inserts.
+        """
         rows_max, bytes_max = max(1, self._limit.rows * 3 // 4), self._limit.size * 3 // 4
         first = size = 0
         for index, length in enumerate(map(len, values)):

@@ -38,7 +38,7 @@ BATCH_BYTES = 16_777_216
 """A flush writes large values in batches of about this size, which bounds its memory use."""
 
 COMPACTED_BATCHES = 16
-"""Compaction deletes this many batches of versions at once, which saves repeated disk lookups."""
+"""How many batches of `Layout.batch` versions are compacted together, to save disk lookups."""
 
 _STATUS_KEY = b"a"
 _HEAD = Struct(">QQQIq12sB")
@@ -121,7 +121,10 @@ class Tables:
         return _decode_versions(self._versions.get_many(positions))
 
     def versions_from(self, position: Position) -> tuple[list[Version], Position]:
-        """Return a batch of versions from `position` on, and where the next starts (or b"")."""
+        """Return a batch of versions starting at `position`, and the position of the next batch.
+
+        The returned position is b"" after the last batch.
+        """
         _, bodies, (_, end) = self._versions.read(position, b"")
         return _decode_versions(bodies), end and end.ljust(len(position_of(0, 0)), b"\0")
 
@@ -215,10 +218,10 @@ class Tables:
         return horizon
 
     def _delete_garbage(self, compacted: list[Version]) -> list[Position]:
-        """Delete the predecessor of each compacted version, and each compacted tombstone.
+        """Delete the versions that compaction has made unreadable, and return their positions.
 
-        Returns:
-            The positions of the deleted versions.
+        These are the previous version of each version in `compacted`, and the tombstones in
+        `compacted`.
         """
         deletions = [version for version in compacted if not version[VERSION]]
         garbage = [version[PREVIOUS] for version in compacted if version[PREVIOUS]]

@@ -11,7 +11,7 @@ Version = tuple[Any, ...]
 KEY, CREATE_REVISION, MOD_REVISION, VERSION = 0, 1, 2, 3
 
 VALUE = 4
-"""Holds one of:
+"""The index of the value field in a version tuple. The field holds one of:
 
 - bytes: The value.
 - (bytearray, length): The start of a buffer that consecutive appends share in a memtable.

@@ -145,8 +145,8 @@ def test_detects_a_retry_that_returns_the_current_revision(monkeypatch):
 def test_detects_reads_that_do_not_wait_for_their_index(monkeypatch):
     """The bug shows mainly on followers, so the simulation needs many read-only clients."""
 
-    def serve_at_once(reads, _, execute, steps_max, *, is_resting):
-        return serve(reads, 2**63, execute, steps_max, is_resting=is_resting)
+    def serve_at_once(reads, _, execute, steps_max, *, is_cooling_down):
+        return serve(reads, 2**63, execute, steps_max, is_cooling_down=is_cooling_down)
 
     serve = ReadQueue.serve
     monkeypatch.setattr(ReadQueue, "serve", serve_at_once)

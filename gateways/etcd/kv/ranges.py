@@ -28,7 +28,10 @@ NO_END = b"\0"
 """The value of etcd's `range_end` field that selects all keys greater than or equal to `key`."""
 
 PAGES_IN_FLIGHT_MAX = 2
-"""The most concurrent page reads of all large range requests, so small requests are not delayed."""
+"""The limit on concurrent page reads, shared by all large range requests.
+
+It keeps large requests from delaying small ones.
+"""
 
 CACHED_COUNTS_MAX = 1_000
 

@@ -30,7 +30,7 @@ from .view import ClusterView
 Data = TypeVar("Data", bytes, bytes | Chunk)
 
 BACKLOG_EVENTS_MAX, BACKLOG_BYTES_MAX = 1_000, 16_777_216
-"""A watch that has fallen behind gets up to this many events or bytes in one response."""
+"""The event limit and the byte limit for one response to a watch that is catching up."""
 
 FRAGMENT_BYTES_MAX = 1_572_864 - 128
 """The most event data in one fragment of a response. The rest of 1.5 MiB is for the header."""
@@ -40,7 +40,7 @@ SPOOLED_BYTES_MIN = 65_536
 
 
 class Subscription(NamedTuple):
-    """The properties that watchers must have in common to share a feed."""
+    """The properties that etcd watchers must have in common to share one Kvorum watch (`Feed`)."""
 
     login: str
     start: bytes
@@ -71,9 +71,9 @@ class Subscriber(Protocol):
     """The interface through which a watcher receives events from a shared watch (`Feed`).
 
     Attributes:
-        subscription: What it watches.
-        after: It has received all events up to this revision.
-        wanted_revision: It needs a batch that reaches this revision, even one without events.
+        subscription: The key range, login and options of the watch.
+        after: The revision up to which the watcher has received all events.
+        wanted_revision: The revision up to which the watcher needs a batch, even an empty one.
         feed: The feed that serves it, if any.
     """
 
@@ -196,8 +196,8 @@ class Feed:
     """One Kvorum watch on a key range, whose events are encoded once for many etcd watchers.
 
     Attributes:
-        subscription: What it watches.
-        after: It has published all events up to this revision.
+        subscription: The key range, login and options of the watch.
+        after: The revision up to which the feed has published all events.
         watchers: The watchers that it serves, as an ordered set.
     """
 
@@ -212,7 +212,10 @@ class Feed:
 
     @property
     def read_revision(self) -> int:
-        """The last revision read so far. A watcher that needs earlier events cannot join."""
+        """The last revision that this feed has read.
+
+        A watcher that needs earlier events cannot join the feed.
+        """
         return max(self.after, self._watch.revision) if self._watch else self.after
 
     def request_progress(self, revision: int) -> None:
@@ -278,7 +281,10 @@ class Feed:
         return revision
 
     async def _read_large_revision(self, clerk: AsyncClerk, revision: int) -> Batch:
-        """Read the large revision after `revision` page by page, so that other calls can run."""
+        """Read the next revision after `revision`, whose events are too large for one page.
+
+        The events are read page by page, so that other calls can run in between.
+        """
         parts: list[bytes | Chunk] = []
         first_revision = offset = 0
         is_admitted = False

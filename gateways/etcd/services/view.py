@@ -21,7 +21,10 @@ POLL_INTERVAL_S = 0.2
 UPDATE_INTERVAL_S = 0.1
 
 LEADERLESS_UPDATES_MAX = 10
-"""Streams that require a leader fail after this many polls without one. Elections finish sooner."""
+"""How many status polls may find no leader before streams with the require-leader flag fail.
+
+A normal election finishes within that time.
+"""
 
 STARTUP_TIMEOUT_S = 2.0
 """How long the gateway waits for a leader before it starts serving anyway."""

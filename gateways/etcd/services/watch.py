@@ -134,9 +134,10 @@ class WatchService:
     async def read_revision(
         self, start: bytes = b"", end: bytes = b"", after: int = INTEGER_MAX, *, allow_stale: bool
     ) -> int:
-        """Read the changes to a range as the caller, and return only the revision reached.
+        """Read the changes to a range as the calling user, and return only the read's revision.
 
-        With `allow_stale`, a successful read does not wait for a long command.
+        With `allow_stale`, a stale read is tried first, because it does not wait for long-running
+        commands. If it fails, a linearizable read follows.
         """
         clerk = self.callers.clerk
         if allow_stale:

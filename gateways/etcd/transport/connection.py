@@ -47,7 +47,7 @@ WRITE_BYTES = 262_144
 """The maximum size of one socket write."""
 
 PACED_READ_BYTES = 4_096
-"""A paced connection processes its input in slices of this size."""
+"""A connection that is throttled for fairness processes its input in slices of this size."""
 
 DEADLINE_RESOLUTION_S = 0.01
 """The minimum interval between scans for expired calls."""
@@ -225,7 +225,11 @@ class GrpcConnection(asyncio.Protocol):
             self._penalize(expel=True)
 
     def _penalize(self, *, expel: bool) -> None:
-        """Pause the connection. Closing it at once would let the client reconnect at once."""
+        """Stop reading from a misbehaving client for `PENALTY_S`.
+
+        With `expel`, the connection is closed after the pause. Closing it immediately would let the
+        client reconnect without delay.
+        """
         if not self._is_expelled:
             self._is_expelled = expel
             self._pause_reading(PENALTY_S)

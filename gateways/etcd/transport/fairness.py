@@ -11,30 +11,41 @@ from collections import Counter, OrderedDict, defaultdict, deque
 from time import monotonic
 
 WINDOW_S, WINDOWS = 0.25, 4
-"""The limits are updated after each window, from the usage in this many windows."""
+"""The length of one usage measurement window, and the number of windows that are kept.
+
+After each window, the connections' limits are recomputed from all windows that are kept.
+"""
 
 IMBALANCE_MAX = 4
-"""A connection may use this many times as much as the least busy one."""
+"""How many times busier than the least busy connection another may be before it is throttled.
+
+This applies separately to concurrent calls and to the time spent processing input.
+"""
 
 RUNNING_MIN = 32
 """A connection may always run this many calls at once."""
 
 BYTES_PER_CALL = 16_384
-"""A request counts as one more call for each multiple of this size."""
+"""A call's weight in the concurrency limit grows by 1 per this many bytes of its request."""
 
 HUGE_WEIGHT_MIN, COOLDOWN_FACTOR = 24, 4
-"""On a limited connection, a request that counts as at least HUGE_WEIGHT_MIN calls holds its slots
-for an extra COOLDOWN_FACTOR times its duration."""
+"""The cooldown after a very large call on a connection that is at its concurrency limit.
+
+If the call's weight is at least `HUGE_WEIGHT_MIN`, it keeps counting toward the limit after it
+finishes, for `COOLDOWN_FACTOR` times its duration (at most `PENALTY_S`).
+"""
 
 READING_S_MIN = 0.1
-"""A connection may always spend this long on processing its input, in `WINDOWS` windows."""
+"""The input processing time that a connection may use in `WINDOWS` windows without throttling."""
 
 QUANTUM_S, PAUSE_FACTOR = 0.0005, 3
-"""After QUANTUM_S of processing its input, a throttled connection pauses PAUSE_FACTOR times as
-long."""
+"""How a throttled connection alternates between processing its input and pausing.
+
+After `QUANTUM_S` of processing, it pauses for `PAUSE_FACTOR` times the processing time.
+"""
 
 PENALTY_S = 0.25
-"""How long a connection is paused after a malformed message. No rest is longer, either."""
+"""How long a connection is paused after a malformed message. It also caps throttling pauses."""
 
 MALFORMED_MAX, MALFORMED_RESET_S = 8, 10.0
 """A connection is closed after MALFORMED_MAX malformed messages. The count resets after
@@ -42,7 +53,7 @@ MALFORMED_RESET_S without one."""
 
 
 class Usage:
-    """What one connection has used in one window."""
+    """A connection's peak concurrent calls and input processing time in one measurement window."""
 
     __slots__ = ("calls", "reading_s")
 
@@ -57,7 +68,7 @@ class Scheduler:
     Attributes:
         running_max: How many calls a connection may run at once.
         lightest: The connection with the fewest concurrent calls, which has no such limit.
-        paced: The connections that must rest after processing input.
+        paced: The connections that must pause after processing input.
     """
 
     def __init__(self) -> None:
@@ -97,7 +108,7 @@ class Scheduler:
 
 
 class Share:
-    """One connection's share of the port."""
+    """Enforces one connection's limits on concurrent calls and on input processing time."""
 
     def __init__(self, scheduler: Scheduler) -> None:
         self._scheduler = scheduler
@@ -108,7 +119,7 @@ class Share:
 
     @property
     def is_paced(self) -> bool:
-        """Whether the connection must process its input in small slices, and rest between them."""
+        """Whether the connection is throttled, and must pause between small slices of its input."""
         return self in self._scheduler.paced
 
     @property
@@ -117,7 +128,7 @@ class Share:
         return (self._open - self._running - len(self._waiting)) * BYTES_PER_CALL
 
     def record_activity(self) -> None:
-        """Record a request, so that much busier connections are limited for a while."""
+        """Record this connection as active, so that much busier connections are throttled."""
         usage = self._scheduler.usage(self)
         usage.calls = max(usage.calls, self._open, 1)
 
@@ -148,7 +159,7 @@ class Share:
             self._start_waiting()
 
     def release_after(self, weight: int, duration_s: float) -> None:
-        """Like `release`, but a limited connection rests after a call that filled its share."""
+        """Like `release`, but delayed after a very large call if the connection is at its limit."""
         if self._has_capacity() or weight < HUGE_WEIGHT_MIN:
             self.release(weight)
         else:
@@ -156,7 +167,7 @@ class Share:
             asyncio.get_running_loop().call_later(pause_s, self.release, weight)
 
     def on_limits_changed(self) -> None:
-        """Start the waiting calls that now fit."""
+        """Start the waiting calls that the updated concurrency limit allows."""
         self._start_waiting()
         if self._waiting:
             self.record_activity()  # or the scheduler would forget a connection that only waits

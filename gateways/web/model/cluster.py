@@ -32,7 +32,7 @@ SAMPLES_PER_S = 16
 """The target number of log entries and read rounds per second whose Raft messages are traced."""
 
 RECENT_START_MS = 600_000
-"""When the page is opened, it lists the nodes that were started within this period as events."""
+"""Node starts that happened within this period before the page was opened are listed as events."""
 
 DRIFT_US = 10
 """The most that a node's clock is assumed to drift from the gateway's between two responses."""
