@@ -35,9 +35,10 @@ LAG_MAX = 1_000
 """A learner has caught up, and can be promoted, once it is at most this many entries behind."""
 
 LARGE_VALUE_BYTES, ELECTION_MS_PER_MIB = 5 * MIB, 40
-"""If values may exceed LARGE_VALUE_BYTES, election timeouts grow with the value size limit.
+"""Election timeouts are extended if the value size limit is above LARGE_VALUE_BYTES.
 
-The rate is ELECTION_MS_PER_MIB. A node is unresponsive while it copies and encrypts a value.
+The timeout is then at least ELECTION_MS_PER_MIB per MiB of that limit, because a node is
+unresponsive while it copies and encrypts a value.
 """
 
 LAUNCHER_RECORD = "launcher.json"
@@ -185,7 +186,7 @@ class EtcdSettings(Struct, frozen=True):
 
 
 class HostSettings(Struct, frozen=True):
-    """How a node uses its machine."""
+    """Operating system settings for a node's process, such as CPU affinity."""
 
     cpu_affinity: bool = True
 
@@ -272,7 +273,10 @@ class Config(Struct, frozen=True):
         return {purpose: port for purpose, port in ports.items() if port}
 
     def has_page(self, node: NodeAddress) -> bool:
-        """Whether the node serves the web page, which can show every key."""
+        """Return whether the node serves the web page, given its host and `web.access`.
+
+        Access is restricted because the page can show every key.
+        """
         allowed = {"loopback": is_loopback(node.host), "network": True}
         return allowed.get(self.web.access, False) and self.web_port(node) is not None
 
@@ -340,7 +344,7 @@ def load(
 
 
 def find_config() -> Path | None:
-    """Return ./config.yaml, unless it is missing or belongs to another program.
+    """Return the path ./config.yaml, or None if it is missing or belongs to another program.
 
     An invalid file still counts as Kvorum's if it uses one of Kvorum's distinctive keys, so that a
     typo is reported instead of silently selecting the default cluster.
@@ -441,7 +445,7 @@ def seconds(name: str, value: float) -> float:
     """Return `value` if it is a positive, finite number of seconds.
 
     Raises:
-        ConfigError: It is not. The message refers to the value as `name`.
+        ConfigError: The value is invalid. The error message calls the value `name`.
     """
     if 0 < value < float("inf"):
         return value

@@ -24,10 +24,10 @@ BOOTSTRAP_TICK_S = 0.1
 """The Bootstrap actor's tick interval. The actor contacts the other nodes on every tick."""
 
 LISTEN_TICKS, LISTEN_TICKS_ON_LOOPBACK = 30, 5
-"""How many ticks a node waits before it bootstraps, if its config file lists no other nodes.
+"""How many ticks a node waits before forming a cluster, if its config lists no other nodes.
 
-If the node was wiped, members that were added to its cluster later can contact it in that time.
-They take longer to reconnect across a network than over loopback.
+The node may be a wiped member of a cluster that has since grown. The wait lets the other members
+contact it first. It is longer on a network than on loopback, where they reconnect faster.
 """
 
 

@@ -30,16 +30,17 @@ from .net.sockets import (
 KVSERVER = b"kvserver"
 
 CHARGED_FRAME_BYTES_MIN = LARGE_BYTES // 16
-"""Read responses that encode to fewer bytes than this are never charged to the memory budget.
+"""The encoded size below which a read response is too small to count toward the memory budget.
 
-The budget counts a response's `approximate_size`, which is at most 16 times its encoded size.
+The budget counts only responses with an `approximate_size` of at least `LARGE_BYTES`. That size is
+at most 16 times the encoded size, so it need not be computed for smaller responses.
 """
 
 TIMED_FRAME_BYTES_MIN = 2_048
 """The minimum size of a client frame whose processing time is measured.
 
-A client that keeps sending slow frames is disconnected. Valid writes are exempt, because they are
-queued fairly.
+A client that keeps sending frames that are slow to process is disconnected. Valid writes do not
+count, because fair queueing already keeps them from delaying other clients.
 """
 
 LARGE_RESPONSE_POLL_MS = 10
@@ -93,7 +94,7 @@ class KVServerActor(Actor):
         }
 
     def receiver(self, socket: Socket) -> Drain:
-        """Return the function that receives from a socket. The client port uses `Inbox`."""
+        """Return the function that receives from a socket: `Inbox.receive` for the client port."""
         return self._inbox.receive if socket is self._router else super().receiver(socket)
 
     def tick(self) -> None:

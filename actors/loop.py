@@ -31,12 +31,15 @@ Further messages stay queued in libzmq, which serves the socket's connections ro
 """
 
 MESSAGE_BYTES = 1_024
-"""The overhead added to each message's size, so that `DRAIN_BYTES_MAX` also limits small ones."""
+"""The fixed number of bytes that each message counts toward `DRAIN_BYTES_MAX`, besides its size.
+
+This bounds the number of small messages that one loop iteration receives.
+"""
 
 PARTS_MAX = 50_000
 """The maximum number of frames to receive from one multipart message.
 
-At this limit, the actor must close the socket.
+If a message reaches this limit, the rest of it stays unread, so the actor must close the socket.
 """
 
 LATE_TICKS_MAX = 10_000
@@ -77,7 +80,8 @@ class Actor:
     def wait_ms(self, until_tick_ms: int) -> int:
         """Return how long to wait for a message, given the time until the next timer tick.
 
-        An actor may wait longer than that. The ticks it missed are then delivered together.
+        An override may return more than `until_tick_ms`. The missed ticks are then delivered
+        together.
         """
         return until_tick_ms
 

@@ -61,7 +61,10 @@ JOINING_EMPTY = "the node has no data, so it joins as a new member and syncs fro
 JOINING_STALE = "the node's data was older than what it had acknowledged, and was moved to {}"
 
 SWITCH_INTERVAL_S = 0.0005
-"""How long a busy thread may hold the GIL. With Python's default, a 93 us round trip takes 5 ms."""
+"""How long a busy thread may hold the GIL while another thread waits for it.
+
+With Python's default interval, a busy thread slows a request's round trip from 93 us to 5 ms.
+"""
 
 
 def run(config: Config, name: str, data: Path, partitioned: Event | None = None) -> int:

@@ -100,7 +100,10 @@ class StandbyPort:
 
 
 def new_bootstrap(process: NodeProcess, member_state: MemberState) -> Bootstrap:
-    """Create this node's side of the startup handshake, which every node has to answer."""
+    """Create the state machine for the handshake with which nodes form or join a cluster.
+
+    Established members need one too, to answer the handshakes of new nodes.
+    """
     node = process.address.node_id
     others = {other.node_id for other in process.config.nodes} - {node}
     digest = config_digest(process.config)

@@ -77,7 +77,7 @@ class NodeProcess:
         self._is_stopping = False
 
     def finish(self) -> None:
-        """Stop the running actors, because they have done their job. Any thread may call this."""
+        """End the bootstrap or repair phase by stopping its actors. Any thread may call this."""
         self._events.put(_FINISHED)
 
     def on_repaired(self, part: str, moved_to: Path) -> None:
@@ -128,7 +128,10 @@ class NodeProcess:
         self._events.put("signal")
 
     def _data_error(self, failures: dict[str, BaseException]) -> BaseException | None:
-        """Return the failure that the node recovers from by replacing its data, if there is one."""
+        """Return the first actor failure that indicates damaged or lost data, or None if none does.
+
+        Damage is also recorded on disk. The node recovers from such failures by replacing its data.
+        """
         for name, failure in failures.items():
             error = failure
             if isinstance(failure, CORRUPTION_ERRORS):

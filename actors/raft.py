@@ -35,9 +35,10 @@ SLEEP_MS_MAX = 250
 class ServerQueue:
     """Holds back Raft's messages to the KVServer until one is urgent, or until the next tick.
 
-    Waking a thread costs about as much as handling a single write, and it takes the GIL from the
-    threads that the write is waiting for. No client waits for the log index of a proposal, or for a
-    follower to apply an entry, unless that follower is serving linearizable reads (decision 0056).
+    Batching avoids waking the KVServer thread, which costs about as much as handling a write. A
+    message is urgent if a client may be waiting for it. Only two kinds are not: the log index
+    assigned to a proposal, and committed entries on a follower that is not serving linearizable
+    reads (decision 0056).
 
     Attributes:
         messages: The queued messages, in order.

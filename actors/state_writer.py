@@ -13,7 +13,7 @@ BUSY_CPU_SHARE = 0.1
 """The node counts as busy while its other threads use more than this share of a core."""
 
 BUSY_VERIFY_S = 0.005
-"""The time per tick that a busy node spends on verifying its stored state."""
+"""The time per tick that a busy node spends checking its stored data for corruption."""
 
 
 class StateWriterActor(Actor):
@@ -40,7 +40,7 @@ class StateWriterActor(Actor):
         self._has_ticked = True
 
     def flush(self) -> None:
-        """Continue verifying the state, if the node's load allows it."""
+        """Check more of the stored data for corruption. A busy node does so only once per tick."""
         verification, now = self._writer.verification, time.monotonic()
         if self._has_ticked:
             self._has_ticked = False

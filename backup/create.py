@@ -24,7 +24,7 @@ Each block is restored in one transaction, during which other clients wait.
 """
 
 CATCH_UP_S, CATCH_UP_POLL_S = 10.0, 0.05
-"""How long to wait for a follower to reach the backup's revision, and how often to retry."""
+"""How long to wait for a follower to reach the backup's revision, and the polling interval."""
 
 THROTTLE_RATIO = 6
 """The ratio of sleep time to read time for each page of keys, while clients are writing.
@@ -87,7 +87,8 @@ class Backup:
     def count(self) -> int:
         """Estimate the number of keys in the backup.
 
-        This counts the keys that exist now, which is faster than counting at the backup's revision.
+        The estimate is the cluster's current key count, which is faster to get than the count at
+        the backup's revision.
         """
         with Clerk(self._target) as clerk:
             return sum(clerk.space(space.name).count(consistency="stale") for space in self._spaces)

@@ -28,9 +28,10 @@ BLOCK_TIMEOUT_S = 60.0
 """The timeout for writing a block, which may have to wait behind several large values."""
 
 REVISION_GAP = 10**9
-"""The margin that a restore adds to the backup's revision.
+"""How far a restore advances the cluster's revision beyond the backup's revision.
 
-The original cluster may have advanced since the backup, and revisions must not go backwards.
+The original cluster may have reached higher revisions after the backup was taken. The gap keeps
+clients of the restored cluster from seeing the revision go backwards.
 """
 
 SECOND_PASS_REVISIONS = 10**9
@@ -157,10 +158,10 @@ class Restore:
         )
 
     def _matches_backup(self) -> bool:
-        """Compare the cluster's contents with the backup, allowing for keys that have expired.
+        """Return whether the cluster's contents match the backup, except for expired keys.
 
-        This detects writes by other clients. The revision alone cannot, because expirations also
-        advance it.
+        This detects writes by other clients. Checking the revision is not enough, because key
+        expirations also advance the revision.
         """
         summary = self._backup.summary
         spaces = [space for space in summary.spaces if space.name != USERS]
@@ -216,10 +217,10 @@ def _write_block(block: BackupBlock, *, force: bool) -> Request[int]:
 
 
 def _read_create_revision(block: BackupBlock) -> Request[int]:
-    """Build a request that finds out at which revision a backup block was restored.
+    """Build a request that returns the revision at which a backup block was restored.
 
-    The request returns the create revision of the block's keyspace or first key, or 0 if that does
-    not exist.
+    The result is the create revision of the keyspace that the block defines, or of the block's
+    first key. The result is 0 if that keyspace or key does not exist.
     """
     if block.options:
         return LIST_SPACES._replace(

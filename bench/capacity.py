@@ -81,7 +81,10 @@ def _fill(cluster: Cluster, clerk: Clerk, keys: int, value_bytes: int) -> None:
 
 
 def _wait_for_resync(cluster: Cluster, clerk: Clerk) -> None:
-    """Keep writing until all three nodes are up to date and vote again."""
+    """Keep writing until all nodes know a leader and report the same applied index.
+
+    Exits the program if that takes longer than RESYNC_S_MAX.
+    """
     deadline = time.monotonic() + RESYNC_S_MAX
     while time.monotonic() < deadline:
         clerk.put("probe", "")

@@ -67,7 +67,7 @@ class InProcessCluster:
         self.settle()
 
     def round(self, payloads: Sequence[bytes]) -> None:
-        """Commit and apply a batch on all servers, then compact their logs as a node would."""
+        """Replicate and apply a batch of commands on all servers, then compact their logs."""
         proposed = core.propose(self.leader, payloads)
         assert isinstance(proposed, ProposedAt)
         self.settle()
@@ -76,7 +76,7 @@ class InProcessCluster:
             core.state_saved(raft, raft.last_applied)
 
     def settle(self) -> None:
-        """Process every server's pending work until none is left."""
+        """Deliver messages, complete writes and apply entries until every server is idle."""
         busy = True
         while busy:
             busy = False

@@ -74,7 +74,7 @@ def damage_file(file: Path, kind: str, random: Random) -> str:
 
 
 class Experiment:
-    """A cluster, and the keys and values that it has acknowledged."""
+    """Corrupts a cluster's files, and checks its data against a record of acknowledged writes."""
 
     def __init__(self, cluster: Cluster, clerk: Clerk, keys: int, random: Random) -> None:
         self._cluster = cluster
@@ -87,7 +87,10 @@ class Experiment:
             self._write(self._keys[start : start + 50])
 
     def run_case(self, part: str, kind: str) -> Outcome:
-        """Damage one node, and watch it until it has recovered or is known to be unharmed."""
+        """Corrupt a random node's file, and wait until the node recovers or verifies its data.
+
+        `part` selects the file (the log or the state), and `kind` is one of KINDS.
+        """
         cluster, random = self._cluster, self._random
         name = random.choice(cluster.names)
         for _ in range(3):
@@ -138,7 +141,10 @@ class Experiment:
         self._values = {key: value for key, value in (self._values | values).items() if value}
 
     def _read_all(self, reader: Clerk) -> bool | None:
-        """Return whether a node's responses are correct, or None if it is down or behind."""
+        """Read all keys from one node, and return whether they match the acknowledged writes.
+
+        Returns None if the check is not possible, because a request failed or the node is lagging.
+        """
         keys, expected = self._random.sample(self._keys, 50), self._values
         try:
             if reader.call(op.page(limit=1, consistency="stale")).revision < self._clerk.revision:

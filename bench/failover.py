@@ -106,7 +106,7 @@ def main() -> int:
 
 
 def _kill_leader(cluster: Cluster, writers: list[SteadyWriter]) -> float:
-    """Kill and restart the leader, and return the longest interval without a write."""
+    """Kill and restart the leader. Return the longest gap between writes, in seconds."""
     leader = cluster.leader()
     killed_at = time.monotonic()
     cluster.kill(leader)

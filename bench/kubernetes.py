@@ -38,7 +38,7 @@ PODS_PER_NODE = 100
 TIMEOUT_S = 120.0
 
 FAILOVER_S = 10.0
-"""Failed requests are tolerated if they overlap this period after the leader is killed."""
+"""For how many seconds after the leader is killed requests may fail without failing the run."""
 
 DOWNTIME_S = 5.0
 """How long a killed node stays down."""
@@ -97,9 +97,9 @@ EVENTS = Resource("events", "/api/v1/namespaces/default/events", _event)
 
 
 class ControlPlane:
-    """The Kubernetes components, which store their state in `store`.
+    """Runs the Kubernetes API server, controller manager and scheduler, with `store` as their etcd.
 
-    They are stopped when `stack` is closed.
+    The processes are stopped when `stack` is closed.
     """
 
     def __init__(self, store: EtcdGateway, programs: dict[str, str], stack: ExitStack) -> None:
@@ -306,9 +306,10 @@ def main() -> int:
 
 
 def _run(workload: Workload, victim: EtcdGateway | None) -> list[float]:
-    """Create a workload's objects. If `victim` is given, kill its leader halfway through.
+    """Create a workload's Kubernetes objects, optionally killing the leader halfway through.
 
-    Return the times of the kills.
+    `victim` is the Kvorum cluster whose leader to kill, or None to run without a failure. Returns
+    the `time.monotonic()` of each kill.
     """
     started, kills = time.monotonic(), []
     with ThreadPoolExecutor(WRITERS) as pool:

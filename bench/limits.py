@@ -31,7 +31,8 @@ QUICK_DIVISOR, QUICK_COUNT_MIN = 200, 500
 class Step(NamedTuple):
     """One benchmark step, run by the Go etcd client in systems/etcdload/steps.go.
 
-    A step without a `title` is not measured.
+    `title` labels the step in the results table. A step without a title only prepares data for
+    later steps.
     """
 
     name: str

@@ -159,7 +159,7 @@ def _run(arguments: argparse.Namespace) -> LoadResult:
 
 
 def _plan(arguments: argparse.Namespace, index: int) -> LoadPlan:
-    """Return one process's share of the load. No two processes use the same key."""
+    """Return the share of the clients, connections and keys for load generator process `index`."""
 
     def share(total: int) -> int:
         return len(range(index, total, arguments.processes))
@@ -367,7 +367,10 @@ def _record_success(recorder: Recorder, started: float) -> None:
 
 
 async def _client(call: Call, keys: Iterator[bytes], recorder: Recorder) -> None:
-    """Run operations one at a time until the shared key iterator is exhausted."""
+    """Simulate one client: run `call` on each key in turn, and record its latency or failure.
+
+    All clients in the process take their keys from the same iterator.
+    """
     clock = time.perf_counter
     for key in keys:
         started = clock()

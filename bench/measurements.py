@@ -36,11 +36,11 @@ class Recorder:
         return sum(latencies.total() for latencies in (*self.minutes, self.minute))
 
     def end(self) -> None:
-        """Stop starting new operations."""
+        """End the run early by expiring its deadline, so that clients start no new operations."""
         self.deadline = -math.inf
 
     def finish(self, now: float) -> None:
-        """Update `longest_pause_s` with the time from the last success to the end of the run."""
+        """Record the end of the run, so that an ongoing outage counts toward `longest_pause_s`."""
         self.longest_pause_s = max(self.longest_pause_s, now - self.ended)
 
     def end_minute(self) -> None:

@@ -100,7 +100,7 @@ METRICS = {
 """Maps each reported metric to its title and number format."""
 
 LOAD_METRICS = ("per_s", "p50_ms", "p99_ms", "cpu_s_per_10k", "client_cpu_s_per_10k", "failed")
-"""The columns of the first table. Other metrics get a row in the second table."""
+"""The metrics shown as columns of the main results table. The rest go in a separate table."""
 
 
 def medians(results: Sequence[LoadResult]) -> dict[str, float]:

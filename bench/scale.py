@@ -94,7 +94,7 @@ def _read_saved(into: Path) -> SavedSweeps:
 
 
 def _save(saved: SavedSweeps, results: Mapping[str, Sequence[Point]], into: Path) -> None:
-    """Save these benchmarks' results, keeping the saved results of those that were not rerun."""
+    """Plot the new `results`, merge them with the earlier ones in `saved`, and write the files."""
     into.mkdir(parents=True, exist_ok=True)
     command = " ".join(["python -m kvorum.bench.scale", *sys.argv[1:]])
     notes = [*describe_machine(), f"kvorum {git_commit(CHECKOUT)}", command]

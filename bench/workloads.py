@@ -67,7 +67,7 @@ def fill_load(keys: int) -> Load:
 
 
 def many_keys(system: System, size: Size) -> LoadResult:
-    """Measure memory and disk use with many keys, then the downtime when all nodes are killed."""
+    """Write many keys and measure memory and disk use, then time a restart of the whole cluster."""
     result = system.run(fill_load(size.many_keys))
     result |= {"memory_mb": system.resident_bytes() / 1e6, "disk_mb": system.disk_bytes() / 1e6}
     return result | {"restart_ms": _pause_ms(system, size, RESTART_TIMEOUT_S, _restart_all)}
@@ -88,7 +88,7 @@ FAULT_ROWS: Mapping[str, Callable[[System, Size], LoadResult]] = {
 def _pause_ms(
     system: System, size: Size, timeout_s: float, kill: Callable[[System], None]
 ) -> float:
-    """Call `kill` under load, and return the longest interval without a successful write."""
+    """Call `kill` while clients are writing. Return the longest gap between writes, in ms."""
     load = Load(
         "put",
         *(GAP_CLIENTS, GAP_CLIENTS, VALUE_BYTES, size.keys),

@@ -94,7 +94,7 @@ class Group(click.Group):
             *args: See `click.Group`.
             lazy_commands: Maps each command's name to the module that defines it under that name.
             aliases: Maps alternative names, which the help omits, to command names.
-            suggestions: Maps the names of missing commands to the command lines to use instead.
+            suggestions: Maps nonexistent commands that users may try to suggested command lines.
             **kwargs: See `click.Group`.
         """
         super().__init__(*args, **kwargs)

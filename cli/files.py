@@ -18,7 +18,7 @@ from ..actors.net.keys import sync_directory
 STANDARD_STREAM = Path("-")
 
 FILE = click.Path(path_type=Path, allow_dash=True, readable=False)
-"""The click type of a file argument. Errors are reported when the file is opened."""
+"""The click type of a file argument. Click does not check that the file exists or is readable."""
 
 
 @contextmanager
@@ -38,7 +38,7 @@ def seekable_input(path: Path) -> Iterator[BinaryIO]:
 def atomic_output(path: Path | None) -> Iterator[BinaryIO]:
     """Open an output file so that a failed command never leaves a partial file at `path`.
 
-    The data goes to a temporary file that only its owner can read. When the block ends, that file
+    The data goes to a temporary file that only its owner can read. On success, that file
     is synced and renamed to `path`. Standard output (`-` or None), devices and pipes are written to
     directly.
     """
@@ -78,7 +78,10 @@ def is_standard_output(path: Path) -> bool:
 
 
 def _lock(file: BinaryIO, path: Path) -> None:
-    """Lock an unfinished output file. Only the lock holder may rename or delete it."""
+    """Lock a temporary output file, or raise OSError if another command is writing it.
+
+    Only the lock holder may rename or delete the file.
+    """
     with suppress(BlockingIOError):
         fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
         if os.path.samestat(os.fstat(file.fileno()), path.stat()):

@@ -75,7 +75,7 @@ def connection_options(command: Callable[..., Any]) -> Callable[..., Any]:
 
 
 def login_options(command: Callable[..., Any]) -> Callable[..., Any]:
-    """Add the connection options for a command that takes a login but no --endpoints."""
+    """Add the connection options to a command, but hide --endpoints from its help."""
     return _with_connection(command, hide_endpoints=True)
 
 

@@ -19,7 +19,7 @@ from rich.progress import (
 
 @contextmanager
 def spinner(description: str) -> Iterator[None]:
-    """Show a description and the elapsed time while the block runs."""
+    """Show a spinner, a description and the elapsed time during the `with` body."""
     columns = SpinnerColumn(), TextColumn("{task.description}"), TimeElapsedColumn()
     with _progress(*columns) as progress:
         progress.add_task(description, total=None)
@@ -28,7 +28,7 @@ def spinner(description: str) -> Iterator[None]:
 
 @contextmanager
 def status_bar(description: str) -> Iterator[Callable[[str, int, int], None]]:
-    """Show a bar, and yield a function that sets its description, position and total."""
+    """Show a progress bar, and yield a function `update(description, completed, total)`."""
     with _progress(SpinnerColumn(), TextColumn("{task.description}"), BarColumn()) as progress:
         task = progress.add_task(description, total=None)
         yield lambda text, completed, total: progress.update(

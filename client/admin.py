@@ -145,7 +145,7 @@ class Admin:
         A node records messages only for a few seconds after each call, so call this repeatedly.
 
         Args:
-            node: The node.
+            node: The node's client address, name or ID.
             after: Return only messages recorded after this timestamp.
             every: Record only one message per this many log entries or ReadIndex rounds.
             timeout: How long to wait, in seconds.
@@ -192,7 +192,7 @@ class Admin:
 
         Args:
             node: Read this node's local copy of the list, which needs no quorum. That copy
-                includes removed members, and lacks the names of the cluster's original members.
+                includes removed members, and has empty names for the cluster's initial members.
             timeout: How long to wait for each request, in seconds.
 
         Raises:

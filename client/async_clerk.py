@@ -1162,7 +1162,7 @@ class AsyncClerk(hints.ClerkHints, Generic[V]):
 
     @property
     def revision(self) -> int:
-        """The highest revision that this clerk has seen in a response; 0 before the first."""
+        """The highest revision that this clerk has seen in a response, or 0 if it has seen none."""
         router = self._transport.router
         return router.revision if router else 0
 
@@ -1198,7 +1198,11 @@ class AsyncClerk(hints.ClerkHints, Generic[V]):
     # async-only: begin
     @property
     def value_bytes_max(self) -> int:
-        """The cluster's size limit for values, or the highest possible limit until it is known."""
+        """The cluster's size limit for values, in bytes.
+
+        Until the client has connected, this is the highest limit that a cluster can be configured
+        with.
+        """
         router = self._transport.router
         return router.limits.value_bytes_max if router else VALUE_BYTES_LIMIT
 
@@ -1243,8 +1247,8 @@ class AsyncClerk(hints.ClerkHints, Generic[V]):
 class AsyncPipeline(hints.AttributeHints):
     """Sends requests without waiting for their results; see `AsyncClerk.pipeline`.
 
-    Writes are applied in order. A failed request does not stop the others. Leaving the block waits
-    for all requests, and raises the first error.
+    Writes are applied in order. A failed request does not stop the others. Leaving the
+    `async with` block waits for all requests, and raises the first error.
     """
 
     _hints = hints.PIPELINE_METHODS

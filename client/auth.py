@@ -41,7 +41,7 @@ def new_secret() -> bytes:
 
 
 def fingerprint_of(digest: bytes) -> str:
-    """Return the short hex prefix of a digest that identifies a password or login key."""
+    """Return the fingerprint of a password or login key: the first hex digits of its digest."""
     return digest.hex()[:FINGERPRINT_DIGITS]
 
 

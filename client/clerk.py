@@ -1158,7 +1158,7 @@ class Clerk(hints.ClerkHints, Generic[V]):
 
     @property
     def revision(self) -> int:
-        """The highest revision that this clerk has seen in a response; 0 before the first."""
+        """The highest revision that this clerk has seen in a response, or 0 if it has seen none."""
         router = self._transport.router
         return router.revision if router else 0
 
@@ -1227,8 +1227,8 @@ class Clerk(hints.ClerkHints, Generic[V]):
 class Pipeline(hints.AttributeHints):
     """Sends requests without waiting for their results; see `Clerk.pipeline`.
 
-    Writes are applied in order. A failed request does not stop the others. Leaving the block waits
-    for all requests, and raises the first error.
+    Writes are applied in order. A failed request does not stop the others. Leaving the
+    `with` block waits for all requests, and raises the first error.
     """
 
     _hints = hints.PIPELINE_METHODS

@@ -38,7 +38,7 @@ _BY_NAME: dict[str, Codec[Any]] = {
 
 
 def resolve_codec(codec: str | Codec[Any]) -> Codec[Any]:
-    """Return the built-in codec with this name, or the given codec."""
+    """Look up a built-in codec by name. If `codec` is already a `Codec`, return it unchanged."""
     if isinstance(codec, Codec):
         return codec
     if codec not in _BY_NAME:

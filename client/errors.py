@@ -79,9 +79,9 @@ class NotApplied(KvorumError):
 
 
 class OutcomeUnknown(KvorumError, TimeoutError):
-    """A write was sent but not confirmed. It may have been applied, or may still be.
+    """A write was sent but not confirmed. It may have been applied, or may be applied later.
 
-    Unless the write is idempotent, read the key before you retry.
+    Unless the write is idempotent, read the key to check the outcome before you retry.
     """
 
 
@@ -132,7 +132,7 @@ class FutureRevision(NotApplied):
 
 
 class KeyNotFound(NotApplied, LookupError):
-    """The key does not exist. Raised by calls that require it to, such as `attach`."""
+    """The call requires an existing key, as `attach` does, but the key does not exist."""
 
 
 class NoSuchSpace(NotApplied):
@@ -206,7 +206,7 @@ EXCEPTIONS: dict[ErrorCode, type[NotApplied]] = {
     ErrorCode.UNSUPPORTED: WrongVersion,
     ErrorCode.CLOSED: ClerkClosed,
 }
-"""The exception for a request that was not applied. Any other code raises NotApplied itself."""
+"""Maps error codes to exceptions. A code that is not listed raises the base class, NotApplied."""
 
 _LIMIT_TEXTS = {
     ErrorCode.COMPACTED: "the first available revision is {}",

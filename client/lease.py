@@ -132,7 +132,10 @@ class RenewalSchedule:
                 self.remove(lease)
 
     def on_failed(self, leases: Sequence[BaseLease], error: KvorumError) -> None:
-        """Schedule a retry of a failed renewal, except for leases already reported as lost."""
+        """Schedule another renewal attempt for each lease, after a keep-alive request failed.
+
+        A lease is dropped instead if the application has already been told that it is lost.
+        """
         for lease in leases:
             if lease not in self._renew_at:
                 continue
@@ -161,9 +164,9 @@ class Lease(BaseLease):
         return self._is_held and self._keeper.revoke(self)
 
     def forget(self) -> None:
-        """Stop renewing the lease, and send no request to revoke it.
+        """Stop renewing the lease, without revoking it.
 
-        Use this to let the lease expire, or if a transaction has already revoked it.
+        Use this to let the lease expire, or after a transaction has already revoked the lease.
         """
         self._keeper.forget(self)
 
@@ -256,9 +259,9 @@ class AsyncLease(BaseLease):
         return self._is_held and await self._keeper.revoke(self)
 
     def forget(self) -> None:
-        """Stop renewing the lease, and send no request to revoke it.
+        """Stop renewing the lease, without revoking it.
 
-        Use this to let the lease expire, or if a transaction has already revoked it.
+        Use this to let the lease expire, or after a transaction has already revoked the lease.
         """
         self._keeper.forget(self)
 

@@ -95,7 +95,11 @@ def operator_target(config: Config) -> Target:
 
 
 def load_target(path: Path | None) -> Target:
-    """Return connection settings for a config file's nodes and any members added since."""
+    """Return connection settings for the cluster that a config file describes.
+
+    The settings also include members that were added after the cluster was created, if the
+    cluster's data directory is readable.
+    """
     config = load(path)
     with suppress(ConfigError, OSError):  # only the operator can read the data directory
         config = config.with_nodes(read_members_file(config.data_directory).nodes(config.nodes))
@@ -194,7 +198,10 @@ def _apply_environment(target: Target) -> Target:
 
 
 def _local_endpoints() -> str:
-    """Return the addresses of a running `kvorum up` in this directory, or the default ones."""
+    """Return the client addresses of the cluster that `kvorum up` is running locally.
+
+    Return `DEFAULT_ENDPOINTS` if no `kvorum up` process is running for the local data directory.
+    """
     data = Path(os.environ.get("KVORUM_DATA") or "data")
     with suppress(OSError, ValueError, TypeError, KeyError):
         record = json.loads((data / LAUNCHER_RECORD).read_text())

@@ -91,8 +91,8 @@ class Transaction(Generic[V]):
     def increment(self, key: Text, amount: int = 1) -> None:
         """Add to a counter. A missing key counts as 0.
 
-        The write is only buffered. If the value is not a 64-bit integer, or the result would
-        overflow, the commit or an earlier read of the key raises `NotANumber`.
+        The increment is buffered until the commit. If the value is not a 64-bit integer, or the
+        result would overflow, `NotANumber` is raised when the key is next read or at the commit.
 
         Raises:
             TypeError: The codec does not support counters, as with msgpack.

@@ -37,7 +37,10 @@ _AnyFuture = Future[WatchResponse] | asyncio.Future[WatchResponse]
 
 
 class BaseWatch(Generic[V]):
-    """The base of `Watch` and `AsyncWatch`. Requests are sent only as events are consumed."""
+    """The base class of `Watch` and `AsyncWatch`.
+
+    A watch requests more events from the server only as the caller consumes the buffered ones.
+    """
 
     def __init__(self, loop: WatchLoop, space: bytes, codec: Codec[V]) -> None:
         self._loop = loop

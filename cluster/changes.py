@@ -189,9 +189,10 @@ class MemberChanges:
         return result._replace(message=result.message + note)
 
     def move(self, name: str, address: str) -> ChangeResult:
-        """Change a member's client `host:port`. Its peer port shifts by the same amount.
+        """Change the `host:port` on which a member serves clients.
 
-        A node that stays on this machine is restarted at the new address with its data.
+        The member's peer (Raft) port changes by the same offset as its client port. If the old and
+        new addresses are both on this machine, the node is restarted there and keeps its data.
         """
         before = self._member(name)
         node = _with_address(before, address)
@@ -267,7 +268,7 @@ class MemberChanges:
             )
 
     def _clerk(self, excluding: int = 0) -> Clerk:
-        """Create a client for all responding nodes except the one with ID `excluding`."""
+        """Create a client that connects to every responding node whose ID is not `excluding`."""
         node_ids = self._snapshot.statuses.keys() - {excluding}
         endpoints = [self._snapshot.nodes[node_id].client for node_id in node_ids]
         return Clerk(self._target._replace(endpoints=endpoints))

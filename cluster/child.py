@@ -14,7 +14,10 @@ REFUSED_CODE = 2
 """The exit code of a node that needs an operator's help, for example because its port is in use."""
 
 STOPPED_CODES = {0, -signal.SIGTERM}
-"""Exit codes of a clean stop. SIGTERM kills a node that has not installed its handler yet."""
+"""The exit codes that count as a clean stop rather than a crash.
+
+Death by SIGTERM is included, because a starting node may not have a signal handler yet.
+"""
 
 
 class ChildState(Enum):
@@ -41,7 +44,10 @@ ALLOWED_STATES = {
     "partition": {ChildState.RUNNING},
     "heal": {ChildState.PARTITIONED},
 }
-"""Maps an action to the process states that allow it. Other actions are allowed in any state."""
+"""Maps an action, such as "pause", to the process states in which it is allowed.
+
+An action that is not listed here is allowed in every state.
+"""
 
 
 class RestartPolicy(NamedTuple):

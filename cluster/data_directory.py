@@ -25,7 +25,10 @@ SOCKET_PATH_MAX = 100
 """The longest socket path to use in the data directory. Unix allows only 107 bytes."""
 
 LOCK_RETRY_S = 0.3
-"""How long a new supervisor retries its lock, which `has_supervisor` may be holding briefly."""
+"""How long a starting supervisor keeps trying to lock the data directory.
+
+Retrying is necessary because `has_supervisor` takes the same lock briefly to test it.
+"""
 
 
 class LauncherRecord(NamedTuple):
@@ -149,7 +152,7 @@ def _is_foreign(path: Path) -> bool:
 
 
 def remove(data: Path, paths: Iterable[Path]) -> None:
-    """Delete the paths, and then the data directory if it is empty."""
+    """Delete the given files and directories. Then delete the `data` directory if it is empty."""
     for path in paths:
         if path.is_dir() and not path.is_symlink():
             shutil.rmtree(path)

@@ -108,7 +108,7 @@ class ClusterHandle(NamedTuple):
         return read_members_file(self.data)
 
     def record(self, pid: int, endpoint: str) -> LauncherRecord:
-        """Return the startup options and supervisor address that `kvorum up` saves to disk."""
+        """Build the record of startup options and supervisor address for `kvorum up` to save."""
         selector = self.selector
         file = str(selector.config) if selector.config else None
         clients = [node.client for node in self.config.nodes]
@@ -145,10 +145,12 @@ class ClusterHandle(NamedTuple):
             return {}
 
     def ensure_key(self) -> None:
-        """Create cluster.key for a new single-machine cluster, or check that it exists.
+        """Validate the cluster's secret key file, cluster.key, creating it first if necessary.
+
+        The file is created only if all nodes are on this machine and none of them has data yet.
 
         Raises:
-            ConfigError: The key is corrupt or missing, or the data belongs to other nodes.
+            ConfigError: The key file is corrupt or missing, or the data belongs to other nodes.
         """
         data, nodes = self.data, self.config.nodes
         self._check_data_belongs_to_nodes()

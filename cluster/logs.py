@@ -15,7 +15,7 @@ TIMESTAMP_END_MAX = 40
 
 
 def log_path(data: Path, name: str) -> Path:
-    """Return the log file of a node, or of the supervisor for the name "launcher"."""
+    """Return the path of a node's log file. Pass "launcher" as `name` for the supervisor's log."""
     return data / f"{name}.log"
 
 

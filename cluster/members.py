@@ -86,7 +86,7 @@ class MembersSnapshot(NamedTuple):
         return max((status.commit_index for status in self.statuses.values()), default=0)
 
     def kind(self, node: int) -> str:
-        """Return a node's membership: "voter", "learner", "joining", "removed", or else ""."""
+        """Return "voter", "learner", "joining" or "removed", or "" if the node is not listed."""
         return self.listed[node].kind if node in self.listed else ""
 
     def is_member(self, node: int) -> bool:
@@ -121,7 +121,7 @@ class MembersPoller:
         self._poller.close()
 
     def poll(self) -> MembersSnapshot:
-        """Wait briefly for responses, and return the current membership and node statuses."""
+        """Poll the nodes once, and return the current membership and node statuses."""
         self._poller.turn(wait_s=POLL_INTERVAL_S)
         _, listed = latest_members(filter(None, map(self._response, self._nodes)))
         self._known = self._known.merge(listed, self._nodes)
@@ -142,7 +142,10 @@ class MembersPoller:
             yield self.poll()
 
     def poll_all(self) -> MembersSnapshot:
-        """Return the membership and node statuses once all members respond or time out."""
+        """Poll until every member has responded, and return the membership and node statuses.
+
+        After FIRST_POLL_TIMEOUT_S, returns the statuses of the members that have responded so far.
+        """
         for snapshot in self.poll_for(FIRST_POLL_TIMEOUT_S):
             members = set(filter(snapshot.is_member, snapshot.listed))
             if members and members <= snapshot.statuses.keys():

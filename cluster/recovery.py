@@ -40,7 +40,7 @@ REVISIONS_SKIPPED = 10**9
 RECOVERY_HINT = "recover from another node, or restore a backup"
 
 SESSION = 1
-"""The client session ID under which a recovery commits its one write. The value is arbitrary."""
+"""An arbitrary client session ID for the write that recovery appends to the Raft log."""
 
 
 def recover_cluster(data: Path, name: str, node: int, into: Path | None) -> tuple[int, int]:

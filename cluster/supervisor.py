@@ -323,7 +323,10 @@ class Supervisor:
         )
 
     def _is_serving(self) -> bool:
-        """Return whether the cluster has started successfully."""
+        """Return whether startup is complete, which normally means that a quorum has a leader.
+
+        If this machine runs fewer nodes than a quorum, it is enough that the local nodes are up.
+        """
         if len(self._children) < self._quorum():
             # An election needs nodes on other machines, so wait only for the local ones.
             return all(map(self._is_up, self._local_nodes()))
@@ -355,7 +358,7 @@ class Supervisor:
         return "; ".join(f"{child.name} refused to start: {child.reason}" for child in refused)
 
     def _is_bootstrapping(self) -> bool:
-        """Return whether all local nodes are still waiting for other initial members."""
+        """Return whether all local nodes are waiting for other nodes to form the cluster with."""
         responses = [
             self._response(node)
             for node in self._local_nodes()

@@ -47,7 +47,7 @@ class ClusterView(NamedTuple):
 
     @property
     def listed(self) -> tuple[ListedMember, ...]:
-        """The member list of the most up-to-date node."""
+        """The cluster's member list, as reported by the most up-to-date node that responded."""
         return latest_members(node.response for node in self.nodes if node.response)[1]
 
     @property

@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterator, Mapping
 from typing import Protocol
 
 CONNECTIONS_MAX = 65_536
-"""The highest connection limit, even if the process may open a million file descriptors."""
+"""The upper bound on a port's connections, however high the file descriptor limit is."""
 
 RESERVED_DESCRIPTORS_MIN, RESERVED_DESCRIPTORS_MAX = 96, 2_048
 """The gateway reserves a quarter of its file descriptors for its own use, within these bounds."""
@@ -121,7 +121,7 @@ class ConnectionTracker:
         self._start_drain_period_if_over_budget()
 
     def count_drop(self, event: str) -> None:
-        """Count and report a connection that is being closed."""
+        """Count a connection that a limit has closed, and report it under the log event `event`."""
         self.dropped[event] += 1
         if self._report is not None:
             self._report(event, {"total": self.dropped[event]})

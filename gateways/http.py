@@ -25,7 +25,7 @@ LINGER_S = 2.0
 """How long to keep reading from a client after rejecting its request, so that it gets the error."""
 
 AHEAD_BYTES_MAX = 262_144
-"""The most pipelined data that a client may send while awaiting a response. More disconnects it."""
+"""A client is disconnected if it pipelines more bytes than this while awaiting a response."""
 
 READ_BYTES = 65_536
 

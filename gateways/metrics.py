@@ -215,7 +215,7 @@ class NodeMetrics(Collector):
         return family
 
     def _series(self, definition: Definition) -> Iterator[tuple[list[str], str]]:
-        """Yield the label values and the counter name of each time series."""
+        """Yield `(label values, name of the node counter)` for each time series of a metric."""
         source = definition.source
         if isinstance(source, Mapping):
             yield from (([value], name) for value, name in source.items() if name in self._counters)

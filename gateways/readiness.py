@@ -3,7 +3,10 @@
 from ..client import Status
 
 UNAPPLIED_MAX = 1_000
-"""A node is not ready if more committed entries than this are unapplied, as reads would block."""
+"""The most committed but unapplied entries that a node may have and still report ready.
+
+With a larger backlog, reads would have to wait for the node to catch up.
+"""
 
 
 def health_problem(status: Status | None) -> str:

@@ -121,7 +121,7 @@ class Authorizer:
     """Looks up users and their permissions, and caches them until `invalidate` is called.
 
     Args:
-        read: Returns the value of a key in the users keyspace, or None.
+        read: Returns the value of a key in the users keyspace, or None if the key is missing.
     """
 
     def __init__(self, read: Callable[[bytes], bytes | None]) -> None:

@@ -85,7 +85,10 @@ def decode_role(value: bytes) -> tuple[Permission, ...]:
 
 
 def password_secret(password: str, salt: str) -> bytes:
-    """Derive the login secret from a password with scrypt. Each guess costs about 50 ms."""
+    """Derive the login secret from a password with scrypt.
+
+    This takes about 50 ms, which slows down password guessing.
+    """
     return hashlib.scrypt(
         password.encode(), salt=salt.encode(), n=2**14, r=8, p=1, dklen=PASSWORD_BYTES
     )

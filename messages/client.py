@@ -19,9 +19,13 @@ VALUE_BYTES_LIMIT = 16 * 1024 * 1024
 """The highest allowed `value_bytes_max`. A value has to fit into one log entry."""
 
 LINEARIZABLE, LEASE, STALE, WAIT, RENEW = 0, 1, 2, 3, 4
-"""Read consistency: confirmed by a quorum, confirmed by the leader's lease, or unconfirmed. WAIT is
-an unconfirmed read that the server holds back until it has events to report. RENEW marks a request
-that consists of lease renewals, which the leader serves like linearizable reads."""
+"""The consistency levels of a read request.
+
+A LINEARIZABLE read is confirmed by a quorum, and a LEASE read by the leader's lease. A STALE read
+uses the node's local state without confirmation. WAIT is a stale read that the server holds until
+it has events to report. RENEW marks a request of lease renewals, which the leader serves like a
+linearizable read.
+"""
 
 SENT, RECEIVED, ROLE_CHANGED = 0, 1, 2
 """The kinds of rows in a Raft trace."""
@@ -36,7 +40,7 @@ CounterList = tuple[tuple[str, int], ...]
 """Named integers, in no particular order."""
 
 TraceRow = tuple[int, ...]
-"""A row of integers. docs/wire.md lists the columns for each message."""
+"""One row of a diagnostic table, such as a Raft trace. docs/wire.md lists the columns."""
 
 
 # Connections and sessions
@@ -100,7 +104,10 @@ class SessionOpened(NamedTuple):
 
 
 class ErrorResponse(NamedTuple):
-    """A request failed; see `ErrorCode` for whether it may have been executed."""
+    """The response to a failed request. `code` tells whether the request may have been executed.
+
+    See `ErrorCode` for the codes.
+    """
 
     session: int  # 0 unless the request was a WriteRequest
     number: int  # the sequence number of the write that failed, or the request ID

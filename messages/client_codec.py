@@ -53,7 +53,7 @@ REQUEST_OVERHEAD_BYTES = 512 * 1024
 """A request may exceed the largest value by this much, for its keys and other operations."""
 
 REQUEST_BYTES_MAX = VALUE_BYTES_LIMIT + REQUEST_OVERHEAD_BYTES
-"""The size limit for a request at the highest `value_bytes_max`. It fits into one log entry."""
+"""The largest request that any configuration allows. Such a request fits into one log entry."""
 
 REQUEST_BYTES_MIN = 2 * 1024 * 1024
 

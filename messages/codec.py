@@ -60,7 +60,7 @@ ARRAY_LEN_MAX = max(ENTRIES_MAX, REMOVED_MAX)
 
 GROUP_MAX = 2**32 - 1
 INTEGER_MAX = 2**63 - 1
-"""The largest integer in a field without a limit of its own. It fits a signed 64-bit type."""
+"""The default upper limit for integer fields: the largest signed 64-bit integer."""
 
 TAGS: dict[type, int] = {  # part of the wire format: append only, never renumber
     RequestVote: 1,
@@ -267,7 +267,11 @@ _COMPOSITE: dict[object, Callable[[object], object]] = {
 }
 
 _Rule = tuple[type[int] | None, int, int, Callable[[object], object]]
-"""How to validate a field: an exact type (int or bool) and range, and a fallback reader."""
+"""How to validate one message field: (type, minimum, maximum, reader).
+
+A value of exactly that type (int or bool) within the range is accepted. Any other value is passed
+to the reader function, which parses it or raises CodecError.
+"""
 
 
 def _rule(name: str, annotation: object) -> _Rule:

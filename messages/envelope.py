@@ -46,7 +46,10 @@ class Envelope(NamedTuple):
 FIELDS = len(Envelope._fields)
 
 NO_INCARNATIONS = (0, 0)
-"""Used for a `PeerHello`, whose sender may not know the target's incarnation yet."""
+"""A placeholder for the source's and the target's incarnations (data directory IDs).
+
+It is sent with a `PeerHello`, whose sender may not know the target's incarnation yet.
+"""
 
 
 def pack_messages(

@@ -23,7 +23,7 @@ split_position: Callable[[Position], tuple[Any, ...]] = _POSITION.unpack
 """Unpacks a `Position` into a revision and the index of a change within that revision."""
 
 LATEST: Position = b"\xff" * _POSITION.size
-"""A read before this position sees all changes, including those of an uncommitted transaction."""
+"""A position after all changes. Reading at it sees everything, including uncommitted changes."""
 
 Row = tuple[bytes, int, int, int, bytes, int]
 """A key followed by the fields of its `Record`. A row with version 0 stands for a deletion."""

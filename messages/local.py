@@ -98,7 +98,7 @@ class ReadIndexResponse(NamedTuple):
 
 
 class RoleChanged(NamedTuple):
-    """The peer's role, leader or term has changed."""
+    """Tells the KVServer that this node's Raft role, known leader or term has changed."""
 
     region: int
     role: str

@@ -14,7 +14,10 @@ ENDPOINT = re.compile(r"[A-Za-z0-9][A-Za-z0-9.-]*:[0-9]{1,5}")
 """Matches host:port. ZeroMQ raises an error when asked to connect to anything else."""
 
 SPACES_MAX = 64
-"""The most keyspaces. Each needs two LMDB databases, and open databases slow LMDB transactions."""
+"""The maximum number of keyspaces.
+
+Each keyspace needs two LMDB databases, and every open database slows down LMDB transactions.
+"""
 
 INDEX_DATABASE = SPACES_MAX
 """The number of the database that lists the leases, their keys, and the keys with a TTL."""

@@ -5,7 +5,7 @@ from typing import Any
 import msgpack
 
 REUSED_BYTES_MAX = 262_144
-"""A packer's buffer never shrinks, so one that has produced more than this is not kept."""
+"""A packer is discarded after an output larger than this, because its buffer never shrinks."""
 
 _idle: list[Any] = []  # a packer is taken out while in use, so no two threads share one
 

@@ -169,7 +169,7 @@ class Heartbeat(NamedTuple):
 
 
 class HeartbeatReply(NamedTuple):
-    """Confirms that the follower knew of no higher term when the leader's heartbeat arrived."""
+    """A follower's reply to a Heartbeat, confirming that it still recognizes the leader's term."""
 
     group: int
     source: int

@@ -181,7 +181,7 @@ def unreachable(raft: Raft, peer: int) -> None:
 
 @checked
 def set_log_trailing_bytes(raft: Raft, size: int) -> None:
-    """Set how many bytes of compactable entries the log retains for lagging followers."""
+    """Set how many bytes of applied entries log compaction keeps for lagging followers."""
     raft.config = raft.config._replace(log_trailing_bytes=size)
 
 
@@ -239,10 +239,11 @@ HANDLERS: dict[type, Callable[[Raft, Any], None]] = {
 
 
 def _is_disruptive(raft: Raft, message: RequestVote | PreVote) -> bool:
-    """Return whether to ignore a vote request, including its higher term (thesis §4.2.3).
+    """Return whether to ignore a vote request and not adopt its term (thesis §4.2.3).
 
-    A request is ignored while a leader is active. It is also ignored if the candidate was removed
-    from the group, because a candidate that is unaware of its removal would keep forcing elections.
+    A request is ignored while a leader is active, unless it is part of a leadership transfer. It is
+    also ignored if the candidate was removed from the group, because a candidate that is unaware of
+    its removal would keep forcing elections.
     """
     if message.term < raft.current_term:
         return False

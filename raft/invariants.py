@@ -56,7 +56,10 @@ def check(raft: Raft) -> None:
 
 
 def _check_monotone(raft: Raft, previous: tuple[int, ...]) -> None:
-    """Assert that the term and indexes never decrease, and no vote changes within a term."""
+    """Assert that the term, commit index and applied index have not decreased.
+
+    Also assert that this server has not changed its vote within a term.
+    """
     term, commit_index, last_applied, voted_for = previous
     assert raft.current_term >= term, "term decreased"
     assert raft.commit_index >= commit_index, "commit index decreased"

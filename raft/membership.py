@@ -214,8 +214,9 @@ def _check_can_change(raft: Raft) -> Refusal | None:
 
 
 def _is_caught_up(raft: Raft, voter: int) -> bool:
-    """Return whether a proposed voter is either a voter already, or a learner that has caught up.
+    """Return whether server `voter` may be a voter in a proposed membership.
 
+    The server must already be a voter, or be an active learner whose log has nearly caught up.
     Promoting a learner that lags far behind could stall commits.
     """
     if voter in raft.membership.voters:

@@ -130,8 +130,8 @@ def on_read_index(raft: Raft, message: ReadIndex) -> None:
 def on_read_index_reply(raft: Raft, message: ReadIndexReply) -> None:
     """Handle the leader's reply to a ReadIndex request that this follower sent.
 
-    The next `Ready` returns the waiting reads. The driver serves them once it has applied the read
-    index.
+    The reads that waited for this reply appear in the next `Ready`. The caller serves them once it
+    has applied the log up to the read index.
     """
     if message.read_id in raft.forwarded:
         contexts = _take_forwarded(raft, message.read_id)

@@ -12,7 +12,10 @@ from .state.progress import REPLICATE, Progress, ProgressState
 from .state.record import LEADER, Raft, RoleChangeCause, RoleChangeReason, header, send
 
 PROBE_BYTES_MAX = 4_096
-"""A larger append is not used as a probe, because a probe is repeated until it is answered."""
+"""The size limit for the entries in a probe, an append that tests where a follower's log matches.
+
+Probes are kept small because they are resent until the follower replies.
+"""
 
 
 class LogRegressionError(Exception):
@@ -31,7 +34,7 @@ class LogRegressionError(Exception):
 def send_appends(raft: Raft) -> None:
     """Send each follower the log entries that it is missing.
 
-    A follower that has all entries is only told the new commit index.
+    A follower that has not yet been sent the new commit index receives it in a heartbeat.
     """
     last, commit = raft.log.last_index, raft.commit_index
     for server, progress in raft.progress.items():

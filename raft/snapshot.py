@@ -219,7 +219,10 @@ def _compactable_index(raft: Raft) -> int:
 
 
 def _index_before_bytes(raft: Raft, last: int, bytes_max: int) -> int:
-    """Return the compaction index that retains about `bytes_max` bytes of the log up to `last`."""
+    """Return the index to compact up to, so that about `bytes_max` bytes of entries remain.
+
+    Only the entries up to index `last` count toward that size.
+    """
     log = raft.log
     excess = log.bytes_between(log.truncated_index, last) - bytes_max
     if excess <= 0:
@@ -228,17 +231,17 @@ def _index_before_bytes(raft: Raft, last: int, bytes_max: int) -> int:
 
 
 def _drop_outdated(raft: Raft) -> None:
-    """Stop receiving a snapshot if this server has already committed all that it contains."""
+    """Abandon an incoming snapshot if this server's commit index has reached its last index."""
     receiving = raft.receiving
     if receiving and receiving.snapshot.last_included_index <= raft.commit_index:
         raft.receiving = None
 
 
 def _receiving_for(raft: Raft, message: InstallSnapshot) -> IncomingSnapshot | None:
-    """Return the state of the snapshot transfer that this chunk belongs to, or None.
+    """Return the state of the snapshot transfer that a received chunk belongs to.
 
-    A chunk at offset 0 starts a new transfer. A delayed chunk of an older snapshot does not,
-    because that would discard the progress of a newer transfer.
+    A chunk at offset 0 starts a new transfer, unless the same sender is already sending a newer
+    snapshot. Return None if the chunk neither continues the current transfer nor starts a new one.
     """
     snapshot = Snapshot(message.last_included_index, message.last_included_term, message.membership)
     receiving = raft.receiving

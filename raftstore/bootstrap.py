@@ -117,10 +117,11 @@ class Bootstrap:
         return self._on_response(hello)
 
     def on_member(self, node: int) -> None:
-        """Include `node`, which has sent a Raft message, in the startup handshake.
+        """Add `node` to the nodes polled in the startup handshake, because it sent a Raft message.
 
-        The configuration does not list nodes that were added later. If a cluster's only initial
-        member is wiped, it must ask those nodes, or it would bootstrap a second cluster.
+        The configuration does not list nodes that were added after the cluster was created. If a
+        cluster's only initial member is wiped, that member must poll the added nodes too. Otherwise
+        it would bootstrap a second cluster.
         """
         is_unlisted = self.state.stage is MemberStage.WAITING and node not in self._others
         if is_unlisted and len(self._others) < MEMBERS_MAX:
@@ -129,7 +130,7 @@ class Bootstrap:
             self.decision = None
 
     def on_saved(self, state: MemberState) -> None:
-        """Adopt this node's decision to bootstrap or join the cluster, once it is saved to disk."""
+        """Put the decision to bootstrap or join into effect, now that it has been saved to disk."""
         assert state == self.decision
         self.state, self.decision = state, None
 

@@ -81,9 +81,9 @@ An attempt is refused while an earlier membership change is uncommitted.
 """
 
 SILENT_TIMEOUTS = 3
-"""A follower counts as unresponsive after this many election timeouts without a message.
+"""The number of election timeouts without a message after which a follower is unresponsive.
 
-The same delay applies before a server without a leader accepts messages from unknown servers.
+A server that has had no leader for this long also starts to accept messages from non-members.
 """
 
 NO_FOLLOWERS: frozenset[int] = frozenset()
@@ -161,7 +161,7 @@ class Peer:
         _HANDLERS[type(message)](self, message)
 
     def propose(self, message: Propose, space: DiskSpace) -> None:
-        """Append a payload to the log, and send the KVServer its index or an error code."""
+        """Propose a payload, and tell the KVServer its log index or why it was refused."""
         region, number, payload, fits_reserve = message
         respond = self._output.to_server.append
         if not (space.has_space or (fits_reserve and space.has_space_for_deletions)):
@@ -203,9 +203,8 @@ class Peer:
     def _may_change_members(self) -> bool:
         """Return whether this server may propose membership changes.
 
-        The server must be the leader and must have applied all entries of earlier terms. Before
-        that, the leader could act on an outdated request and remove a node that an operator has
-        added back.
+        The server must be the leader and must have applied all entries of earlier terms. Otherwise
+        it could act on an outdated member list, and remove a node that an operator has added back.
         """
         raft = self.raft
         return raft.role is LEADER and raft.log.term_at(raft.last_applied) == raft.current_term
@@ -342,7 +341,7 @@ class SenderFilter:
         self._silent_ticks = {server: previous.get(server, 0) + 1 for server in raft.progress}
 
     def admit(self, server: int) -> bool:
-        """Record a message from `server`, and return whether it should be processed."""
+        """Note that `server` is responsive, and return whether to process its message."""
         self._silent_ticks.pop(server, None)
         is_admitted = self._admits(server)
         self.refused += not is_admitted
@@ -465,10 +464,10 @@ class DelayedSends:
 
 
 def _awaited(raft: Raft) -> tuple[int | None, int | None]:
-    """Return the commit index and the oldest unconfirmed read round, to detect a stalled quorum.
+    """Return `(commit index, oldest unconfirmed ReadIndex round)`, to detect a stalled quorum.
 
-    The first is None if all entries are committed, and the second if no read is waiting. Any other
-    value that is unchanged between two calls means that no progress was made.
+    The commit index is None if all entries are committed. The round is None if no read is waiting.
+    If two calls return the same number for either item, the quorum made no progress in between.
     """
     is_committed = raft.commit_index == raft.log.last_index
     oldest = raft.read_rounds[0].read_round if raft.read_rounds else None
@@ -480,10 +479,11 @@ def _prompt_followers(
 ) -> frozenset[int]:
     """Choose just enough followers to form a quorum. Messages to the others can be delayed.
 
-    Return an empty set to turn delaying off, for example during joint consensus.
+    Return an empty set if no messages may be delayed, for example during joint consensus.
 
-    `previous` is the result of the last call. At a heartbeat, `sent_to_all` is a log index that was
-    sent to every follower. Between heartbeats, it is None.
+    `previous` is the set that the last call returned. When a heartbeat is due, `sent_to_all` is a
+    log index that was sent to every follower, which reveals the followers that lag. At other times,
+    `sent_to_all` is None.
     """
     voters = raft.membership.voters
     is_enabled = raft.config.majority_first and not raft.membership.outgoing

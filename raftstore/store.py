@@ -39,7 +39,7 @@ ANNOUNCE_TICKS = 50
 """The interval at which a node that was added, or changed its address, announces its address."""
 
 ANNOUNCEMENT_TTL_TICKS = 4 * ANNOUNCE_TICKS
-"""How long an address that another node announced stays valid, in case it is wrong."""
+"""How long an address announced by another node stays valid. Expiry clears wrong addresses."""
 
 
 class StoreTurn(NamedTuple):

@@ -45,7 +45,7 @@ SAMPLED = {
 }
 
 RARE_MAX, SAMPLED_MAX = 4_096, 1_024
-"""How many messages the trace retains: election messages, and sampled replication messages."""
+"""How many election messages, and how many sampled replication messages, the trace retains."""
 
 ROWS_MAX = 2_048
 """The maximum number of trace rows in one response. The remaining rows follow in the next one."""
@@ -54,7 +54,7 @@ WATCHED_TICKS = 300
 """How long the trace keeps sampling Raft messages after the dashboard's last request."""
 
 TERMS_MAX = 8
-"""How many of the log's most recent terms a response to the dashboard lists."""
+"""The maximum number of recent log terms that are reported to the dashboard."""
 
 
 class MessageTrace:

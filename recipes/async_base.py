@@ -31,7 +31,7 @@ class AsyncLeaseHolder:
 
     @property
     def lease(self) -> AsyncLease:
-        """The lease. Keys attached to it are deleted when the lock or job is released."""
+        """The lease behind this lock or job. Releasing the lock or job deletes the lease's keys."""
         if self._lease is None:
             raise UsageError(f"{self!r} has not been acquired")
         return self._lease

@@ -172,9 +172,10 @@ class AsyncQueue(AttributeHints, Generic[V]):
         return revision, unclaimed
 
     async def _claim_one(self, keys: list[bytes]) -> AsyncJob[V] | None:
-        """Try to claim one of these jobs: the oldest first, then the others in random order.
+        """Claim one of the jobs in `keys` and return it, or return None if no claim succeeds.
 
-        The random order keeps competing workers from all trying the same job.
+        The oldest job is tried first, and then the others in random order. The random order keeps
+        competing workers from all trying the same job.
         """
         oldest, *others = keys
         lease, job = await self._clerk.lease(self._ttl), None

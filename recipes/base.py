@@ -32,7 +32,7 @@ class LeaseHolder:
 
     @property
     def lease(self) -> Lease:
-        """The lease. Keys attached to it are deleted when the lock or job is released."""
+        """The lease behind this lock or job. Releasing the lock or job deletes the lease's keys."""
         if self._lease is None:
             raise UsageError(f"{self!r} has not been acquired")
         return self._lease

@@ -120,7 +120,10 @@ class Lock(LeaseHolder):
         return f"<{type(self).__name__} {self._name!r} {state}>"
 
     def _wait_until_first(self, key: bytes, lease: Lease, deadline: float) -> int:
-        """Join the lock's queue. Return the fencing token, or 0 if the deadline passes first."""
+        """Join the queue of waiters, and wait until this client is first and so holds the lock.
+
+        Return the fencing token, or 0 if the deadline passes before the lock is acquired.
+        """
         token = 0  # until it is known, this client's key is the newest
         while True:
             # The put fails if the lease has expired, so an expired waiter never gets the lock.

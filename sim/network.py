@@ -52,7 +52,7 @@ class Network:
                 stats["duplicated messages"] += 1
 
     def partition(self, links: Iterable[Link]) -> frozenset[Link]:
-        """Drop all messages on these links, until the returned value is passed to `heal`."""
+        """Start dropping all messages on `links`. Return a handle to pass to `heal`."""
         links = frozenset(links)
         self._partitions.append(links)
         self._down_links |= links

@@ -27,7 +27,7 @@ from .transcript import Transcript
 Kind = type[Simulation] | type[NodeSimulation]
 
 BATCH = 64
-"""How many seeds each process gets at a time when a run is limited by time."""
+"""The number of seeds per worker process in each batch of a `--minutes` run."""
 
 
 class Outcome(NamedTuple):

@@ -11,7 +11,10 @@ from ..raft.state.record import RaftConfig
 from .transcript import TICK
 
 LEASE_CLOCKS = {10: 4, 50: 20}
-"""Maps each `lease_drift_percent` setting to the percent error it tolerates in one clock."""
+"""Maps a `lease_drift_percent` setting to the clock drift, in percent, to simulate with it.
+
+Each clock may run fast or slow by this much without making leader leases unsafe.
+"""
 
 SERVERS_MAX = 9
 """The maximum number of servers in a simulation, including removed and never-added ones."""
@@ -76,7 +79,10 @@ REQUESTS = {
     "forget_leader": (20, 80),
     "save": (4, 15, 60),
 }
-"""Maps each kind of request, except proposals, to its possible mean intervals in ticks."""
+"""Maps each kind of request to the mean intervals, in ticks, from which a simulation picks one.
+
+Proposals are not listed, because their rate is chosen separately.
+"""
 
 
 def draw(random: Random) -> Swarm:
@@ -179,7 +185,7 @@ def units_until(random: Random, mean_ticks: int) -> int:
 
 
 def without_faults(swarm: Swarm) -> Swarm:
-    """Return the configuration with no faults, short delays and accurate clocks."""
+    """Return a copy of `swarm` with no faults, short delays and at most 2% clock drift."""
     return swarm._replace(
         delay_units=20,
         delay_spread_units=100,

@@ -51,7 +51,7 @@ class Transcript:
 
 
 def describe(detail: object) -> str:
-    """Format a value compactly, showing bytes by their length and entries by their term."""
+    """Format a value for the event log. Bytes appear as their length, Raft entries as `@term`."""
     if detail is None:
         return ""
     if isinstance(detail, bytes):

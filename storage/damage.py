@@ -35,7 +35,7 @@ def mark_damaged(node: Path, damage: Damaged) -> None:
 
 
 def clear_mark(node: Path, damage: Damaged) -> None:
-    """Undo `mark_damaged`, so that the next start tries the same data again."""
+    """Delete the marker file of `mark_damaged`, so that the next start attempts no repair."""
     (node / damage.part / MARKER).unlink(missing_ok=True)
 
 
@@ -73,7 +73,10 @@ def crash_reports(node: Path, log_event: Callable[..., None]) -> Iterator[None]:
 
 
 def damage_behind(report: str) -> Damaged | None:
-    """Return a `Damaged` error if a `faulthandler` report shows a storage crash, or else None."""
+    """Return a `Damaged` error if a `faulthandler` report shows a crash in the storage code.
+
+    Return None if the process crashed anywhere else.
+    """
     stack = report.partition("\nCurrent thread ")[2].partition("\n\n")[0]
     frames = [(Path(file), function) for file, function in _FRAME.findall(stack)]
     if not frames or "storage" not in frames[0][0].parts[-3:-1]:

@@ -130,7 +130,7 @@ def open_environments(member: MemberFile) -> NodeDirectory:
 
 
 def open_log_of(member: MemberFile) -> lmdb.Environment:
-    """Like `open_environments`, but open only the log."""
+    """Open only the Raft log of a locked directory. The errors are those of `open_environments`."""
     check_usable(member.directory / LOG)
     return open_log(member.directory / LOG, member.identity, must_exist=True)
 

@@ -74,7 +74,7 @@ class MemberFile:
             raise StorageUnusable(f"{directory} is in use by another process") from error
 
     def load(self) -> bool:
-        """Read `state` from the file. Return False if no state was ever written completely.
+        """Load `self.state` from the file. Return False if the file has no complete record.
 
         Raises:
             StorageUnusable: The file is damaged, or belongs to another node.
@@ -99,7 +99,7 @@ class MemberFile:
         self._append(state)
 
     def advance(self, state: MemberState) -> None:
-        """Durably record the outcome of bootstrap: this node forms the cluster, or joins it."""
+        """Durably record whether this node is an initial member or joins an existing cluster."""
         assert self.state.stage is MemberStage.WAITING, "the bootstrap outcome is final"
         self._append(state)
 
@@ -108,7 +108,7 @@ class MemberFile:
         self._file.close()
 
     def _complete_lines(self) -> bytes:
-        """Read the file, without a last line that a crash left incomplete."""
+        """Return the file's contents, omitting the last line if a crash left it incomplete."""
         self._file.seek(0)
         data = self._file.read()
         end = data.rfind(b"\n") + 1

@@ -35,7 +35,10 @@ FULL_BYTES = 1024 * 1024
 """The free space below which an LMDB I/O error is interpreted as a full disk."""
 
 UNWRITTEN_PAGES_MAX = 64
-"""How many pages may be missing at the end of an intact file (see `_check_length`)."""
+"""The most pages that may be missing at the end of an LMDB file before it counts as truncated.
+
+LMDB can allocate pages and free them again without ever writing them.
+"""
 
 UNMAP_INTERVAL_S = 0.1
 
@@ -120,7 +123,10 @@ class Disk:
         self._mapping.unmap(pages * self._page_bytes)
 
     def unmap_pages_if_due(self) -> None:
-        """Release the memory-mapped pages, unless that was done recently. Remapping is slow."""
+        """Call `unmap_pages`, but at most once per `UNMAP_INTERVAL_S`.
+
+        The rate is limited because later reads have to map the pages again, which is slow.
+        """
         if time.monotonic() >= self._unmap_at:
             self.unmap_pages()
             self._unmap_at = time.monotonic() + UNMAP_INTERVAL_S

@@ -71,7 +71,7 @@ class LoadedLog(NamedTuple):
 
 
 class EntryRange(NamedTuple):
-    """The indexes of a region's entries that are on disk."""
+    """The range of a region's log indexes that are on disk, and the log's compaction point."""
 
     base_index: int
     first_index: int  # entries up to base_index are compacted but not yet deleted
@@ -390,4 +390,4 @@ def _root_key(name: bytes, region: int) -> bytes:
 
 _ROOT_BYTES = row_size(Row(*_hard_state_row(0, _NO_HARD_STATE), is_root=True))
 _ENTRY_BYTES = row_size(Row(*_encode_entry(0, 1, Entry(1, NOOP, b"")), is_root=False))
-"""The size of a log entry, excluding its payload, in a write's crash recovery copy (tail.py)."""
+"""The bytes that a log entry adds to a write's recovery copy (tail.py), excluding its payload."""

@@ -100,9 +100,9 @@ class LogWriter:
         return responses
 
     def tick(self) -> list[LogResponse]:
-        """Report the free disk space, and retry the writes that found the disk full.
+        """Check the free disk space, and retry the writes that failed because the disk was full.
 
-        Returns the responses for Raft.
+        Return the messages for Raft: any disk space report, and the results of the retried writes.
         """
         responses: list[LogResponse] = []
         unused, reserve = self._log.unused_bytes(), self._reserve

@@ -49,7 +49,10 @@ def check_pages(file: Path, page_bytes: int) -> None:
 
 
 def claimed_bytes(file: Path) -> int:
-    """Return the size that an LMDB file has according to its meta pages, or 0 if it has none."""
+    """Return the size that an LMDB file should have according to its meta pages.
+
+    Return 0 if the meta pages cannot be read.
+    """
     with suppress(OSError, struct.error), file.open("rb") as stream:
         metas = [_META.unpack_from(stream.read(mmap.PAGESIZE)) for _ in range(META_PAGES)]
         return max(int(meta[-2]) + 1 for meta in metas) * mmap.PAGESIZE
@@ -97,7 +100,7 @@ class _Walk:
                 yield page, flags, size, offset + _NODE.size + key_bytes
 
     def _overflow(self, number: int, size: int, *, is_needed: bool) -> bytes:
-        """Check the overflow pages of a large value, and return the value if `is_needed`."""
+        """Check a large value's overflow pages. Return the value if `is_needed`, or else b""."""
         self._claim(number)
         stored_number, kind, pages = _OVERFLOW_PAGE.unpack(self._read(number, _PAGE.size))
         if (stored_number, kind) != (number, _OVERFLOW) or size > pages * self._page_bytes:

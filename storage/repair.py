@@ -94,7 +94,7 @@ class StateDownload:
         self._retry_at = self._give_up_at = 0.0
 
     def tick(self, send: Callable[[StateRequest], object]) -> None:
-        """Repeat an unanswered snapshot request, or send it to the next peer."""
+        """Resend an unanswered snapshot request. If the peer is unresponsive, try another."""
         now = self._clock()
         if self.is_done or now < self._retry_at:
             return

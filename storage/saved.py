@@ -20,8 +20,8 @@ from .lmdb_env import Disk
 Slot = tuple["lmdb._Database", ...]  # noqa: SLF001 lmdb has no public name for this type
 """A set of LMDB databases, one per keyspace, that holds one copy of the state machine.
 
-All are opened at startup, because opening a database takes the writer's lock, which a reader must
-never wait for.
+All databases are opened at startup, because opening one takes LMDB's write lock, and readers must
+never wait for that lock.
 """
 
 META_BYTES_MAX = 256 * 1024 * 1024
@@ -34,7 +34,7 @@ _CRC = Struct(">I")
 
 
 class StateHeader(NamedTuple):
-    """The stored state machine's log position and metadata, saved with its keys."""
+    """The record that stores the state machine's log position, metadata and active database set."""
 
     slot: int
     installed: bool  # the state came from a snapshot, so it may be ahead of the log

@@ -44,10 +44,13 @@ Even an incompressible chunk stays far below `ENTRY_BYTES_MAX`.
 """
 
 BOUNDARIES_MAX = 4_096
-"""How many chunk offsets a reader remembers: the first one and the most recent ones."""
+"""The most chunk offsets that a snapshot reader remembers, so that it can resend lost chunks.
+
+The reader keeps the offsets of the first chunk and of the most recent chunks.
+"""
 
 BLOCK_BYTES_MAX = 4 * 1024 * 1024
-"""A chunk that would decompress to more than this is refused up front."""
+"""The size limit for a decompressed snapshot chunk. A larger chunk is rejected as corrupt."""
 
 COMPRESSION_LEVEL = 1
 """The zstd level for snapshot chunks. It is low because CPU is usually the bottleneck."""
@@ -350,7 +353,7 @@ def _clear(txn: "lmdb.Transaction[bytes]", slot: Slot) -> None:
 
 
 def _split(raw: bytes) -> tuple[list[_Row], bytes]:
-    """Parse the complete records in `raw`, and return them with the remaining bytes."""
+    """Parse the complete records in `raw`. Return them and any trailing partial record's bytes."""
     rows = []
     position = 0
     while position + _RECORD.size <= len(raw):

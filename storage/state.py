@@ -135,7 +135,7 @@ class StateStore:
         return self._frozen is not None
 
     def has_space(self, times: int = 1) -> bool:
-        """Return whether the disk has enough free space to flush the memtables `times` times.
+        """Return whether the free disk space is at least `times` times what a flush needs.
 
         The space that is reserved for emergencies does not count as free.
         """
@@ -241,7 +241,7 @@ class StateStore:
         self.keyspaces.release(self._databases)
 
     def adopt(self) -> None:
-        """Switch to the installed snapshot, and discard the memtables."""
+        """Switch reads to a newly installed Raft snapshot, and discard the outdated memtables."""
         self._frozen, self.has_garbage = None, False
         self._read.abort()
         self._switch_to(self.disk.environment.begin())
@@ -278,8 +278,9 @@ class StateStore:
 def is_superseded(frozen: Snapshot, saved: Snapshot, *, installed: bool) -> bool:
     """Return whether to skip a flush because the state on disk is newer.
 
-    `frozen` is the log position of the flush, and `saved` that of the disk. If they are equal, the
-    flush is skipped only after a snapshot install. It would clear the `installed` flag, which tells
-    a restarting node that its state may be ahead of its log.
+    `frozen` is the log position of the data to flush, and `saved` is that of the state on disk. If
+    the positions are equal, the flush is skipped only if `installed` is set, meaning that the state
+    came from a Raft snapshot. Flushing would clear that flag, which tells a restarting node that
+    its state may be ahead of its log.
     """
     return saved.last_included_index + installed > frozen.last_included_index

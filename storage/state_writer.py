@@ -31,7 +31,7 @@ from .verification import Verifiable, Verification
 READER_IDLE_S_MAX = 10.0
 """The idle time after which a snapshot reader is closed, so that LMDB can reuse its pages.
 
-By then the follower has finished or failed. A follower that only lost chunks needs them resent much
+A transfer that is idle for this long has finished or failed, because lost chunks are resent much
 sooner.
 """
 
@@ -112,10 +112,11 @@ class StateWriter(Generic[StateT]):
         self._held_installs: dict[int, InstallState] = {}  # by region; they wait for disk space
 
     def handle(self, request: ToStateWriter) -> list[FromStateWriter]:
-        """Execute a request and return its response.
+        """Execute a request, and return a list of the responses that are ready.
 
-        The list is empty if an install has to wait for disk space. `tick` responds to it later.
-        It is also empty if a damaged peer asks for a snapshot that this node does not have.
+        The list is empty if a snapshot install has to wait for disk space; `tick` returns that
+        response later. The list is also empty if a peer that is repairing its state requests a
+        snapshot that this node does not have.
         """
         match request:
             case FlushState():

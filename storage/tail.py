@@ -35,9 +35,9 @@ KEY = b"tail"
 """The key in LMDB's root database that holds the recovery copy of the latest log write."""
 
 REPLAY_FILE = "tail"
-"""The file that backs up the recovery copies (tails) of log writes while they are replayed.
+"""The name of the file that holds a backup of log appends while crash recovery replays them.
 
-The replay may overwrite the originals in the LMDB file.
+The backup is needed because the replay may overwrite their recovery copies (tails) in LMDB.
 """
 
 _MAGIC = b"\xf0kvtail\x01"
@@ -180,9 +180,9 @@ def _find_lost(directory: Path, prefix: bytes, visible: Tail) -> list[Tail]:
 
 
 def _tails_in(file: BinaryIO, prefix: bytes, visible: int) -> Iterator[Tail]:
-    """Scan `file` for copies of the Raft log writes that came after write number `visible`.
+    """Yield the recovery copies (tails) in `file` of log writes after sequence number `visible`.
 
-    Each copy starts with the bytes `prefix`.
+    The copies are found by searching the file for `prefix`, the bytes that each one starts with.
     """
     start, overlap = 0, len(prefix) - 1
     while len(block := os.pread(file.fileno(), _BLOCK_BYTES, start)) > overlap:

@@ -63,7 +63,7 @@ class AsyncTransport:
 
     @property
     def router(self) -> Router | None:
-        """The object that routes and retries this client's requests; None before the first one."""
+        """The object that routes and retries requests, or None if no request has been made yet."""
         return self._latest.router if self._latest else None
 
     def submit(self, request: Request[T] | NodeRequest[T]) -> Future[T]:

@@ -55,14 +55,14 @@ CONNECT_S = 0.1
 """How long frames wait for a new connection before the server counts as unreachable."""
 
 RECONNECT_S = 1.5
-"""How long a server may be silent before a timed-out request to it triggers a reconnect.
+"""The period of silence after which a server is reconnected when a request to it times out.
 
-This applies to requests for one specific node, such as status requests. ZeroMQ would never retry a
-failed handshake, and would keep queueing requests for a paused node.
+This applies to requests for one specific node, such as status requests. Without reconnecting,
+ZeroMQ would never retry a failed handshake, and would keep queueing requests for a paused node.
 """
 
 RECENT_S = 2.0
-"""A server that sent a message this recently is reported as reachable in error messages."""
+"""Error messages call a server reachable if it sent a message within this many seconds."""
 
 SHORT_TIMEOUT_S = 0.01
 """If a request's timeout is shorter than this, its error blames the timeout, not the cluster."""
@@ -134,7 +134,7 @@ class Connection:
         return get_option(self.socket, EVENTS)
 
     def needs_attention(self) -> bool:
-        """Return whether a received message is unread, or the connection went up or down."""
+        """Return whether the socket has an unread message, or has connected or disconnected."""
         events = self.events()
         return bool(events & READABLE) or bool(events & WRITABLE) is not self.is_up
 
@@ -328,7 +328,7 @@ class Connections:
             self.router.on_unreachable(endpoint, now)
 
     def _check(self, connection: Connection, now: float) -> None:
-        """Receive frames, and notice whether the connection went up or down."""
+        """Receive a server's responses, and handle its connection being established or lost."""
         is_up = bool(self._receive_all(connection, now) & WRITABLE)
         if connection.buffered is None and is_up is connection.is_up:
             return

@@ -124,8 +124,8 @@ class StatusPoller:
     def has_majority(self, name: str) -> bool:
         """Return whether a node has served a linearizable read, which proves it has a quorum.
 
-        This does not block. The first call only sends the read, so poll for responses and call it
-        again.
+        This does not block. The first call sends the read and returns False. Call `turn` to receive
+        the response, then call this method again.
         """
         node = self._nodes[name]
         if not node.has_served_read and "read" not in node.in_flight:

@@ -142,7 +142,7 @@ class Transport:
 
     @property
     def router(self) -> Router | None:
-        """The object that routes and retries this client's requests; None before the first one."""
+        """The object that routes and retries requests, or None if no request has been made yet."""
         return self._runner.router if self._runner else None
 
     def call(self, request: Request[T] | NodeRequest[T]) -> T:
@@ -249,7 +249,10 @@ class Runner:
         self._thread.start()
 
     def submit(self, call: _Call) -> ReadCall | None:
-        """Queue a request for the I/O loop. For a read, return a handle that can cancel it."""
+        """Queue a request for the I/O loop.
+
+        Returns a cancellation handle for a key-value read, and None for any other request.
+        """
         request = call.request
         if self._is_closing:
             raise self._connections.error(self._make_error, Failed(ErrorCode.CLOSED), request)
@@ -349,7 +352,10 @@ class Runner:
             self._stop_running()
 
     def _stop_running(self) -> None:
-        """Let another thread run the I/O loop. Idempotent, since Ctrl-C can interrupt any line."""
+        """Give up this thread's ownership of the I/O loop, so that another thread can run it.
+
+        This is idempotent, so it can be called again if Ctrl-C interrupts it.
+        """
         if self._running_thread == threading.get_ident():
             # An interrupted turn may have left the router in an inconsistent state.
             self._is_closing |= self._is_mid_turn

@@ -40,9 +40,10 @@ FREE_CORE_IDLE = 0.45
 """An unpinned node may be pinned to any core that is idle for at least this fraction of time."""
 
 PREFERRED_IDLE = 0.12
-"""A node moves to its preferred core only if the core would stay idle for at least this fraction.
+"""The fraction of time that a node's preferred core must be idle for the node to move there.
 
-The estimate assumes that a node that is pinned elsewhere brings half of its CPU usage along.
+If the node is pinned to another core, half of its CPU usage is first subtracted from the preferred
+core's idle fraction, to allow for the load that the move would add.
 """
 
 OWN_USE_MAX = 0.75
@@ -155,9 +156,10 @@ def choose_core(
 
 
 def waits_for_cores(before: ThreadTimes | None, now: ThreadTimes | None, elapsed_s: float) -> bool:
-    """Return whether this process's threads had to queue for a CPU between two readings.
+    """Return whether this process's threads were starved of CPU time between two readings.
 
-    Returns True if the kernel does not provide the measurement.
+    See `WAIT_RATIO_MIN` for the thresholds. If the kernel does not report wait times, the threads
+    are assumed to be starved.
     """
     if before is None or now is None:
         return True

@@ -9,7 +9,7 @@ from datetime import UTC, datetime
 LEVELS = {"debug": 0, "info": 1, "warning": 2, "error": 3}
 
 GROWTH_PERIOD_S = 60.0
-"""The minimum interval between two log events that report the same group of counters."""
+"""The minimum interval between two warnings of the same name from `EventLog.report_growth`."""
 
 
 def stamp() -> str:

@@ -18,8 +18,11 @@ RETAINED_HEAP_BYTES = 16_777_216
 _M_TRIM_THRESHOLD, _M_MMAP_THRESHOLD = -1, -3
 
 GC_ALLOCATIONS = 20_000
-"""The garbage collector's first threshold. At the default of 700, the objects of a batch of
-requests survive several collections, which then promote them to the older generations."""
+"""The number of net allocations that triggers a garbage collection of the youngest generation.
+
+At Python's default of 700, the objects of a batch of requests survive several collections and are
+promoted to the older generations.
+"""
 
 DESCRIPTORS_RESERVED = 256
 """The number of file descriptors reserved for peers and disk files. Clients cannot use them."""
@@ -73,9 +76,10 @@ def tune_garbage_collector() -> None:
 
 
 def retain_heap() -> None:
-    """Keep a few megabytes of freed memory, instead of returning them to the system each time.
+    """Make glibc keep a few megabytes of freed memory for reuse.
 
-    glibc would shrink the heap after each large response, and the next would fault it in again.
+    By default, glibc returns that memory to the operating system after each large response, so the
+    next large response causes page faults.
     """
     if mallopt := getattr(ctypes.CDLL(None), "mallopt", None):
         mallopt(_M_MMAP_THRESHOLD, RETAINED_HEAP_BYTES // 4)
@@ -85,8 +89,8 @@ def retain_heap() -> None:
 def has_descriptors_for_clients(reserved: int = DESCRIPTORS_RESERVED) -> bool:
     """Return whether this process has enough free file descriptors to accept more clients.
 
-    More than `reserved` must be free. The check opens a file and looks at its descriptor, because
-    the kernel always assigns the lowest free number.
+    More than `reserved` must be free. The kernel always assigns the lowest free descriptor, so the
+    number of a newly opened one gives an estimate of how many are in use.
     """
     try:
         lowest = os.open(os.devnull, os.O_RDONLY)

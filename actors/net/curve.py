@@ -60,15 +60,16 @@ class Encryption(NamedTuple):
     def key_for_clients(self, endpoints: Iterable[str]) -> str | None:
         """Return the `public_key` setting that a client needs to connect to these endpoints.
 
-        That is the cluster's key in hex, "none" if the cluster has encryption disabled, or None if
-        these endpoints need no setting.
+        The result is the cluster's public key in hex, or the string "none" if the cluster has
+        encryption disabled. It is None if encryption is enabled but none of these endpoints uses
+        it.
         """
         if self.mode == NEVER:
             return NONE
         return self.public_key.hex() if any(map(self.covers, endpoints)) else None
 
     def keys_for(self, endpoint: str) -> CurveKeys | None:
-        """Return fresh keys for a connection, or None if it is not encrypted.
+        """Generate CURVE keys for a connection to `endpoint`, or return None if it is plaintext.
 
         Raises:
             NoPublicKey: The connection must be encrypted, but the public key is not known.

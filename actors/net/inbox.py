@@ -48,9 +48,10 @@ INSPECTION_GROWTH_BYTES = 33_554_432
 """The connections' backlogs are measured each time the heap grows by this much."""
 
 DISCARDED_PARTS_MAX = 500_000
-"""The most frames of one multipart message to discard before disconnecting all clients instead.
+"""The most frames of one multipart message to discard. Beyond that, all clients are disconnected.
 
-libzmq delivers nothing else until the message ends, so reconnecting delays the other clients less.
+libzmq delivers no other client's requests until the message ends. For a message this long,
+reconnecting costs those clients less time than waiting.
 """
 
 HOLD_S = 3.0
@@ -59,7 +60,7 @@ HOLD_S = 3.0
 HELD_MAX = 64
 
 CLOSED_MAX = 1_024
-"""How many closed connections are remembered, because libzmq may still hold their frames."""
+"""How many closed connections are remembered, to recognize frames that libzmq delivers late."""
 
 FRAMING_BYTES, CURVE_FRAMING_BYTES = 9, 42
 """The most bytes that the wire protocol adds to a frame, without and with encryption."""
@@ -150,9 +151,9 @@ class Inbox:
             self._expel(client)
 
     def tick(self, now_s: float) -> None:
-        """Stop reading from clients whose input is filling the heap.
+        """Stop reading from clients whose unprocessed requests use too much memory.
 
-        Such a client's socket is closed by a later tick, after `HOLD_S`.
+        Also close the sockets that were cut off at least `HOLD_S` ago.
         """
         if self._held and self._held[0][0] <= now_s:
             while self._held and self._held[0][0] <= now_s:
@@ -224,8 +225,8 @@ class Inbox:
     def _cut_off(self, descriptor: int, received_bytes_min: int) -> bool:
         """Stop reading from a client's socket, but keep it open for `HOLD_S` to delay a reconnect.
 
-        Return False, and do nothing, if the descriptor is not a connection to the client port that
-        has received at least `received_bytes_min` bytes.
+        The socket must be a connection to the client port, and must have received at least
+        `received_bytes_min` bytes. Returns whether it was cut off by this call.
         """
         if any(held.fileno() == descriptor for _, held in self._held):
             return False

@@ -28,7 +28,10 @@ GROWTH_BYTES_MAX = 536_870_912
 """All clients are disconnected each time the node's memory use grows by this many bytes."""
 
 PEERS_GROWTH_BYTES_MAX = 2 * GROWTH_BYTES_MAX
-"""The memory growth at which peers are disconnected. It is higher, so that clients go first."""
+"""Connections from other nodes are dropped when memory use grows by this many bytes.
+
+This exceeds `GROWTH_BYTES_MAX`, so that clients are disconnected before nodes are.
+"""
 
 
 DESCRIPTORS_LEFT_MIN = DESCRIPTORS_RESERVED // 2

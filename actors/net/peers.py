@@ -42,7 +42,8 @@ RECEIVED_BYTES_MAX = 4_096
 BULK_MESSAGES = frozenset({AppendEntries, InstallSnapshot, StateChunk, TimeoutNow})
 """The message types sent on a second connection, so that they never delay heartbeats or votes.
 
-TimeoutNow must follow the leader's last entries, or the successor would campaign without them.
+TimeoutNow is included so that it arrives after the leader's last entries. Otherwise the target of a
+leadership transfer would start its election without those entries.
 """
 
 
@@ -108,7 +109,10 @@ class PeerTransport:
         self._endpoints = desired
 
     def add_seeds(self, endpoints: Mapping[int, str]) -> None:
-        """Add fallback addresses for nodes. They are used from the next `set_endpoints` call."""
+        """Add peer addresses to use for nodes that the membership gives no address for.
+
+        They take effect at the next `set_endpoints` call.
+        """
         self._seeds.update(endpoints)
 
     def receive(self, frames: list[bytes]) -> tuple[list[PeerMessage], int]:
@@ -194,7 +198,8 @@ class PeerTransport:
     def _unpack(self, envelope: Envelope) -> list[PeerMessage]:
         """Return the Raft messages in an envelope, after checking that a member sent them.
 
-        Returns [] if they were meant for this node as it was before its data was wiped.
+        Returns [] if this node has yet to form or join a cluster, or if the envelope is addressed
+        to this node's identity from before its data was wiped.
         """
         if self._state.stage is MemberStage.WAITING or envelope.target != self._server:
             self._note_member(envelope)

@@ -9,7 +9,7 @@ from ..systems.kvorum import Kvorum
 from ..workloads import fill_load
 
 CLIENTS, CONNS, VALUE_BYTES, KEYS, NODES = 256, 100, 256, 100_000, 3
-"""The value that each parameter has while a sweep varies a different one."""
+"""The default benchmark parameters. Each sweep varies one of them and keeps the others fixed."""
 
 OPS = ("put", "get")
 PAYLOAD_BYTES_MAX = 200_000_000  # large values get fewer keys, so that the disk does not fill up

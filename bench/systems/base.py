@@ -189,7 +189,7 @@ class System(ABC):
                 process.kill()
 
     def wait_until_idle(self) -> None:
-        """Sleep until the system has had time to flush its last writes in the background."""
+        """Let background flushes finish: sleep until `background_s` after the last write."""
         time.sleep(max(0.0, self._written_at + self.background_s - time.monotonic()))
 
     def kill(self, *names: str) -> None:

@@ -18,7 +18,7 @@ QUOTA_BYTES = 8 * 1024**3
 
 
 class Etcd(System):
-    """A local etcd cluster that syncs its writes. Requests go directly to the leader."""
+    """A local etcd cluster with fsync enabled. Benchmark requests go directly to the leader."""
 
     name = "etcd"
     ops = ALL_OPS

@@ -118,7 +118,7 @@ class SecuredKvorum(Kvorum):
         return super().run(load)
 
     def load_command(self, load: Load, *, nodes_fail: bool = False) -> Command:
-        """Return the `bench.load` command with the user's key."""
+        """Return the `bench.load` command line, with the credentials of the benchmark user."""
         command = super().load_command(load, nodes_fail=nodes_fail)
         return [*command, "--login", str(self._login)]
 

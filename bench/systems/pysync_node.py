@@ -61,7 +61,10 @@ def _serve(port: int, journal: str, address: str, *peers: str) -> None:
 
 
 def _run_load(store: Any, load: Json) -> LoadResult:  # noqa: ANN401 - the library has no types
-    """Run closed-loop puts. Each completion starts the next put, on the library's thread."""
+    """Benchmark puts, with one put in flight per client, and return throughput and latency.
+
+    Each put's completion callback, which runs on PySyncObj's thread, starts the next put.
+    """
     names = [f"key/{number:09}" for number in range(load["keys"])]
     random.Random(0).shuffle(names)
     keys, value = cycle(names), "v" * load["value_bytes"]

@@ -109,7 +109,7 @@ def elect(
 
 @contextmanager
 def _hold(holder: Lock, timeout_message: str) -> Iterator[None]:
-    """Hold a lock during the block. SIGTERM acts like Ctrl-C, so that it releases the lock too."""
+    """Hold a lock during the `with` body, and release it on exit, even on Ctrl-C or SIGTERM."""
     previous = signal.signal(signal.SIGTERM, signal.default_int_handler)
     try:
         try:

@@ -44,14 +44,14 @@ etcdctl_range = _combine(
     click.option("--prefix", is_flag=True, help="Select all keys that start with KEY."),
     click.option("--from-key", is_flag=True, help="Select all keys from KEY onwards."),
 )
-"""Extends a KEY argument to a range. See `select_range`."""
+"""A decorator that adds END, --prefix and --from-key, which turn KEY into a key range."""
 
 prefix_or_bounds = _combine(
     click.argument("prefix", type=BYTES, required=False),
     click.option("--start", type=BYTES, default="", metavar="KEY", help="Inclusive lower bound."),
     click.option("--end", type=BYTES, default="", metavar="KEY", help="Exclusive upper bound."),
 )
-"""Adds a PREFIX argument, and --start and --end as the alternative. See `op.key_range`."""
+"""A decorator that adds two ways to select a key range: PREFIX, or --start and --end."""
 
 consistency_option = click.option(
     "--consistency",
@@ -81,7 +81,7 @@ snapshot_options = _combine(
         description="Skip keys last modified after this revision.",
     ),
 )
-"""The options of a `Query` that decide which keys match."""
+"""A decorator that adds the options for a read's revision, consistency and revision filters."""
 
 listing_options = _combine(
     click.option(
@@ -112,7 +112,7 @@ listing_options = _combine(
     click.option("--keys-only", is_flag=True, help="Print keys without their values."),
     click.option("--print-value-only", is_flag=True, help="Print values without their keys."),
 )
-"""The options of a `Query` that decide how the keys are listed."""
+"""A decorator that adds the options for how keys are listed, such as --limit and sort order."""
 
 
 def select_range(key: bytes, end: bytes | None, *, prefix: bool, from_key: bool) -> KeyRange | None:

@@ -92,7 +92,7 @@ class Session(NamedTuple):
             self.branch.append(Operation(in_space, render))
 
     def finish(self, result: Result) -> None:
-        """Print a result, and exit if it is a failure."""
+        """Print a command's result. If its exit code is nonzero, end the command with that code."""
         result.show(as_json=self.as_json)
         if result.exit_code:
             raise click.exceptions.Exit(result.exit_code)

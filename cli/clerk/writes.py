@@ -224,14 +224,14 @@ def persist(session: Session, key: bytes) -> None:
 
 
 def rejected(message: str, exit_code: ExitCode = ExitCode.FAILED) -> Result:
-    """Return the result for a write that changed nothing."""
+    """Build the error result for a write that was not applied because its condition failed."""
     return Result({}, b"", message, exit_code)
 
 
 def write(
     session: Session, request: Request[Any], fields: dict[str, Any], failure: Result | None = None
 ) -> None:
-    """Execute a write, and report only whether it succeeded.
+    """Execute a write and print its success or failure, without printing any value.
 
     Args:
         session: The session to run it in.

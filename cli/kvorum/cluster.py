@@ -177,7 +177,10 @@ def wipe(selector: Selector, *, yes: bool) -> None:
 
 
 def _prepare(selector: Selector) -> ClusterHandle:
-    """Create the data directory and cluster.key, and check that there is a node to start."""
+    """Load the cluster to start, and create its data directory and cluster.key if necessary.
+
+    Raises `ConfigError` if the cluster is already running, or has no node on this machine.
+    """
     cluster = select_to_start(selector)
     if data_directory.has_supervisor(cluster.data):
         raise ConfigError(f"a cluster is already running in {cluster.data}: see `kvorum status`")

@@ -175,7 +175,7 @@ def headline(view: ClusterView) -> Text:
 
 
 class FirstThatFits:
-    """Renders the first table that fits the terminal's width, or else the last one."""
+    """Renders the first of several tables that fits the terminal, or the last if none fits."""
 
     def __init__(self, *tables: Table) -> None:
         self._tables = tables

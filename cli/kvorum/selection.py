@@ -84,7 +84,10 @@ def node_argument(*, required: bool = True) -> Callable[[Callable[..., Any]], Ca
 
 
 def select_to_start(selector: Selector) -> ClusterHandle:
-    """Load the cluster to start, ignoring the options saved by the last `kvorum up`."""
+    """Load the configuration for starting a cluster or a node.
+
+    The options that the previous `kvorum up` saved in the data directory are not reused.
+    """
     if selector.config == STANDARD_STREAM:
         raise ConfigError("--config cannot be `-` here: nodes read the file again on every restart")
     if wants_json() and not selector.log_format:
@@ -132,7 +135,7 @@ def selector_arguments(selector: Selector) -> list[str]:
 
 
 def subprocess_command(cluster: ClusterHandle, *words: str) -> list[str]:
-    """Build the command line that runs `kvorum WORDS` for this cluster in a new process."""
+    """Build the command line that runs the `kvorum` subcommand `words` on this cluster."""
     return [sys.executable, str(LAUNCHER), *words, *selector_arguments(cluster.selector)]
 
 

@@ -60,7 +60,10 @@ Unary = Callable[[Message, Context], Awaitable["Response"]]
 """A unary handler. It is cancelled if the client cancels, disconnects or exceeds its deadline."""
 
 Stream = Callable[[AsyncIterator[Message], Context], AsyncGenerator["Response", None]]
-"""A streaming handler. It is paused for a slow client and closed when the client disconnects."""
+"""The handler of a streaming RPC: an async generator that yields responses.
+
+It is paused while the client reads too slowly, and closed when the client disconnects.
+"""
 
 
 class UnaryMethod(NamedTuple):

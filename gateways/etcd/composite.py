@@ -23,7 +23,7 @@ _CACHED_VARINTS = 16_384
 
 
 class _Varints(dict[int, bytes]):
-    """Maps non-negative integers to their protobuf encodings. Lookups are faster than calls."""
+    """A cache of protobuf varint encodings, by integer. A dict lookup is faster than a call."""
 
     def __missing__(self, number: int) -> bytes:
         if number >= _CACHED_VARINTS:
@@ -64,7 +64,7 @@ class Composite(Generic[M]):
 
     @classmethod
     def of(cls, head: M, field: str, parts: Sequence["Part"]) -> "Composite[M]":
-        """Combine a message with the separately serialized contents of one of its fields."""
+        """Build a `Composite` from the message `head` and the serialized `parts` of its `field`."""
         return cls(type(head), head.SerializeToString(), field, parts)
 
     def __len__(self) -> int:

@@ -74,7 +74,7 @@ class FileChunk:
 
 
 Chunk = MemoryChunk | FileChunk
-"""A part of a buffered response. Slicing it returns bytes; dropping it frees its space."""
+"""A part of a buffered response. Slicing it returns bytes. Its space is freed with the object."""
 
 
 class Spool:
@@ -98,10 +98,11 @@ class Spool:
 
     @asynccontextmanager
     async def admission(self, *, is_continuation: bool = False) -> AsyncIterator[None]:
-        """Wait until there is capacity to build a large response, and reserve it for the block.
+        """Wait for capacity to build a large response, and hold it during the `with` body.
 
-        An admitted response never waits for space, so responses cannot block each other halfway.
-        A response that is assembled in several blocks passes `is_continuation` after the first.
+        Once admitted, a response never waits for disk space, so partly built responses cannot
+        deadlock. If one response enters this context several times, pass `is_continuation` every
+        time but the first.
         """
         while True:
             async with self._writers:

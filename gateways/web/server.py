@@ -29,7 +29,10 @@ CONTENT_TYPES = {
     ".js": "text/javascript; charset=utf-8",
     ".svg": "image/svg+xml",
 }
-"""Maps a file extension to its content type. Loading `mimetypes` would delay the first response."""
+"""Maps a file extension to its content type.
+
+This replaces the `mimetypes` module, which is slow to load and would delay the first response.
+"""
 
 JSON, EVENT_STREAM = "application/json", "text/event-stream"
 NOT_FOUND = "not found"

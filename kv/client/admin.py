@@ -94,7 +94,7 @@ class NodeCalls:
                 call.send_at = now + RETRY_S
 
     def fail(self, code: ErrorCode, endpoint: str | None = None) -> None:
-        """Fail the calls to one endpoint, or all calls."""
+        """Fail the pending calls to `endpoint` with `code`, or all calls if `endpoint` is None."""
         for request_id, call in list(self.pending.items()):
             if endpoint in (None, call.endpoint):
                 del self.pending[request_id]

@@ -30,7 +30,10 @@ from .outcomes import Token
 from .reads import ReadCall
 
 FollowUpReads = Generator[Command, Any, Any]
-"""A generator that yields reads, is sent their results, and returns the complete result."""
+"""A generator that fetches the missing parts of a result, and returns the complete result.
+
+It yields read commands. The caller runs each command and sends its result to the generator.
+"""
 
 _SCAN, _CHANGES, _TIME_TO_LIVE = OPCODES[Scan], OPCODES[Changes], OPCODES[TimeToLive]
 

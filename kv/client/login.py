@@ -51,7 +51,7 @@ class Authenticator:
         return False
 
     def on_refused(self) -> None:
-        """Stop logging in until a server demands it again, because a login was rejected.
+        """Handle a rejected login: continue without logging in until a server requires a login.
 
         This lets the client keep working if an operator has disabled authentication.
         """

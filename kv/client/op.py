@@ -58,7 +58,7 @@ else:
 T = TypeVar("T")
 
 Text = str | bytes
-"""A key, or a value without a codec. A `str` is encoded as UTF-8."""
+"""A key or a raw value, given as `str` or `bytes`. A `str` is encoded as UTF-8."""
 
 Duration = float | timedelta
 """A number of seconds, or a timedelta."""
@@ -123,7 +123,7 @@ def space_name(name: Text) -> Name:
 
 
 def key_range(prefix: Text | None, start: Text = b"", end: Text = b"") -> tuple[bytes, bytes]:
-    """Return `[start, end)` for a prefix, or for explicit bounds. An empty bound is open."""
+    """Return `[start, end)` for a prefix or for explicit bounds. An empty bound means no limit."""
     if prefix is None:
         return to_bytes(start), to_bytes(end)
     if start or end:
@@ -134,7 +134,10 @@ def key_range(prefix: Text | None, start: Text = b"", end: Text = b"") -> tuple[
 
 
 def to_seconds(duration: Duration, name: str) -> float:
-    """Convert a number of seconds or a timedelta to seconds. `name` appears in the TypeError."""
+    """Convert a number of seconds or a timedelta to seconds.
+
+    Any other type raises a TypeError, whose message calls the argument `name`.
+    """
     if isinstance(duration, timedelta):
         return duration.total_seconds()
     if isinstance(duration, bool) or not isinstance(duration, int | float):
@@ -364,7 +367,7 @@ class ChangesPage(NamedTuple, Generic[V]):
     """A page of changes that may end in the middle of a revision.
 
     Attributes:
-        revision: The last revision that is complete with this page.
+        revision: All changes through this revision are in this page or in earlier pages.
         events: The changes to the watched keys, oldest first.
         offset: Where to continue in the next revision, or 0 if the page ends between revisions.
     """
@@ -380,7 +383,7 @@ class LargeRevision(ValueError):  # noqa: N818 - an expected outcome
     This is raised only if the caller passed `large_revisions=False`.
 
     Attributes:
-        after: There are no undelivered events up to this revision. Pass it to `changes_page`.
+        after: All events through this revision have been delivered. Pass it to `changes_page`.
     """
 
     def __init__(self, after: int) -> None:
@@ -566,9 +569,10 @@ def changes(  # noqa: PLR0913
 
 
 def changes_page(request: Request[WatchResponse[V]], offset: int = 0) -> Request[ChangesPage[V]]:
-    """Make a `changes` request return a single page, even if that ends inside a revision.
+    """Limit a `changes` request to one page of events, which may end partway through a revision.
 
-    To continue, repeat it with the page's revision as `after`, and with the page's `offset`.
+    To get the next page, repeat the request with this page's `revision` as `after`, and pass this
+    page's `offset`.
     """
     command = request.command
     assert isinstance(command, Changes)
@@ -865,9 +869,10 @@ def grant(ttl: Duration, *, lease: int = 0, timeout: float | None = None) -> Req
 
 
 def keep_alive(*leases: SupportsIndex, timeout: float | None = None) -> Request[list[bool]]:
-    """Renew leases. The result has False for each lease that no longer exists.
+    """Renew leases. The result has one bool per lease: False if the lease no longer exists.
 
-    Like a read, a renewal can overtake earlier writes, unless it is part of a transaction.
+    A renewal may be executed before writes that were submitted earlier, unless the renewal is part
+    of a transaction.
     """
     command = Renew(tuple(map(index, leases)))
     return Request(command, timeout, RENEW, lambda raw, _: list(map(bool, raw)))
@@ -952,7 +957,7 @@ def compact(revision: int, *, timeout: float | None = None) -> Request[bool]:
 def raise_revision(revision: int, *, timeout: float | None = None) -> Request[bool]:
     """Increase the store's revision to `revision`, and compact all history.
 
-    The result is False if the store's revision was already that high.
+    The result is False if the store's revision was already at least `revision`.
     """
     return Request(RaiseRevision(revision), timeout)
 
@@ -1023,7 +1028,10 @@ def in_space(name: Text, request: Request[T]) -> Request[T]: ...
 @overload
 def in_space(name: Text, request: Compare) -> Compare: ...
 def in_space(name: Text, request: Request[T] | Compare) -> Request[T] | Compare:
-    """Run a request or compare in the named keyspace instead of the client's; "" is the default."""
+    """Return a copy of a request or compare that uses the keyspace `name`.
+
+    This overrides the client's keyspace. An empty name selects the default keyspace.
+    """
     space = to_bytes(name)
     if isinstance(request, Compare):
         if isinstance(request, _ValueCompare):
@@ -1049,7 +1057,7 @@ def bind(request: Request[T], space: bytes, codec: Codec[Any]) -> Request[T]:
 
 
 def check_request(request: object) -> None:
-    """Raise TypeError for anything that was not built by this module."""
+    """Raise TypeError unless `request` is a `Request`, such as the result of `op.put`."""
     if not isinstance(request, Request):
         raise TypeError(
             f"expected a request such as op.put(key, value), not {type(request).__name__}"

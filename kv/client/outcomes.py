@@ -51,7 +51,7 @@ class Failed(NamedTuple):
 
 
 class Unknown(NamedTuple):
-    """The write may have been applied, or may still be."""
+    """The write's outcome is unknown: it may have been applied, or may be applied later."""
 
     code: ErrorCode
 
@@ -59,7 +59,7 @@ class Unknown(NamedTuple):
 Outcome = Ok | Failed | Unknown
 
 Token = Any
-"""Identifies a call to its caller. The core returns it without looking at it."""
+"""An opaque value that the caller submits with a call, and gets back with the call's outcome."""
 
 Completion = tuple[Token, Outcome]
 

@@ -19,13 +19,13 @@ from ..commands.scan import Count, Scan
 from .outcomes import NEVER, Completion, Failed, Ok, Outcome, Token, new_ok, rejected
 
 LOST_CHECK_S = 1.0
-"""The shortest interval between scans for lost requests, since a scan visits every request."""
+"""The minimum time between checks for lost requests. Each check visits every request in flight."""
 
 REQUEST_KEY_BYTES = 1_048_576
 """No more reads are added to a request once its keys total this many bytes."""
 
 LEASE_BYTES = 128
-"""The size that each lease in a renewal counts for when reads are batched into a request.
+"""The bytes that each lease in a renewal counts toward the size limit of a batched request.
 
 This keeps the number of leases per request below the server's limit.
 """
@@ -108,7 +108,10 @@ class ReadQueue:
 
     @property
     def all_stale(self) -> bool:
-        """Whether there are reads, and all of them are stale reads that any node can serve."""
+        """Whether at least one read is pending, and all pending reads use stale consistency.
+
+        Any node can serve such reads.
+        """
         unsent = {consistency for consistency, calls in self._unsent.items() if calls}
         return unsent | {request.consistency for request in self._sent.values()} == {STALE}
 
@@ -166,7 +169,8 @@ class ReadQueue:
     def is_stale(self, response: ReadResponse, revision: int) -> bool:
         """Return whether a response is older than `revision`, the highest that the client has seen.
 
-        Always return False for stale reads, reads of past revisions and lease renewals.
+        Reads with stale consistency, reads of past revisions and lease renewals are exempt: for
+        them, the result is always False.
         """
         request = self._sent.get(response.request_id)
         if request is None or request.consistency in (STALE, RENEW):
@@ -220,7 +224,11 @@ class ReadQueue:
         self.lost_at = max(earliest, now + LOST_CHECK_S)
 
     def extend(self, now: float, request_id: int = 0) -> None:
-        """Restart the idle timeouts of the reads in one request, or of all reads if the ID is 0."""
+        """Restart the idle timeout of each read in request `request_id`.
+
+        If `request_id` is 0, do so for all pending reads. Reads without an idle timeout keep their
+        deadlines.
+        """
         groups = [sent.calls for each, sent in self._sent.items() if request_id in (0, each)]
         for calls in groups if request_id else (*groups, *self._unsent.values()):
             for call in calls:

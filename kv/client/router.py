@@ -160,7 +160,7 @@ class Router:
         self._node_calls.submit(token, request, deadline)
 
     def forget_node(self, endpoint: str) -> None:
-        """Fail the pending per-node requests for one endpoint."""
+        """Fail with CLOSED all pending admin requests, such as status requests, to `endpoint`."""
         self._node_calls.fail(ErrorCode.CLOSED, endpoint)
 
     def on_reply(self, endpoint: str, reply: ClientReply, now: float) -> None:
@@ -247,7 +247,7 @@ class Router:
     def take_unresponsive(self) -> set[str]:
         """Return the endpoints whose connections seem dead, so that the caller can reconnect.
 
-        An endpoint is included if an admin request to it has timed out since the last call.
+        An endpoint is included if an admin request to it has timed out since this method last ran.
         Endpoints with pending reads or writes are left out.
         """
         in_use = {session.endpoint for session in self._id_ranges if session.has_work}

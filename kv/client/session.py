@@ -40,7 +40,7 @@ from .reads import ReadCall, ReadQueue
 from .write_queue import Bounds, WriteQueue
 
 CALLS_MAX = 65_536
-"""The most pending writes in a session; also the most reads, and the most watches."""
+"""A session's limit on pending calls. It applies separately to writes, reads and watches."""
 
 BOUNDS = Bounds(
     calls_max=CALLS_MAX,
@@ -65,7 +65,10 @@ CHECK_S = 0.1
 """How often a client checks whether its server has stopped responding."""
 
 RESEND_S = 2.0
-"""If a server sends messages but no result for this long, resend. Doubles with each attempt."""
+"""How long a client waits for a result from a responsive server before resending its requests.
+
+The timeout doubles with each attempt.
+"""
 
 RESEND_BYTES_PER_S = 524_288
 """The resend timeout grows by one second for every RESEND_BYTES_PER_S bytes in flight.
@@ -102,10 +105,16 @@ restored while this process was blocked.
 """
 
 MEMBERS_S = 5.0
-"""How often a busy client refreshes the member list, since every node it knows may be replaced."""
+"""How often a client with pending calls refreshes its list of cluster members.
+
+Otherwise the client would lose the cluster once all the nodes it knows have been replaced.
+"""
 
 WINDOW_INITIAL, WINDOW_MAX = 64, 8_192
-"""Bounds for the calls in flight. The window doubles with each result and halves on overload."""
+"""The initial and the maximum size of the send window, which limits the calls in flight.
+
+The window doubles with each result, and halves when the server is overloaded.
+"""
 
 BACKOFF_S_MIN, BACKOFF_S_MAX = 0.005, 0.2
 
@@ -116,7 +125,10 @@ Large requests back off longer because a server has to receive a whole request t
 """
 
 SESSION_IDLE_S = 1_800.0
-"""A session that was idle for this long is replaced. Servers keep it twice as long."""
+"""A client opens a new session if it has not used its current one for this long.
+
+Servers expire an idle session only after twice this time.
+"""
 
 SESSION_BITS = 63
 """The number of random bits in a session ID, so that other clients cannot guess the ID."""
@@ -279,7 +291,10 @@ class ServerSelector:
         self._resend_s, self._silence_s = RESEND_S, 2 * SILENCE_S
 
     def on_silence(self, now: float) -> None:
-        """Avoid the current server, which has stopped responding, and wait longer for the next."""
+        """Avoid the current server, which has stopped responding, and double the silence timeout.
+
+        The longer timeout gives the next server more time to respond.
+        """
         self.avoid(self.endpoint, now + AVOID_SILENT_S)
         self._silence_s = min(2 * self._silence_s, SILENCE_S_MAX)
         self._resend_s = max(self._resend_s, self._silence_s + RESEND_S)
@@ -404,7 +419,7 @@ class Writer:
     def requests(
         self, endpoint: str, next_id: Callable[[], int], now: float
     ) -> Sequence[ClientRequest]:
-        """Return the next writes, or an OpenSession if there is no session yet."""
+        """Return write requests that are ready to send, or OpenSession if no session exists."""
         if self._open_request_id is not None or now < self.flow_control.not_before:
             return ()
         if not self.queue.in_flight and now - self._used_at > SESSION_IDLE_S:
@@ -453,7 +468,7 @@ class Writer:
         return True
 
     def owns(self, reply: ErrorResponse) -> bool:
-        """Return whether the error refers to a write or to the OpenSession in flight."""
+        """Return whether an error response is for a write or the pending OpenSession request."""
         return reply.session != 0 or reply.number == self._open_request_id
 
     def on_error(self, endpoint: str, reply: ErrorResponse, *, is_current: bool) -> bool:
@@ -859,7 +874,10 @@ class Session:
             self._read_flow_control.back_off(self._now, ErrorCode.OVERLOADED)
 
     def _on_session_error(self, reply: ErrorResponse, *, is_current: bool) -> bool:
-        """Handle an error that affects all pending requests. Return False for other errors."""
+        """Handle a fatal error or a rate-limited login, and return True.
+
+        Both affect all pending requests. For any other error, do nothing and return False.
+        """
         if reply.code in FATAL:
             if is_current:
                 self._shared.authenticator.on_refused()

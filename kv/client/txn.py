@@ -19,7 +19,10 @@ from .op import Item, Page, Request, Text
 T = TypeVar("T")
 
 Steps = Generator[Request[Any], Any, T]
-"""A generator that yields requests, is sent their results, and returns a T."""
+"""A generator that performs one transaction operation without I/O, and returns its result, a T.
+
+It yields requests. The caller runs each request and sends its result to the generator.
+"""
 
 Write = Put | PutWithOptions | Append | Delete | Increment
 

@@ -164,7 +164,8 @@ class WatchLoop:
     def on_compacted(self, request: WatchRequest, first_available: int) -> bool:
         """Handle a COMPACTED error for `request`, and return whether the watch can continue.
 
-        The watch ends if its long poll finds that events it has not received were compacted.
+        Return False if `request` is the long poll and compaction has discarded events that the
+        watch still needs.
         """
         has_gap = first_available > self.after + 1
         if request is self._waiting_request:

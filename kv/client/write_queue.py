@@ -23,9 +23,10 @@ REQUEST_BYTES = 256 * 1024
 """The target size of a request. A larger write is sent alone."""
 
 TRANSMISSIONS_MAX = 1_024
-"""The maximum number of send attempts that are tracked until their outcome is known.
+"""The maximum number of sent write requests that are remembered while awaiting a response.
 
-An error response to an untracked attempt does not prove that its writes were not executed.
+Beyond this limit, the oldest request is forgotten. The client must then assume that the writes in
+that request may have been executed.
 """
 
 NOOP = encode(Noop())
@@ -72,7 +73,7 @@ class Transmission:
 
 
 class RefusalOutcome(NamedTuple):
-    """The pending writes that a server has refused with an error response."""
+    """What an error response reveals about the pending writes in the refused request."""
 
     cleared: list[QueuedWrite]  # the writes of an attempt that certainly was not executed
     is_latest: bool  # it refers to the latest transmission of these writes
@@ -235,7 +236,7 @@ class WriteQueue:
         return RefusalOutcome(matches[0].calls, is_latest)
 
     def find(self, sequence: int) -> QueuedWrite | None:
-        """Return the queued write that was sent with this sequence number."""
+        """Return the sent write with this sequence number, or None if it is not in the queue."""
         index = sequence - self._first
         return self._calls[index] if 0 <= index < self._ever_sent else None
 
@@ -263,7 +264,7 @@ class WriteQueue:
         return self.abandon([call for call in self._calls if call.size > size], ErrorCode.TOO_LARGE)
 
     def extend(self, now: float) -> None:
-        """Restart the timeout of each pending write that has an idle timeout."""
+        """Move each pending write's deadline to `now` plus its idle timeout, if it has one."""
         for call in self._calls:
             if call.idle_timeout_s:
                 call.deadline = now + call.idle_timeout_s

@@ -52,7 +52,7 @@ LIGHT_TXN_SIZE_MAX = 8
 
 
 class Spec(NamedTuple):
-    """The properties of one command."""
+    """Static metadata about a command type, such as its cost and whether it reads or writes."""
 
     command: type[Command]
     kind: Kind
@@ -141,7 +141,11 @@ def is_write(operation: Operation) -> bool:
 
 
 def revision_of(read: Operation) -> int:
-    """Return the latest revision that a validated read can see, or 0 for the current one."""
+    """Return the revision that a historical read asks for, or 0 if it reads the current state.
+
+    A read with an offset sees part of the following revision, so that revision is returned. The
+    operation must already be validated.
+    """
     if read[0] not in _HISTORICAL_OPCODES:
         return 0
     command: Any = decode(read)
@@ -149,7 +153,10 @@ def revision_of(read: Operation) -> int:
 
 
 def specs_in(operation: Operation) -> Iterator[Spec]:
-    """Yield the properties of an operation's command, or of every command in a transaction."""
+    """Yield the spec (static metadata) of the operation's command.
+
+    For a transaction, yield the spec of each command in both branches instead.
+    """
     if operation[0] != TRANSACTION:
         yield COMMANDS[operation[0]]
         return

@@ -39,7 +39,10 @@ Name = NewType("Name", bytes)
 """The name of a space, up to NAME_BYTES_MAX bytes."""
 
 SpaceName = Name | None
-"""The space that a command works on. None means the clerk's space, which defaults to b""."""
+"""The name of the keyspace that a command operates on.
+
+None stands for the client's configured keyspace. The default keyspace has an empty name.
+"""
 
 NAME_BYTES_MAX = 64
 
@@ -64,7 +67,8 @@ class KeyReader(Protocol):
     """Read access to one space (a namespace of keys).
 
     Ranges are `[start, end)`; an empty end means no upper bound. A `revision` of 0 reads the
-    current state. Any other reads that revision plus the first `offset` changes of the next one.
+    current state. A nonzero `revision` reads the state at that revision, plus the first `offset`
+    changes of the following revision.
     """
 
     @property
@@ -246,7 +250,10 @@ class Txn(View, Protocol):
         """Return the lease operations."""
 
     def authorize(self, command: "Command") -> None:
-        """Reject the command unless the user may run all of it, including branches not taken."""
+        """Reject the command unless the user has the permissions that it needs.
+
+        For a transaction, both branches are checked, including the one that does not run.
+        """
 
     def admin(self) -> Admin:
         """Return the administrative operations, or reject the command for an ordinary user."""
@@ -291,7 +298,10 @@ class Rejected(Exception):  # noqa: N818 - an expected outcome, not a fault
 
 
 def execute(command: Command, context: View) -> Sliced[Any]:
-    """Run a command and return its result, pausing wherever the command pauses."""
+    """Run a command as a generator, and return the command's result.
+
+    The generator yields whenever a long command pauses to let the node do other work.
+    """
     result = command.apply(context)
     return (yield from result) if type(result) is GeneratorType else result
 

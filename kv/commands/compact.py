@@ -5,7 +5,7 @@ from typing import NamedTuple
 from .command import Txn
 
 REVISION_MAX = 2**62
-"""The highest target of RaiseRevision, which leaves room for revisions that follow."""
+"""The highest revision that RaiseRevision accepts, so that later writes cannot overflow int64."""
 
 
 class Compact(NamedTuple):
@@ -24,10 +24,12 @@ class Compact(NamedTuple):
 
 
 class RaiseRevision(NamedTuple):
-    """Advance the store to a revision and compact all history. Returns False if already there.
+    """Increase the store's revision to `revision`, and compact all history.
 
-    A restore starts with this command. A client that remembers a revision of the old cluster then
-    gets COMPACTED and reloads its data, instead of silently missing changes.
+    Returns False if the store's revision is already at least `revision`.
+
+    A restore from backup starts with this command. A client that remembers a revision of the old
+    cluster then gets COMPACTED and reloads its data, instead of silently missing changes.
     """
 
     revision: int

@@ -28,7 +28,7 @@ SORT_OPTIONS: dict[SortOrder, int] = {
     "version": 32,
     "value": 64,
 }
-"""The option bit for each sort order, listed in the order of a row's columns."""
+"""Maps each field that a scan can sort by to its option bit. They are in `Row` field order."""
 
 SORT_BITS = sum(SORT_OPTIONS.values())
 
@@ -147,7 +147,7 @@ class Scan(NamedTuple):
         return self.first_in_order(selected)
 
     def _filter(self) -> Callable[[Row], bool] | None:
-        """Return a function that tests a row against the revision filters, if there are any."""
+        """Return a row predicate for the revision filters, or None if no filter is set."""
         filters = min_created, max_created, min_modified, max_modified = self[5:9]
         if not any(filters):
             return None

@@ -151,7 +151,7 @@ class _Branch(NamedTuple):
     commands: list[Any]  # a nested transaction is represented by its own branch
 
     def run(self, txn: Txn, size: int) -> Sliced[tuple[tuple[Any, ...], int]]:
-        """Run the branch's commands, and return its result and the updated `size`.
+        """Run the branch's commands, and return (the branch's result, the updated `size`).
 
         `size` is the total size in bytes of the transaction's results so far.
         """

@@ -23,7 +23,7 @@ from .put import Put
 from .transaction import RELATIONS, UNCHANGED, VALUE, Compare
 
 LIST_LENGTH_MAX = 1_024
-"""The most compares of a transaction, commands in each of its branches, or leases in a Renew."""
+"""The length limit for a transaction's compares, each of its branches, and a Renew's lease IDs."""
 
 NESTING_MAX = 16
 """How deeply transactions may be nested."""

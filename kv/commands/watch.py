@@ -10,7 +10,7 @@ from ...messages.history import Row, rows_bytes, split_position
 from .command import Bound, SpaceName, View
 
 PAGE_EVENTS, PAGE_BYTES = 1_000, 524_288
-"""A watch response ends soon after it reaches this many events or bytes."""
+"""Soft limits on the number of events and bytes in one watch response."""
 
 PAGE_STEPS = 5_000
 """A watch response also ends after visiting about this many rows, even if it has no events."""

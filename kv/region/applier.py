@@ -9,9 +9,10 @@ from ..commands.command import Sliced
 from ..state.machine import Response, StateMachine
 
 APPLIED_REPORT_BYTES, APPLIED_REPORT_MS = 1_048_576, 10
-"""How many applied bytes, or how much time, triggers a report of the applied index to Raft.
+"""The applied index is reported to Raft after this many applied bytes or this many milliseconds.
 
-Raft needs the index only for limits measured in megabytes, so a report per entry is unnecessary.
+Raft uses the index only to enforce limits of several megabytes, so it does not need a report after
+every entry.
 """
 
 OPERATION_STEPS = 3
@@ -55,7 +56,8 @@ class Applier:
     def restart(self, machine: StateMachine) -> None:
         """Switch to a state machine that was loaded from a snapshot, and drop all queued entries.
 
-        The snapshot includes them, and Raft learns the new applied index from its installation.
+        The snapshot already includes those entries. The new applied index is not reported,
+        because Raft learns it when the snapshot is installed.
         """
         self._machine = machine
         self._entries: deque[tuple[int, Entry]] = deque()
@@ -121,7 +123,7 @@ class Applier:
                 self._on_applied(index, entry, stop.value, self._history_growth(entry))
 
     def _history_growth(self, entry: Entry) -> int:
-        """Estimate how many more bytes a compaction could free because of the entry."""
+        """Estimate how many bytes of old key versions an applied entry added to the history."""
         keyspaces = self._machine.keyspaces
         written = max(len(entry.payload), keyspaces.stored_bytes - self._stored_bytes_before)
         return max(0, written - max(0, keyspaces.live_bytes - self._live_bytes_before))

@@ -16,7 +16,7 @@ SCAN_BYTES_FACTOR times `history_bytes`.
 
 
 class Checkpoint(NamedTuple):
-    """The store's revision, and the total bytes applied, at one point in time."""
+    """A timestamped sample of the revision and history growth, used to decide what to compact."""
 
     at_ms: int
     revision: int
@@ -46,7 +46,7 @@ class AutoCompaction:
         self._scans: deque[tuple[int, int]] = deque()  # (expiry, revision), ascending in both
 
     def on_applied(self, size: int) -> None:
-        """Account for `size` bytes of new history."""
+        """Record that an applied log entry added `size` bytes to the key history."""
         self._applied_bytes += size
 
     def on_scan(self, now_ms: int, revision: int) -> None:

@@ -4,7 +4,11 @@ SHARED_MS = 1_000
 """Clients count as competing for this long after requests from two different clients."""
 
 COOLDOWN_FACTOR, COOLDOWN_MS_MAX = 2, 50
-"""A cooldown lasts COOLDOWN_FACTOR times as long as the work before it, up to COOLDOWN_MS_MAX."""
+"""The length of the pause in serving a busy client.
+
+The pause lasts COOLDOWN_FACTOR times as long as the event loop iteration that triggered it, and at
+most COOLDOWN_MS_MAX.
+"""
 
 
 class Cooldown:
@@ -19,11 +23,14 @@ class Cooldown:
         self._until_ms = 0
 
     def request(self) -> None:
-        """Start a pause after this iteration. An active pause is never extended."""
+        """Schedule a pause for the next event loop iteration, unless a pause is already active."""
         self._is_requested = not self.is_active
 
     def update(self, now_ms: int, worked_ms: int) -> None:
-        """Update `is_active`, and start any requested pause, proportional to `worked_ms`."""
+        """Start the pause if one was requested, and update `is_active`.
+
+        The pause's length is proportional to `worked_ms`, the duration of the previous iteration.
+        """
         if self._is_requested:
             self._until_ms = now_ms + min(COOLDOWN_MS_MAX, COOLDOWN_FACTOR * worked_ms)
         self._is_requested, self.is_active = False, now_ms < self._until_ms
@@ -56,7 +63,7 @@ class Contention:
             self._last_account = account
 
     def start_turn(self, now_ms: int) -> None:
-        """Update the attributes for a new event loop iteration."""
+        """Update `is_shared` and both pauses at the start of an event loop iteration."""
         self.is_shared = now_ms < self._shared_until_ms
         worked_ms, self._now_ms = now_ms - self._now_ms if self.is_shared else 0, now_ms
         self.reads.update(now_ms, worked_ms)

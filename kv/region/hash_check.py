@@ -44,7 +44,7 @@ class HashCheck:
         self._requests[message.source] = message.log_index
 
     def on_reply(self, message: StateHashReply, machine: StateMachine) -> None:
-        """Compare another replica's hash with ours.
+        """Compare the state hash in another replica's reply with this replica's own hash.
 
         Raises:
             StateMismatch: A majority of the voters agrees on a different hash.

@@ -22,7 +22,10 @@ from .host import WriteBudget
 T = TypeVar("T")
 
 BATCH_MS_MAX = 50
-"""A batch blocks the next one for at most this long, in case the network or a disk is slow."""
+"""The longest that a batch of writes waits for the previous batch to commit.
+
+After this time the batch is proposed anyway, so a slow network or disk does not stall it.
+"""
 
 BATCH_COST_MAX = 1024 * 1024
 """The limit for the total cost of the writes in flight: their bytes plus a per-write overhead.
@@ -32,26 +35,30 @@ of 64 MiB kept leaders from sending heartbeats for longer than an election timeo
 """
 
 SHARED_COST_MAX = BATCH_COST_MAX // 8
-"""When several clients are active, a batch may cost this much per client with pending writes.
+"""The limit on a batch's cost, per client with pending writes, while several clients are active.
 
-A write waits for the batch in flight, so one client's large batches would delay all the others.
+The cost is the batch's bytes plus a per-write overhead. Each write waits for the batch in flight,
+so one client's large batches would otherwise delay all other clients.
 """
 
 SMALL_COST_MAX = 8_192
 """When several clients are active, requests up to this cost may be proposed before larger ones."""
 
 HUGE_BYTES_MIN, COOLDOWN_FACTOR, COOLDOWN_MS_MAX = 393_216, 4, 250
-"""Throttling for the only one of several active clients that sends very large requests.
+"""Throttles a client that sends very large requests while other clients send only small ones.
 
-A request of at least HUGE_BYTES_MIN, which cannot be split, delays the client's next write by
-COOLDOWN_FACTOR times the request's duration, up to COOLDOWN_MS_MAX.
+After a request of at least HUGE_BYTES_MIN bytes, the client's next write is delayed by
+COOLDOWN_FACTOR times the time that the request took, up to COOLDOWN_MS_MAX.
 """
 
 OPERATION_COST = 512
-"""The overhead in bytes that each write adds to a batch's cost. About 1,600 small writes fit."""
+"""The fixed overhead, in bytes, that each write counts toward a batch's size limit.
+
+This limits a batch to about 1,600 small writes.
+"""
 
 RANKS_MAX = 100_000
-"""A fair queue forgets its idle clients once it tracks this many."""
+"""When a fair queue tracks more than this many clients, it drops the state of the idle ones."""
 
 MISSING_SHARE_MAX = 1 / 20
 """A batch stops waiting for more writes once at most this fraction of its clients is missing.
@@ -60,18 +67,23 @@ A client is missing if it is expected to write again but has not done so (see `B
 """
 
 FEW_MISSING_SHARE = 1 / 8
-"""A batch waits only 1 ms for another write if at most this fraction of its clients is missing."""
+"""The threshold below which a delayed batch waits only 1 ms for the next write.
+
+The short wait applies once at most this fraction of the expected clients has yet to write.
+"""
 
 CLIENTS_PER_MS = 16
-"""A delayed batch waits 1 ms longer for the next write per this many expected clients.
+"""Determines how long a delayed batch waits for the next write to arrive.
 
-It waits for the previous batch's commit latency instead if that is longer.
+The wait in milliseconds is the number of expected clients divided by CLIENTS_PER_MS, or the
+previous batch's commit latency if that is longer.
 """
 
 DELAY_MS = 10
-"""A batch is delayed for at most this long, or for twice the previous batch's commit latency.
+"""The longest that a batch waits for more writes, unless commits are slow.
 
-A write that misses the batch waits for a whole commit, so slow commits justify a longer delay.
+The limit is the larger of DELAY_MS and twice the previous batch's commit latency. A write that
+misses the batch waits for a whole commit, so slow commits justify a longer delay.
 """
 
 COMMIT_MS_MAX = 20
@@ -81,10 +93,13 @@ LARGE_BATCH_BYTES = 65_536
 """A batch of this size is never delayed, because its per-entry overhead is already negligible."""
 
 SLOW_CLIENTS_MAX = 4_096
-"""The most clients remembered as too slow to delay a batch for. Beyond it, all are forgotten."""
+"""The size limit for the table of slow clients, which batches do not wait for.
+
+The table is cleared when it would exceed this size.
+"""
 
 SKIPPED_MAX = 64
-"""The most consecutive batches that do not wait for a client after its write arrived too late."""
+"""After a client misses a batch, at most this many following batches skip waiting for it."""
 
 
 class Pending(NamedTuple):
@@ -183,7 +198,7 @@ class Proposals:
             self._new.append((pending, request))
 
     def on_request(self, client: bytes) -> None:
-        """Stop delaying the next batch of writes for `client`, whose request has now arrived."""
+        """Record that `client` has sent a request, so the next batch need not wait for it."""
         self._delay.on_request(client)
 
     def is_batch_due(self, now_ms: int) -> bool:

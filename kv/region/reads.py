@@ -28,7 +28,10 @@ if TYPE_CHECKING:
     from .region import Region
 
 LEADERLESS_MS_MAX = 1_000
-"""A node that has known no leader for this long may be partitioned, and redirects its watchers."""
+"""After this long without a known leader, a node redirects its watch clients to other nodes.
+
+The node may be partitioned from the cluster, in which case its watches would get no events.
+"""
 
 RESPONSE_BYTES_MAX = 16_777_216
 """The size limit for the results of one request. On TOO_LARGE, the client splits the request."""
@@ -58,9 +61,10 @@ PART_BYTES_MAX = 2_097_152
 """Results are split over several messages of at most this size, unless one value is larger."""
 
 SHARED_SLICES = 5
-"""While clients compete, reads get only 1/SHARED_SLICES of their budget per event loop iteration.
+"""The divisor for the read budget of an event loop iteration while several clients are active.
 
-Shorter iterations reduce latency, because every request needs several of them.
+A smaller budget shortens each iteration. That reduces latency, because every request takes several
+iterations.
 """
 
 LOOKUP_STEPS = 20
@@ -208,9 +212,11 @@ class Reads:
             self._refuse(client, request.request_id, ErrorCode.OVERLOADED)
 
     def _may_overtake(self, request: ReadRequest) -> bool:
-        """Return whether a read can be served before the command being applied has finished.
+        """Return whether a read request can be served before its read index is applied.
 
-        This is safe only on a leader, because a leader applies each write before acknowledging it.
+        This holds for lease renewals, and for reads of an already applied revision outside the
+        users keyspace. It is safe only on a leader, which applies each write before acknowledging
+        it.
         """
         revision = self._region.machine.revision
         return request.consistency == RENEW or all(
@@ -371,9 +377,9 @@ class ReadQueue:
         return bool(self._postponed_counts)
 
     def has_capacity(self, client: bytes, *, is_renewal: bool = False) -> bool:
-        """Return whether another request of this client may be added.
+        """Return whether the queue has room for another read request from this client.
 
-        Lease renewals have a higher limit, because blocked reads may have filled the queue.
+        The limit is doubled for lease renewals, so that waiting reads cannot crowd them out.
         """
         postponed = (
             self._postponed_counts.get(self._account_of(client), 0) if self._postponed_counts else 0

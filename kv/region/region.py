@@ -33,8 +33,11 @@ from .reads import Reads
 from .renewals import Renewals
 
 PARKED_MAX = 4_096
-"""While there is no leader, up to this many requests are parked, so that their clients learn of the
-next leader as soon as it is elected. Further requests are refused immediately."""
+"""The most requests that a node holds (parks) while it waits for a leader to be elected.
+
+Their clients are redirected as soon as the leader is known. Further requests are refused
+immediately.
+"""
 
 PARKED_MS_MAX = 1_000
 
@@ -42,9 +45,10 @@ TIMER_INTERVAL_MS = 10
 """Periodic work runs at most this often, so that it does not slow down every request."""
 
 PAUSE_MS = 1_000
-"""The event loop runs at least every 50 ms, so a longer gap than this means a process pause.
+"""A gap longer than this between event loop iterations is treated as a process pause.
 
-That time is not logged: a paused leader must not expire sessions and leases when it resumes.
+The loop normally runs at least every 50 ms. The gap is not added to the replicated clock, so that a
+paused leader does not expire sessions and leases when it resumes.
 """
 
 BUSY_INTERVAL_MS, BUSY_MS_MAX = 250, 600_000
@@ -65,7 +69,7 @@ class DurableState(Protocol):
 
     @property
     def last_included(self) -> Snapshot:
-        """The log position of the state on disk."""
+        """Snapshot metadata for the last log entry that the on-disk state includes."""
 
     @property
     def applied_index(self) -> int:
@@ -89,7 +93,7 @@ class DurableState(Protocol):
 
     @property
     def has_garbage(self) -> bool:
-        """Whether the last flush left compacted versions for the next one to delete."""
+        """Whether compacted key versions remain on disk, which the next flush has to delete."""
 
     def load(self) -> tuple[int, bytes]:
         """Return the applied index and the state machine's metadata as stored on disk."""
@@ -251,7 +255,7 @@ class Region:
     def unlogged_ms(self) -> int:
         """The milliseconds since this leader last proposed a log entry, or 0 on a follower.
 
-        Each entry records this time, so that all replicas expire leases at the same point.
+        The next entry records this time, so that all replicas expire leases at the same log index.
         """
         return self._clock.unlogged_ms if self.is_leader else 0
 
@@ -290,7 +294,10 @@ class Region:
         self._host.outbox.refuse(client, ErrorResponse(session, number, code, self.leader_endpoint))
 
     def redirect(self, client: bytes, session: int, number: int) -> None:
-        """Refer the client to the leader, after waiting briefly for an election if necessary."""
+        """Send the client a NOT_LEADER error with the leader's address.
+
+        If no leader is known, hold the response briefly in case one is elected.
+        """
         if self.leader_endpoint or len(self._parked) >= PARKED_MAX:
             self.refuse(client, session, number, ErrorCode.NOT_LEADER)
         else:
@@ -355,9 +362,9 @@ class Region:
         self._host.outbox.replies += [(client, Busy(each, self.id)) for client, each in requests]
 
     def _flush_for_quota(self) -> bool:
-        """Flush after a NOSPACE alarm was disarmed, and return whether writes must still wait.
+        """Flush to free quota after a NOSPACE alarm is disarmed. Return True if writes must wait.
 
-        Compacted data counts against the quota until a flush has deleted it.
+        Compacted data counts against the storage quota until a flush has deleted it.
         """
         is_flushed = self.state.applied_index >= self._flush.quota_index
         if (is_flushed and not self.state.has_garbage) or not self._host.disk.has_space:

@@ -54,16 +54,19 @@ class Renewals:
 
     @property
     def needs_entry(self) -> bool:
-        """Whether a renewal has not been applied yet."""
+        """Whether an accepted lease renewal still has to be applied through the Raft log."""
         return self._last_needed > self._region.proposals.last_applied
 
     @property
     def is_unproposed(self) -> bool:
-        """Whether a renewal has arrived since the last proposal."""
+        """Whether an accepted lease renewal has not yet been included in a proposed log entry."""
         return self._last_needed > self._region.proposals.last_proposed
 
     def serve(self, client: bytes, request: ReadRequest, now_ms: int) -> int:
-        """Serve a renewal request whose read index is known, and return its number of leases."""
+        """Handle a lease renewal request, and return the number of leases that it names.
+
+        Call this once Raft has provided the request's read index.
+        """
         region, user = self._region, self._host.user_of(client)
         count = sum([len(leases) for _, leases in request.operations])
         if not region.is_leader:
@@ -137,7 +140,10 @@ class Renewals:
         return ErrorCode.OK, *ttls_ms
 
     def _latest_expired_deadline(self) -> int:
-        """Return the latest lease deadline that the unapplied entries may expire."""
+        """Return the time up to which leases will expire once the proposed entries are applied.
+
+        The time is on the replicated clock. It is 0 if no entry is waiting to be applied.
+        """
         clock_ms, expired_ms = self._applied_clock_ms, 0
         for elapsed_ms, grace_ms in self._unapplied.values():
             clock_ms += elapsed_ms

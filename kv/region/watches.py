@@ -92,7 +92,10 @@ class Watches:
 
     @property
     def only_due_account(self) -> bytes | None:
-        """The only user or connection with long polls ready to run, or None if not exactly one."""
+        """The user or connection that owns all the long polls that are ready to run.
+
+        The value is None if no poll is ready, or if the ready polls have several owners.
+        """
         return next(iter(self._due)) if len(self._due) == 1 else None
 
     def has_capacity(self, client: bytes) -> bool:
@@ -160,9 +163,9 @@ class Watches:
         return None
 
     def suspend(self, watch: WaitingWatch, revision: int) -> None:
-        """Suspend a long poll that found no events up to `revision`, the current one.
+        """Suspend a long poll that found no events, until a key that it watches changes.
 
-        A change to a watched key wakes the poll.
+        `revision` is the store's current revision.
         """
         self._suspended[watch] = None
         if watch.space not in self._indexes:

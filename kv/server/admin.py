@@ -37,12 +37,12 @@ JOINING = "the node is catching up with the cluster and does not vote yet"
 REMOVED = "the node was removed from the cluster; stop it and delete its data"
 
 INITIAL_MEMBER = MemberAddress("", "", "")
-"""Stands for a member that was never added or moved, whose address is only in config.yaml."""
+"""A placeholder address for an initial member whose real address is only in config.yaml."""
 
 SESSIONS_LISTED = 100
 
 QUEUED_MAX = 64
-"""The most listing requests, and the most Raft view requests, that may wait."""
+"""The length limit for each queue of admin requests: `ListingRequest` and `RaftViewRequest`."""
 
 LISTINGS_PER_TURN, RAFT_VIEW_INTERVAL_MS = 4, 10
 """Rate limits for listing requests (per event loop iteration) and for `RaftViewRequest`.
@@ -211,7 +211,7 @@ class Admin:
         )
 
     def _why_not_participating(self) -> str:
-        """Return REMOVED or JOINING, or "" if this node is an active cluster member."""
+        """Return why this node is not an active member: REMOVED or JOINING. Return "" if it is."""
         machine, server_id = self._system.machine, self._info.server_id
         desired = machine.catalog.members.get(self._info.node, INITIAL_MEMBER)
         voters, outgoing, learners, *_ = machine.membership

@@ -27,17 +27,21 @@ from ..region.proposals import OPERATION_COST, Pending
 from ..region.region import Region
 
 LOGINS_MAX = 65_536
-"""The most authenticated connections. Beyond it, the oldest one has to log in again."""
+"""The maximum number of authenticated connections. At the limit, a new login evicts the oldest."""
 
 FAILED_LOGINS_MAX = 10
-"""The most failed logins per user and second before password logins fail with OVERLOADED.
+"""The failed logins allowed per user per second. Further password logins fail with OVERLOADED.
 
-Logins with a login key are not throttled, or an attacker could lock those users out.
+Logins that use a random login key instead of a password are not throttled, so that an attacker
+cannot lock out the users who have such a key.
 """
 
 SESSION_OPENS_MAX = 20
-"""The sessions that a connection may open per second. At this rate it cannot fill the session
-table, and so evict other clients, within the hour after which idle sessions expire."""
+"""The maximum number of sessions that one connection may open per second.
+
+Idle sessions expire after an hour. At this rate, one connection cannot fill the session table in
+that time, so it cannot evict other clients' sessions.
+"""
 
 OPERATION_OVERHEAD_BYTES = 128
 """The memory that an operation needs in addition to its encoded bytes."""

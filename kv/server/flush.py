@@ -17,8 +17,10 @@ UNFLUSHED_BYTES_MAX = 134_217_728
 """Writes wait for a flush when the memtables exceed both this and twice `FlushLimits.bytes_max`."""
 
 DISK_SHARERS = 4
-"""A region is flushed early when the free space is less than this multiple of its unflushed data,
-because several nodes may share the disk and every accepted write must fit."""
+"""A region is flushed early if the free disk space is below this multiple of its unflushed data.
+
+The margin is needed because several nodes may share the disk, and every accepted write must fit.
+"""
 
 
 class FlushLimits(NamedTuple):

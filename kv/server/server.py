@@ -211,7 +211,10 @@ class Server:
         return self._outbox.take()
 
     def begin_shutdown(self) -> None:
-        """Hand over all leaderships and flush all regions. Poll `can_stop` afterwards."""
+        """Start a graceful shutdown: transfer the leadership of each region, and flush its state.
+
+        The caller should then poll `can_stop`.
+        """
         for region in self.regions.values():
             self._outbox.to_raft.append(TransferLeadership(region.id, 0, "the node is stopping"))
             region.flush()

@@ -24,8 +24,11 @@ SCRUB_KEYS, SCRUB_BYTES = 1_000, 1_048_576
 """How much stored data is added to the state hash at once. It delays requests by about 4 ms."""
 
 BUSY_CHANGES, BUSY_INTERVALS = 16, 30
-"""An entry with more than BUSY_CHANGES changes indicates load. Sorting a large memtable for a scan
-takes up to 100 ms, so a busy region scrubs only once in BUSY_INTERVALS intervals."""
+"""Makes scrubbing (hashing stored keys) less frequent under heavy write load.
+
+For a log entry with more than BUSY_CHANGES changes, the scrub interval is multiplied by
+BUSY_INTERVALS. A scrub may have to sort a large memtable, which takes up to 100 ms.
+"""
 
 CHANGES_PER_SLICE = 2_000
 
@@ -70,11 +73,14 @@ class HashChain:
         return self._recent[index % RECENT_MAX] if is_kept else None
 
     def add_counters(self, counters: tuple[int, ...]) -> None:
-        """Update the state hash with the counters that result from a log entry."""
+        """Add the state machine's counters, as they are after a log entry, to the state hash."""
         self.value = extend_hash(self.value, counters)
 
     def add_changes(self, keyspace: Keyspace, since: Position) -> Sliced[int]:
-        """Update the state hash with a log entry's changes to a keyspace, and count them."""
+        """Add a keyspace's changes from position `since` on to the state hash.
+
+        Return the number of changes.
+        """
         count = 0
         while True:
             changes, resume = keyspace.recent_changes(since, CHANGES_PER_SLICE)

@@ -34,7 +34,10 @@ class DeadlineBounds:
         self.added = 0
 
     def on_added(self, deadline_ms: int) -> None:
-        """Record a new deadline. The bound stays valid if the transaction is rolled back."""
+        """Record a key's new TTL deadline, and lower `earliest_ms` to it if necessary.
+
+        A rollback need not undo this, because `earliest_ms` is only a lower bound.
+        """
         self.added += 1
         if self.earliest_ms is None or deadline_ms < self.earliest_ms:
             self.earliest_ms = deadline_ms
@@ -82,7 +85,7 @@ def first_keys(
 ) -> Sliced[list[bytes]]:
     """Return the first `limit` keys in a range of the index database.
 
-    `before` returns the point in the history to read at. It is called again after each pause,
+    The `before` callback returns the history position to read at. It is called for every chunk,
     because the index keeps no old versions.
     """
     rows: list[Row] = []

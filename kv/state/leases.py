@@ -27,7 +27,10 @@ Beyond this number, the oldest renewals are moved to the index database.
 """
 
 ALLOCATED_ID_MAX = 2**62
-"""Client-chosen lease IDs below this value advance the counter that allocates new lease IDs."""
+"""Client-chosen lease IDs at or above this bound do not advance the lease ID allocator.
+
+If a client chooses an ID below this bound, the allocator skips past that ID to avoid a collision.
+"""
 
 Lease = tuple[int, int, bytes | None]
 """The TTL in ms, the time of the last renewal, and the user who granted the lease, if any."""
@@ -82,7 +85,10 @@ class LeaseTable:
         return deadline
 
     def commit(self, changes: Mapping[int, Lease | None], last_id: int) -> None:
-        """Apply a transaction's grants, renewals and revocations. None revokes a lease."""
+        """Apply a transaction's lease grants, renewals and revocations to the table.
+
+        `changes` maps each lease ID to its new state, or to None if the lease was revoked.
+        """
         self.last_id = last_id
         for lease, state in changes.items():
             self._unsaved.pop(lease, None)

@@ -67,9 +67,10 @@ The operation that exceeds the limit still completes.
 """
 
 EXPIRED_KEYS_MAX = 1_000
-"""The most keys whose TTL one log entry expires. A separate, equal budget applies to leases.
+"""The maximum number of keys with an expired TTL that one log entry deletes.
 
-If more keys are due, the leader immediately proposes another entry.
+Expiring leases has a separate limit of the same size. If more keys are due, the leader immediately
+proposes another entry.
 """
 
 EXPIRY_STEPS = 10
@@ -100,7 +101,10 @@ class LeaderSettings(NamedTuple):
 
 @dataclass(slots=True)
 class LeaderHints:
-    """What commands have asked of the leader. This is neither replicated nor stored."""
+    """In-memory notes from commands to the leader: a leadership transfer, or a scan in progress.
+
+    They are neither replicated nor stored.
+    """
 
     transfer_to: int | None = None
     scanned_revision: int | None = None
@@ -249,13 +253,13 @@ class StateMachine:
         return max(self._retention(space), compacted, space.create_revision - bool(offset))
 
     def _retention(self, space: Space) -> int:
-        """Return the revision up to which storage may discard a keyspace's replaced versions."""
+        """Return the revision up to which storage may discard old versions of a keyspace's keys."""
         if space.name == USERS:
             return max(0, self.users_revision - USERS_HISTORY)
         return max(self._history_start, self.revision - space.history)
 
     def last_revision(self, counter: Revisions) -> int:
-        """Return the last committed revision of keys, users or the index. Each has its own."""
+        """Return the last committed revision of one counter: keys, users or the index database."""
         if counter is Revisions.KEYS:
             return self.revision
         return self.users_revision if counter is Revisions.USERS else self.index_revision
@@ -287,7 +291,10 @@ class StateMachine:
         return target
 
     def take_unfinished_scan(self) -> int | None:
-        """Return the oldest revision passed to `on_unfinished_scan` since the last call, if any."""
+        """Return the oldest revision that a paginated scan still needs, and clear that record.
+
+        Return None if `on_unfinished_scan` has not been called since this method last ran.
+        """
         revision, self._hints.scanned_revision = self._hints.scanned_revision, None
         return revision
 
@@ -296,7 +303,7 @@ class StateMachine:
         self._hints.scanned_revision = min(revision, self._hints.scanned_revision or revision)
 
     def apply(self, log_index: int, entry: Entry) -> list[Response]:
-        """Like `apply_in_slices`, but without pausing."""
+        """Apply the next log entry without pausing, and return one response per request in it."""
         return complete(self.apply_in_slices(log_index, entry))
 
     def apply_in_slices(self, log_index: int, entry: Entry) -> Sliced[list[Response]]:

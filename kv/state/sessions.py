@@ -16,7 +16,7 @@ from ...messages.client import BatchResult, Result
 from ..commands.command import approximate_size
 
 SESSIONS_MAX = 100_000
-"""At this limit, the least recently used sessions are evicted."""
+"""The maximum number of sessions. At this limit, the least recently used ones are evicted."""
 
 EVICTION_BATCH = 1_000
 """How many sessions are evicted at once when the session table is full.
@@ -28,7 +28,10 @@ SESSION_IDLE_MS = 3_600_000
 """An unused session expires after this time. It is not a setting: all replicas must agree on it."""
 
 CLOCK_UPDATES = 8
-"""The minimum number of replicated clock updates per SESSION_IDLE_MS while sessions exist."""
+"""While sessions exist, the replicated clock advances at least this often per SESSION_IDLE_MS.
+
+Idle sessions expire only when a log entry advances that clock.
+"""
 
 UNACKNOWLEDGED_MAX = 1_024
 """The most executed requests per session whose results the client has not acknowledged."""
@@ -91,7 +94,7 @@ class Sessions:
 
     @property
     def open_before_ms(self) -> int:
-        """The time until which servers accept an OpenSession request that is created now."""
+        """The deadline, on the replicated clock, for an OpenSession request that is created now."""
         # This passes long before the session can expire, so a delayed duplicate cannot reopen it.
         return self.clock_ms + self._idle_ms // 2
 

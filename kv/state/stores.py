@@ -69,7 +69,10 @@ class Keyspace(Protocol):
         """
 
     def put(self, revision: int, key: bytes, value: bytes, expiry: int = 0) -> int:
-        """Set the key's value and expiry, and return its previous expiry."""
+        """Set the key's value and expiry, and return its previous expiry.
+
+        An expiry is a lease ID if positive, a negated deadline if negative, and 0 for no expiry.
+        """
 
     def append(self, revision: int, key: bytes, suffix: bytes) -> None:
         """Append to the key's value."""

@@ -85,7 +85,7 @@ class Catalog(NamedTuple):
         return self._replace(spaces={**self.spaces, name: space}, last_space_id=space.id)
 
     def without_space(self, name: bytes) -> "Catalog":
-        """Remove a keyspace."""
+        """Return a copy of the catalog without the named keyspace."""
         return self._replace(spaces={key: s for key, s in self.spaces.items() if key != name})
 
     def with_member(self, node: int, member: MemberAddress | None) -> "Catalog":

@@ -78,7 +78,7 @@ class ReadView:
         return self.catalog.alarms
 
     def reset_steps(self) -> None:
-        """Start counting the cost of another request that shares this view."""
+        """Reset the work counter to 0, so that this view can be reused for another request."""
         self.steps = 0
 
     def keys(self, space: bytes | None) -> "SpaceReader":
@@ -105,9 +105,10 @@ class ReadView:
         return attachments
 
     def may_revoke(self, lease: int, user: bytes) -> bool:
-        """Return False if `user` neither owns the lease nor may write its first attached key.
+        """Return whether `user` appears to have permission to revoke a lease.
 
-        This is a quick test for obviously forbidden requests. Revoking checks all keys.
+        Return False only if another user owns the lease and `user` may not write its first attached
+        key. This is a quick precheck; the revocation itself checks all attached keys.
         """
         state = self.lease(lease)
         if state is None or state[2] == user:
@@ -418,7 +419,10 @@ class SpaceWriter(SpaceReader):
         self._view.written[self._keyspace] = _USERS if self._space.name == USERS else _KEYS
 
     def _reindex(self, key: bytes, old_expiry: int, expiry: int) -> None:
-        """Update the index after a key's lease or deadline has changed. An expiry of 0 is none."""
+        """Update the index database after a key's lease or TTL deadline has changed.
+
+        An expiry of 0 means that the key has neither a lease nor a TTL.
+        """
         txn = self._view
         if old_expiry:
             txn.write_index(index.expiry_key(old_expiry, self._space.id, key), None)

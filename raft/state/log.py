@@ -14,7 +14,7 @@ from operator import attrgetter
 from ...messages.peer import Entry
 
 ENTRY_OVERHEAD_BYTES = 16
-"""Added to each entry's payload size, so that byte limits also bound empty entries."""
+"""The bytes added to each entry's payload size, so that empty entries count toward size limits."""
 
 _TERM = attrgetter("term")
 
@@ -54,7 +54,7 @@ class Log:
         return self._entries[-1].term if self._entries else self.truncated_term
 
     def term_at(self, index: int) -> int | None:
-        """Return the term at `index`, or None if it is before `truncated_index` or past the end."""
+        """Return the term at `index`, or None if it is outside `[truncated_index, last_index]`."""
         if index == self.truncated_index:
             return self.truncated_term
         if self.truncated_index < index <= self.last_index:
@@ -127,11 +127,12 @@ class Log:
         self.truncated_term = term
 
     def last_possible_match(self, index: int, term: int) -> int:
-        """Find where this log could last agree with another log that has `term` at `index`.
+        """Return the highest index at which this log may match one that has `term` at `index`.
 
-        The result is the highest index, up to `index`, whose term is no greater than `term`. Both
-        sides use it after a rejected AppendEntries, so that each round trip skips a whole term
-        (§5.3). A result below `truncated_index` means that no entry in this log can match.
+        The result is the highest index, up to `index`, whose term is no greater than `term`. The
+        leader and the follower both use it after a rejected AppendEntries, so that each round trip
+        skips a whole term (§5.3). A result below `truncated_index` means that no entry in this log
+        can match.
         """
         if term < self.truncated_term:
             return min(index, self.truncated_index - 1)

@@ -8,7 +8,10 @@ from collections.abc import Collection, Mapping
 from enum import Enum
 
 INDEX_MAX = 2**63 - 1
-"""The committed index of an empty voter set, which imposes no limit."""
+"""The commit index that `committed_index` returns for an empty voter set.
+
+The value exceeds every real index, so an empty set never holds back a joint quorum.
+"""
 
 
 class VoteResult(Enum):

@@ -42,7 +42,7 @@ class Clients:
     def propose(self, server: SimulatedServer, number: int) -> tuple[bytes, ...]:
         """Propose `number` unique commands to `server`.
 
-        Return their payloads, or `()` if it refuses.
+        Returns the commands' payloads, or an empty tuple if the server rejects the proposal.
         """
         padding = b"." * self._random.randint(0, self._timeline.swarm.payload_bytes)
         payloads = tuple(b"%d %s" % (next(self._numbers), padding) for _ in range(number))
@@ -59,7 +59,7 @@ class Clients:
         return payloads
 
     def read(self, server: SimulatedServer) -> int:
-        """Start a read at `server`, and return its context ID."""
+        """Send a read request to `server`, and return the unique ID that identifies the request."""
         context = next(self._numbers)
         self._stats["reads"] += 1
         server.read(context, lease=self._random.random() < 0.8)

@@ -40,7 +40,10 @@ class SimulatedCluster:
         return self.timeline.random.choice(leaders or running)
 
     def add_spare(self) -> int | None:
-        """Start an empty server and return its ID, or None if SERVERS_MAX is reached."""
+        """Start an empty server that can later be added to the cluster, and return its ID.
+
+        Returns None if the simulation already has SERVERS_MAX servers.
+        """
         if len(self.disks) >= SERVERS_MAX:
             return None
         server_id = max(self.disks) + 1

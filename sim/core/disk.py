@@ -30,7 +30,7 @@ class SimulatedDisk:
         return self.base.last_included_index + len(self.entries)
 
     def term_at(self, index: int) -> int | None:
-        """Return the term of the durable entry at `index`, or None if it is not known."""
+        """Return the term of the entry at `index`, or None if it is compacted or not stored."""
         offset = index - self.base.last_included_index
         if offset == 0:
             return self.base.last_included_term
@@ -50,7 +50,10 @@ class SimulatedDisk:
         self.installing = snapshot
 
     def store(self, write: Write) -> None:
-        """Persist a write. If it has a snapshot, `install` must have been called first."""
+        """Store a `Write` from Raft: its term and vote, new log entries and compaction point.
+
+        If the write includes a snapshot, the caller must already have passed that to `install`.
+        """
         if write.snapshot is not None:
             assert self.installing == write.snapshot
             self._restart_log_after(write.snapshot)

@@ -88,7 +88,7 @@ class Healing:
         ]
 
     def _propose(self) -> list[bytes]:
-        """Keep proposing commands until a leader has accepted six, and return their payloads."""
+        """Propose commands until at least six are accepted, and return the accepted payloads."""
         accepted: list[bytes] = []
 
         def condition() -> bool:
@@ -99,7 +99,7 @@ class Healing:
         return accepted
 
     def _wait_until_equal(self, payloads: list[bytes]) -> None:
-        """Wait until these commands are committed, and all logs and states are equal."""
+        """Wait until `payloads` are committed, and all members have identical logs and states."""
         leader = self._wait_for_leader()
         committed = self._history.payloads
         self._wait("commit of all commands", lambda: committed.issuperset(payloads))

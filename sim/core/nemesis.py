@@ -57,11 +57,14 @@ class Nemesis:
         return units_until(self._random, self._timeline.swarm.faults[kind])
 
     def _fault_duration(self) -> int:
-        """Return a random duration for a fault, with a mean of between 2 and 50 ticks."""
+        """Return a random fault duration, in simulated time units.
+
+        The mean of the distribution is itself chosen at random, from 2 to 50 ticks.
+        """
         return units_until(self._random, self._random.choice((2, 10, 20, 50)))
 
     def _crash(self) -> None:
-        """Crash a server, either immediately or in the middle of its next few sends and writes."""
+        """Crash a random server, now or just before one of its next 12 sends and disk writes."""
         victim = self._cluster.pick(leader=self._random.random() < 0.4)
         if self._random.random() < 0.4:
             victim.crash()

@@ -129,7 +129,7 @@ class SimulatedServer:
         self._turn()
 
     def save(self) -> None:
-        """Start saving the state machine in the background."""
+        """Start writing the state machine to the simulated disk, in the background."""
         self._timeline.after(self._timeline.swarm.save_units, self._on_saved, self.service.state)
 
     def abort_snapshots(self) -> None:
@@ -323,7 +323,10 @@ class SimulatedServer:
         self._wake()
 
     def _on_saved(self, state: SimulatedState) -> None:
-        """Finish saving the state machine to disk, unless a newer snapshot has been installed."""
+        """Complete a background save by storing `state` on the simulated disk.
+
+        Does nothing if the server has crashed, or if the state on disk is already at least as new.
+        """
         if not self.is_alive or state.last_applied <= self.disk.state.last_applied:
             return
         self.disk.state = state
@@ -390,6 +393,6 @@ class SimulatedServer:
         self.call(core.snapshot_staged, chunk.source, index, next_offset)
 
     def _is_installing(self) -> bool:
-        """Return whether a verified snapshot is being installed, and so cannot be replaced."""
+        """Return whether a received snapshot has passed verification and is now being installed."""
         receiving = self.raft.receiving
         return receiving is not None and receiving.verified

@@ -24,9 +24,9 @@ class Service:
         self._applying.append(committed)
 
     def apply_next(self) -> bool:
-        """Apply the oldest queued batch of entries.
+        """Apply the oldest queued batch of committed entries, and return whether there was one.
 
-        Returns False if there is none, because a snapshot installation has cleared the queue.
+        The queue can be empty because installing a snapshot clears it.
         """
         if not self._applying:
             return False
@@ -56,7 +56,11 @@ class Service:
         return context in self._floors or any(context == pending for _, pending in self._reads)
 
     def on_read_state(self, context: int, read_index: int | None) -> None:
-        """Handle a read index from the core. None means that the read failed."""
+        """Handle Raft's response to the read request with ID `context`.
+
+        The read is served once `read_index` has been applied. If `read_index` is None, Raft could
+        not confirm the read, and it is counted as failed.
+        """
         floor = self._floors.pop(context)
         if read_index is None:
             self._timeline.stats["reads failed"] += 1

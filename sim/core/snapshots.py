@@ -34,7 +34,10 @@ class SnapshotTransfers:
             del self._pinned[next(iter(self._pinned))]
 
     def read_chunk(self, request: InstallSnapshot, chunk_bytes: int) -> InstallSnapshot | None:
-        """Return `request` with its data filled in, or None if the data is unavailable."""
+        """Return a copy of `request` that carries the snapshot chunk at `request.offset`.
+
+        Returns None if the snapshot is no longer kept, or if the offset is past its end.
+        """
         data = self._pinned.get(request.last_included_index)
         if data is None or 0 < len(data) <= request.offset:
             return None

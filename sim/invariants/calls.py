@@ -120,7 +120,7 @@ class ClientCalls:
                 )
 
     def complete(self, call: ClientCall, outcome: Outcome) -> None:
-        """Record a call's outcome, and check it against the log."""
+        """Record a call's outcome, and check it against what the state machine executed."""
         assert call.outcome is None, f"outcome: completed twice: {call}"
         self.pending.discard(call)
         self._stats[f"calls: {type(outcome).__name__.lower()}"] += 1
@@ -137,7 +137,7 @@ class ClientCalls:
             assert not changed, f"outcome: failed, but it was executed: {call}"
 
     def abandon(self, clerk: str) -> None:
-        """Stop waiting for the calls of a client that has exited."""
+        """Remove the calls of an exited client from `pending`, because they will never complete."""
         self.pending = {call for call in self.pending if call.clerk != clerk}
 
     def on_executed(
@@ -253,9 +253,10 @@ class ClientCalls:
         assert value == expected, f"read: expected {expected} at revision {revision}, got {value}"
 
     def _first_events(self, past: Model, watch: Changes, revision: int, offset: int) -> object:
-        """Return the expected response for a watch that received only some of its pending events.
+        """Return the response that a watch should get when its events do not fit in one response.
 
-        The response holds the events up to `revision`, and the first `offset` changes after it.
+        The response holds the events through `revision`, plus the first `offset` changes of the
+        following revision.
         """
         assert (revision, offset) > (watch.after, watch.offset), f"read: no progress in {watch}"
         self._stats["revisions split between responses"] += offset > 0
@@ -299,7 +300,11 @@ class ClientCalls:
         assert outcome.value == result, f"result: expected {result}, got {outcome.value}: {call}"
 
     def _with_follow_up_reads(self, operation: Operation, result: object) -> object:
-        """Fill in the read results that a transaction omitted, using the model's full history."""
+        """Return a transaction's complete result, as the client would assemble it.
+
+        A client fetches the read results that a transaction's response omits with follow-up reads.
+        This method runs those reads against the reference model.
+        """
         reads, value = follow_up(operation, result), None
         try:
             while True:
@@ -333,4 +338,4 @@ def _effects(
 
 
 NOOP: Operation = (0,)
-"""The no-op that replaces an operation which its clerk has abandoned."""
+"""The no-op that a client sends in place of an operation that it has given up on."""

@@ -108,7 +108,11 @@ class Invariants:
                 self._scan(raft, view)
 
     def on_change(self, raft: Raft, before: LogEnd) -> None:
-        """Check the preconditions of a membership change that a leader has accepted."""
+        """Check that a leader was allowed to accept a membership change.
+
+        No other change may be pending, the leader must have committed an entry in its term, and
+        each promoted learner must have caught up.
+        """
         commit, old, term = raft.commit_index, before.membership, raft.current_term
         ready = before.membership_index <= commit and not old.outgoing
         assert ready, "membership: change accepted while another is pending"
@@ -356,7 +360,7 @@ class Invariants:
             )
 
     def _on_heartbeat(self, message: Heartbeat, disk: SimulatedDisk) -> None:
-        """Check that a heartbeat commits only entries that its receiver already has."""
+        """Check that the entry at a heartbeat's commit index is committed and on the follower."""
         self._on_leader(message, disk)
         index = message.leader_commit
         assert index <= self.history.last_index, "commit: index not committed"
@@ -370,7 +374,7 @@ class Invariants:
 
 
 def pending_effects(raft: Raft) -> object:
-    """Return a server's role, term and pending output, for comparing before and after a tick."""
+    """Return a server's role, term and queued output, to detect whether a tick changed them."""
     sending = [(item.state, item.probe_due) for item in raft.progress.values()]
     messages = [*raft.outbox, *raft.after_write.values()]
     return raft.role, raft.leader_id, raft.current_term, sending, messages, list(raft.read_states)

@@ -56,7 +56,10 @@ class History:
         return next(item for item in reversed(self.memberships) if item[0] <= index)
 
     def check_base(self, base: Snapshot) -> None:
-        """Assert that a compaction point is committed, with the right term and membership."""
+        """Assert that a log is compacted only up to a committed entry.
+
+        The term and membership in `base` must match the committed history at that index.
+        """
         self._check_committed(base)
         index, membership = self.membership_at(base.last_included_index)
         # The initial membership is not in the log, so a server that joined later may not know it.
@@ -64,7 +67,7 @@ class History:
         assert valid, f"compaction: wrong membership at {base.last_included_index}"
 
     def check_snapshot(self, snapshot: Snapshot) -> None:
-        """Assert that a snapshot is committed, with the right term and membership."""
+        """Assert that a snapshot ends at a committed entry, with matching term and membership."""
         self._check_committed(snapshot)
         _, membership = self.membership_at(snapshot.last_included_index)
         valid = membership == snapshot.membership
@@ -88,7 +91,7 @@ class History:
 
 
 def check_step(old: Membership, new: Membership) -> None:
-    """Assert that the new membership may follow the old one (thesis §4)."""
+    """Assert that going from `old` to `new` is a legal single membership change (thesis §4)."""
     dropped = old.servers() - new.servers()
     assert set(old.removed) <= set(new.removed), "membership: a removed ID was dropped"
     assert dropped <= set(new.removed), "membership: a server left without being marked removed"

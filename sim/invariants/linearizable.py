@@ -218,7 +218,8 @@ class _Search:
     def _window(self) -> list[int]:
         """Return the indexes of the operations that may come next in the linearization.
 
-        An operation qualifies if it started before every other unordered operation returned.
+        Among the operations not yet linearized, one qualifies if none of the others returned before
+        it was called.
         """
         candidates = []
         earliest_return = NEVER
@@ -265,9 +266,9 @@ def _read_indexes(operations: Sequence[ObservedOperation]) -> Iterable[int]:
 
 
 def _may_originate(operation: ObservedOperation, later: bytes | None) -> bool:
-    """Return whether the value `later` could result from this write and any appends after it.
+    """Return whether `operation`, followed by any number of appends, could produce `later`.
 
-    Returns False for reads and appends, because they do not overwrite the key's value.
+    Only operations that overwrite the key's value count, so this is False for reads and appends.
     """
     if operation.is_read:
         return False

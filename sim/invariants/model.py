@@ -141,10 +141,10 @@ class Model:
         self._expire_keys(EXPIRED_KEYS_MAX)
 
     def end_entry(self) -> None:
-        """Expire more overdue keys at the end of a log entry, as the real store does.
+        """Delete additional expired keys after a log entry is applied, as the real store does.
 
-        It expires one extra key for each TTL that the entry set, so that expiry keeps up with
-        writes.
+        For each TTL that the entry set, up to one more expired key is deleted. This lets expiry
+        keep up with the rate of writes.
         """
         added, self.deadlines_added = self.deadlines_added, 0
         self._expire_keys(added)

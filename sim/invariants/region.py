@@ -213,10 +213,11 @@ class CheckedMachine(StateMachine):
 
 
 class ReferenceMachine(StateMachine):
-    """An extra replica that applies each entry first, and checks the results against a model.
+    """An extra replica that computes the expected state, and checks its results against a model.
 
-    This replica applies each entry in one step, and never flushes or restarts. The simulated nodes
-    must reach the same states despite their interruptions, flushes and restarts.
+    It applies each entry before any simulated node does, in one step, and never flushes or
+    restarts. The simulated nodes must reach the same states despite their interruptions, flushes
+    and restarts.
     """
 
     supported_level = 2**16

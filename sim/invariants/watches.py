@@ -29,10 +29,10 @@ class WatchReport:
 
 
 def check_watch(report: WatchReport, written: Iterable[Event], revision: int) -> None:
-    """Check that a watch received exactly the events it should have, up to `revision`.
+    """Check that a watch received exactly the expected events, at least through `revision`.
 
-    `written` lists every change to the store in the order of the operations. Each change includes
-    the key's previous value.
+    `written` is the store's full history: one event per change, in the order of execution, each
+    with the key's previous value.
     """
     stream = [event for response in report.responses for event in response]
     received = [event for event in stream if not event.is_progress]

@@ -75,7 +75,7 @@ class BootstrappingNode(Process):
             self._on_exit(self.number)
 
     def _end(self) -> None:
-        """Simulate a crash: the write in progress either completes or is lost."""
+        """Handle a crash during bootstrap. A disk write in progress may complete or be lost."""
         if self._core.decision and self._is_saving and self.timeline.random.random() < 0.5:
             self._disk.save_member_state(self._core.decision)
         self.timeline.stats["crashes during bootstrap"] += 1
@@ -226,7 +226,10 @@ class Roster:
             node.heal()
 
     def is_bootstrapped(self) -> bool:
-        """Return whether every node has decided either to form the cluster or to join it later."""
+        """Return whether every node has finished the startup handshake that forms the cluster.
+
+        Also asserts that only nodes that lost their disk decided to join as new members.
+        """
         stages = {number: disk.member_state.stage for number, disk in self.disks.items()}
         new = {number for number, stage in stages.items() if stage is MemberStage.NEW}
         assert new <= self._lost, (

@@ -54,8 +54,8 @@ OPERATOR_COMMANDS = (SetMember, SetLearner, RemoveMember, MoveLeader, SetAlarm)
 UNVERSIONED_READS = (TimeToLive, ListLeases, ListAlarms, Ttl, Clock)
 """Read commands whose results can change without a new revision, such as a remaining TTL.
 
-The reference model checks standalone reads by revision, so these are generated only in
-transactions.
+The simulation sends these commands only inside transactions. Outside a transaction, a read is
+checked against the reference model at its revision, which does not determine these results.
 """
 
 WRITE_COMMANDS = [
@@ -74,7 +74,7 @@ TRANSACTION_COMMANDS = [
     if spec.command not in (Noop, Transaction, Changes, *OPERATOR_COMMANDS)
 ]
 SINGLE_KEY_COMMANDS = [spec.command for spec in COMMANDS.values() if spec.single_key]
-"""A transaction with only these commands is cheap, so the clerk batches it with other writes."""
+"""The commands that access one key. Clients batch a transaction that uses only these commands."""
 
 SPACES = (b"one", b"two")
 """The spaces that clerks create and drop."""
@@ -220,7 +220,7 @@ class SimulatedClerk:
         return self._router.session(self._region).id
 
     def restart(self, *, gracefully: bool) -> None:
-        """Restart the client process. If `gracefully` is set, close the clerk first."""
+        """Restart the client process. If `gracefully` is set, it shuts down cleanly first."""
         if gracefully:
             self._complete(self._router.close())
         self._calls.abandon(self.name)
@@ -428,7 +428,10 @@ class Workload:
                 clerk.restart(gracefully=True)
 
     def call_everything(self) -> list[ClientCall]:
-        """Have each client run every command on every key, and return the calls."""
+        """Have each client submit every read and write command on every key.
+
+        Returns the records that will hold the calls' outcomes.
+        """
         return [
             clerk.call_random(command_type, key)
             for clerk in self.clerks

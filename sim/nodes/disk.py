@@ -34,7 +34,7 @@ class LogDisk:
         return LoadedLog(self.hard_state, self.base, tuple(self.entries))
 
     def reset(self, _region: int, hard_state: HardState, snapshot: Snapshot) -> None:
-        """Discard the log, so that it continues after the newly installed `snapshot`."""
+        """Empty the log because `snapshot` was installed. New entries follow the snapshot."""
         self.hard_state, self.base, self.entries = hard_state, snapshot, []
 
     def write(self, write: LogWrite) -> None:
@@ -82,10 +82,9 @@ class NodeDisk:
         return any(map(self.is_region_stale, self._before_restore))
 
     def is_region_stale(self, region: int) -> bool:
-        """Return whether a region has yet to catch up after the disk was restored from a backup.
+        """Return whether a region's log is still behind where it was before a backup was restored.
 
-        It has caught up once its term and last log index are at least as high as before the
-        restore.
+        The log is behind if its term or its last index is lower than before the restore.
         """
         term, last_index = self._before_restore.get(region, (0, 0))
         log = self.logs[region]
@@ -102,7 +101,7 @@ class NodeDisk:
         self._set_space(has_space=has_space)
 
     def bootstrap(self) -> None:
-        """Start each empty log with the initial members as voters, as a real node does."""
+        """Initialize each empty Raft log with the cluster's initial members as its voters."""
         voters = tuple(node for node, _ in self.member_state.initial_members)
         for region, log in self.logs.items():
             if log.base == EMPTY_BASE and log.hard_state == EMPTY_HARD_STATE:

@@ -225,9 +225,9 @@ class NodeHealing:
             workload.renew_sessions()
 
     def _remove_and_wipe(self) -> None:
-        """Make sure that every simulation exercises both node removal and disk wiping.
+        """Remove a node and wipe a disk, so that every multi-node simulation tests both operations.
 
-        Each is done here once, unless it already happened during fault injection.
+        An operation is skipped if it already happened during fault injection.
         """
         actions = {"nodes removed": self._operator.remove, "nodes wiped": self._operator.wipe}
         for counter, action in actions.items():

@@ -153,7 +153,8 @@ class SimulatedNode(Process):
     def transfer_leadership(self, target: int) -> None:
         """Request a leadership transfer to `target` for each Raft group that this node leads.
 
-        A node that leads no group gets the request anyway, for every group.
+        If the node leads no group, the request is made for all groups, to test how a non-leader
+        handles it.
         """
         regions = self._led_regions() or self.server.regions
         self._actor.raft.put(self._on_local, [TransferLeadership(each, target) for each in regions])
@@ -423,7 +424,7 @@ class _ServerChecks:
         self._largest_write_bytes = max(self._largest_write_bytes, size)
 
     def check_reply(self, client: bytes, reply: ClientReply) -> None:
-        """Check that a read reflects every entry that the node knew was committed at startup."""
+        """Check that a read response reflects all writes up to the commit index at startup."""
         if isinstance(reply, ReadResponse):
             region = self._read_regions[client, reply.request_id]
             revision = self._env.invariants[region].revisions.get(self.commit_at_start[region])

@@ -56,7 +56,7 @@ class Operator:
         self._workload.pick().call(SetAlarm(kind, Signed(member), active=1))
 
     def stop(self) -> None:
-        """Abandon all removals, so that every node ends up in the cluster."""
+        """Cancel all node removals in progress, so that every node ends up as a cluster member."""
         for number in self._roster.disks:
             self._roster.set_leaving(number, is_leaving=False)
 

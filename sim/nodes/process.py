@@ -45,9 +45,9 @@ class Process:
         self.resume()
 
     def pauses_now(self) -> bool:
-        """Pause the process if the fault injector asked for a pause in the middle of an iteration.
+        """Carry out a pause that was scheduled for the middle of an event loop iteration, if any.
 
-        Returns True if the process is now paused.
+        Returns True if this call paused the process.
         """
         if not self._pauses_in_turn:
             return False
@@ -141,7 +141,10 @@ class SimulatedActor:
         self._on_arrival((handle, message))
 
     def on_tick(self) -> None:
-        """Record a timer tick for this thread. An idle thread handles several ticks at once."""
+        """Count a timer tick, and run a loop iteration unless the thread is idle.
+
+        An idle thread lets several ticks accumulate, and then handles them in one iteration.
+        """
         self._ticks_due += 1
         if self._process.is_running and self._ticks_due > self._idle_ticks():
             self._turn(None)

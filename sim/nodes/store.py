@@ -40,7 +40,7 @@ class Durable(NamedTuple):
     rows: Mapping[int, Mapping[bytes, bytes]]  # database number -> its rows
 
     def database(self, number: int) -> DictDatabase:
-        """Return a copy of one database."""
+        """Return a copy of the stored rows of the simulated LMDB database with this number."""
         return DictDatabase(dict(self.rows.get(number, {})))
 
 
@@ -67,7 +67,7 @@ class StateDisk:
         Verifier(DATABASES, self.layout).step(self.durable.database, 2**62)
 
     def install(self, staged: Durable) -> None:
-        """Replace the state with a fully received snapshot, if the snapshot is newer."""
+        """Replace the durable state with the received snapshot `staged`, if that is newer."""
         if self.durable.snapshot.last_included_index < staged.snapshot.last_included_index:
             self.durable = staged
 
@@ -118,7 +118,7 @@ class SimulatedStore:
 
     @property
     def is_flushing(self) -> bool:
-        """Whether a flush is in progress, from the call to `freeze` until its cleanup."""
+        """Whether a flush is in progress: `freeze` was called, and memtables are still frozen."""
         return self._frozen is not None
 
     def load(self) -> tuple[int, bytes]:
@@ -159,7 +159,10 @@ class SimulatedStore:
         self._disk.durable = Durable(frozen.snapshot, frozen.meta, installed=False, rows=rows)
 
     def release(self) -> None:
-        """Free the frozen memtables after a flush, unless a snapshot has replaced the state."""
+        """Free the frozen memtables once they have been flushed, and read their data from disk.
+
+        Does nothing if the flush has not completed, or if a snapshot was installed in the meantime.
+        """
         durable = self._disk.durable
         if self._frozen is None or durable.installed or durable.snapshot != self._frozen.snapshot:
             return

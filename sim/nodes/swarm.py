@@ -77,7 +77,7 @@ class NodePlan(NamedTuple):
     quotas: Quotas = NO_QUOTAS  # of the nodes with odd numbers, so that the configurations differ
 
     def without_faults(self) -> "NodePlan":
-        """Return the plan with no faults and long timeouts."""
+        """Return a copy of these settings with faults disabled and a long client timeout."""
         return self._replace(
             corrupt_envelope=0.0,
             hop_units=5,

@@ -55,7 +55,7 @@ RESPONSE_STATS = {
     StagingFailed: "snapshots refused",
     StateInstalled: "snapshots installed",
 }
-"""The statistic that each response of the StateWriter increments."""
+"""Maps each type of `StateWriter` response to the name of the statistic that counts it."""
 
 
 class SimulatedLog:
@@ -88,7 +88,7 @@ class SimulatedLog:
         self._stats["writes shared by two regions"] += len(writes) > 1
 
     def reset(self, region: int, hard_state: HardState, snapshot: Snapshot) -> None:
-        """Discard a region's log, so that it continues after the newly installed `snapshot`."""
+        """Empty a region's log because `snapshot` was installed. New entries follow it."""
         self._disk.logs[region].reset(region, hard_state, snapshot)
         self._stats["writes"] += 1
 
@@ -204,7 +204,10 @@ class SimulatedState:
         return Verifier(DATABASES, self.disk.states[self.region].layout)
 
     def verify(self, verifier: Verifier, _size: int) -> None:
-        """Verify the next few stored rows. Steps are small so that flushes occur between them."""
+        """Check the next few stored rows for corruption.
+
+        The requested size is replaced by a tiny one, so that flushes happen during verification.
+        """
         verifier.step(self.disk.states[self.region].durable.database, VERIFY_STEP_BYTES)
 
 

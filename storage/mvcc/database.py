@@ -45,11 +45,14 @@ class Database(Protocol):
         """Insert or replace rows. Only a write transaction supports this."""
 
     def delete_many(self, keys: Iterable[bytes], /) -> list[bytes]:
-        """Delete the keys that exist, and return their values. It needs a write transaction."""
+        """Delete these keys, and return the values of those that existed.
+
+        Only a write transaction supports this.
+        """
 
 
 class DictDatabase:
-    """Implements `Database` in memory, for a space with nothing on disk and for simulations."""
+    """An in-memory `Database`, used in simulations and for keyspaces with no data on disk."""
 
     def __init__(self, rows: dict[bytes, bytes] | None = None) -> None:
         self.rows = {} if rows is None else rows

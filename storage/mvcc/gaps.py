@@ -9,7 +9,10 @@ from bisect import bisect_left, bisect_right
 from ...messages.client import KEY_BYTES_LIMIT
 
 GAP_KEYS_MIN = 8
-"""Scans step through up to this many consecutive tombstones, which is faster than seeking."""
+"""The most consecutive deleted keys that a scan steps through without recording them as a gap.
+
+For such a short run, stepping through the keys is faster than seeking past them.
+"""
 
 GAPS_MAX = 10_000
 """The maximum number of tracked ranges of deleted keys.

@@ -47,12 +47,13 @@ CHUNK_BYTES = 524_288
 """One range read stops once the values that it returns reach this size."""
 
 BYTES_PER_WORK = 4_096
-"""The number of value bytes that count as one unit of work, the cost of visiting one row."""
+"""Reading this many bytes of values counts as the same amount of work as visiting one row."""
 
 RECENT_BATCHES_MAX = 20
-"""The most batches of recent changes that a count or a watch examines in the memtables.
+"""The most batches of recent changes that are examined to count a range or to notify watches.
 
-With more changes, a count scans the keys instead, and all watches are woken.
+If there are more changes, a range count scans the keys instead, and every watch is woken whether or
+not its keys changed.
 """
 
 FLUSHED_VERSION_COST = 2
@@ -62,7 +63,10 @@ A range count uses this weight when it applies the `RECENT_BATCHES_MAX` limit.
 """
 
 NARROW_KEYS_MAX = 64
-"""A watch on at most this many keys checks each key's history instead of reading all changes."""
+"""The largest watched range, in keys, for which changes are found by checking each key's history.
+
+A watch on a larger range reads all changes in the keyspace and filters them.
+"""
 
 _ROW, _VALUE = itemgetter(ROW), itemgetter(VALUE)
 _new: Any = tuple.__new__  # twice as fast as calling a NamedTuple class
@@ -153,15 +157,15 @@ class Keyspace:
         return Chunk(_without_values(heads), rest, work + 2 * len(heads))
 
     def changes_in(self, revision: int) -> int:
-        """Return how many changes `revision` has made. It must be the latest revision."""
+        """Return how many changes were made at `revision`, which must be the latest revision."""
         return self._index + 1 if revision == self._revision else 0
 
     def growth_in(self, revision: int) -> int:
-        """Return the net bytes of keys and values added by `revision`, the latest revision."""
+        """Return the net growth of the live data at `revision` (the latest one), in bytes."""
         return self.live_bytes - self._live_bytes_before if revision == self._revision else 0
 
     def undo(self, revision: int) -> int:
-        """Undo a batch of the changes of an uncommitted revision, and return how many remain."""
+        """Roll back some changes of an uncommitted revision, and return how many remain."""
         remaining = self.changes_in(revision)
         if not remaining:
             return 0
@@ -174,7 +178,7 @@ class Keyspace:
         return remaining - count
 
     def _head_for_write(self, key: bytes) -> Version | None:
-        """Return a key's latest version, even if it is a deletion."""
+        """Return a key's latest version, which may be a tombstone, or None if it has no version."""
         head = self.memtable.newest.get(key) or (self.frozen and self.frozen.newest.get(key))
         disk = self._disk
         return (
@@ -262,7 +266,7 @@ class Keyspace:
         return 0 if head is None else value_length(head)
 
     def _head(self, key: bytes, before: Position) -> Version | None:
-        """Return the key's last version before position `before`, or None if it did not exist."""
+        """Return a key's version as of position `before`, or None if the key did not exist then."""
         head = self.memtable.newest.get(key) or (self.frozen and self.frozen.newest.get(key))
         if not head:
             disk = self._disk
@@ -276,15 +280,16 @@ class Keyspace:
         return head if head[VERSION] else None
 
     def _rewind(self, head: Version, before: Position) -> Version | None:
-        """Go back from the version `head` to the version of the same key as of `before`.
+        """Return the version that a key had just before the history position `before`.
 
-        Return None if the key did not exist then.
+        `head` is a later version of that key. Return None if the key did not exist at that
+        position.
         """
         first = self._first_since(head, before)
         return None if first[DELTA] > 0 else self._version(first[PREVIOUS])
 
     def _first_since(self, head: Version, position: Position) -> Version:
-        """Go back from the version `head` to the key's oldest version at or after `position`."""
+        """Return a key's oldest version at or after `position`, searching back from `head`."""
         version = self._version(head[POSITION]) if type(head[VALUE]) is int else head
         may_skip = True
         while version[PREVIOUS] >= position:
@@ -295,10 +300,10 @@ class Keyspace:
         return version
 
     def _first_checkpoint(self, key: bytes, position: Position) -> Version:
-        """Return the key's oldest checkpoint at or after `position`. There must be one.
+        """Return the key's oldest checkpoint at or after `position`. Such a checkpoint must exist.
 
-        Every n-th version of a key is a checkpoint, which can be found without following the
-        versions.
+        Every n-th version of a key is indexed as a checkpoint, so that it can be found without
+        walking the key's chain of versions.
         """
         is_on_disk = position <= self._disk.status.last
         checkpoint = self._disk.first_checkpoint(key, position) if is_on_disk else None
@@ -403,10 +408,11 @@ class Keyspace:
     def _heads(
         self, start: bytes, end: bytes, before: Position, *, reverse: bool
     ) -> tuple[list[Version], KeyRange | None, int]:
-        """Read a bounded number of keys from one end of `[start, end)`, as of `before`.
+        """Read a bounded number of keys in `[start, end)`, as of the history position `before`.
 
-        Return their versions in key order, the range that is still unread, and the number of rows
-        visited. The values are not necessarily loaded.
+        Reading begins at `start`, or at `end` if `reverse` is set. Return the keys' versions in key
+        order, the range that is still unread (None if there is none), and an estimate of the rows
+        visited. A returned version may hold only the length of its value.
         """
         is_latest = before > self.last
         part = self._gaps.skip(start, end, reverse=reverse) if is_latest else (start, end)
@@ -429,9 +435,10 @@ class Keyspace:
     def _newest(
         self, start: bytes, end: bytes, before: Position, *, reverse: bool
     ) -> tuple[list[Version], KeyRange]:
-        """Return the latest versions of a bounded number of keys, and the range that they cover.
+        """Return the latest versions of a bounded number of keys, and the key range that was read.
 
-        A key whose deletion has been flushed is included only if it may have existed at `before`.
+        The versions include tombstones. Tombstones on disk are read only if `before` is not later
+        than the last flushed change, because only then can those keys have existed at `before`.
         """
         disk = self._disk
         keys, bodies, part = disk.live.read(start, end, reverse=reverse)
@@ -498,7 +505,10 @@ class Keyspace:
         )
 
     def changed_keys(self, since: Position) -> list[bytes] | None:
-        """Return the keys changed at or after `since`, or None if finding them would be slow."""
+        """Return the keys that changed at or after the history position `since`.
+
+        Return None if that would be slow: some of the changes are on disk, or there are too many.
+        """
         if since <= self._disk.status.last:
             return None
         keys: list[bytes] = []
@@ -523,7 +533,10 @@ class Keyspace:
         return changes, versions[first + limit][POSITION] if first + limit < len(versions) else None
 
     def _versions_from(self, since: Position) -> tuple[list[Version], Position | None]:
-        """Return a batch of versions from `since` on, and where the next batch starts, if any."""
+        """Return a batch of versions from position `since` on, and the next batch's position.
+
+        The returned position is None after the last batch.
+        """
         if since <= self._disk.status.last:
             versions, resume = self._disk.versions_from(since)
             return versions, resume or self._first_unflushed()
@@ -537,7 +550,7 @@ class Keyspace:
         return next((each.versions[0][POSITION] for each in self._memtables if each.versions), None)
 
     def _has_existed(self, deletion: Version) -> bool:
-        """Return whether a deleted key existed before the revision that deleted it."""
+        """Return whether a deleted key existed at the start of the revision that deleted it."""
         revision_start = position_of(deletion[MOD_REVISION], 0)
         return deletion[PREVIOUS] < revision_start or bool(self._rewind(deletion, revision_start))
 
@@ -579,9 +592,10 @@ def _has_inline_values(versions: Sequence[Version]) -> bool:
 
 
 def _within_chunk_bytes(versions: list[Version]) -> tuple[int, int]:
-    """Return the count and total value size of the first versions that fill one chunk.
+    """Return how many of `versions` one range read returns, and the total size of their values.
 
-    The count includes the version that reaches `CHUNK_BYTES`, or all versions if none does.
+    Versions are counted in order, up to and including the one that brings the total to
+    `CHUNK_BYTES`. If the total stays below that limit, all versions are counted.
     """
     if (
         _has_inline_values(versions)

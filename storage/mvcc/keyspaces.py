@@ -10,7 +10,7 @@ from .memtable import Memtable
 from .tables import Layout, Tables, VerificationCursor
 
 Databases = Callable[[int], Database]
-"""Returns a transaction's view of the database with the given number."""
+"""A function that returns one transaction's view of a database, given the database's number."""
 
 
 class Unflushed(NamedTuple):
@@ -90,7 +90,7 @@ class Keyspaces:
             keyspace.thaw()
 
     def release(self, databases: Databases) -> None:
-        """Drop the flushed memtables, and read from `databases`, which now contain them."""
+        """Drop the flushed memtables, and switch reads to `databases`, which hold their data."""
         self._databases = databases
         for database, keyspace in self._keyspaces.items():
             if database not in self._emptied:
@@ -129,7 +129,8 @@ def flush(
 class Verifier:
     """Checks all stored rows of a region for damage, a few at a time.
 
-    Each step may use a newer transaction, so a pass never keeps old pages from being reused.
+    Each step may use a new read transaction. A single long transaction would prevent LMDB from
+    reusing freed pages.
 
     Args:
         count: The number of databases.

@@ -20,7 +20,7 @@ VERSION_OVERHEAD_BYTES = 250
 """The estimated memory that one version of a key uses in addition to its key and value bytes."""
 
 SAMPLE_STEP = 50
-"""The interval between the keys that `Memtable.parts` samples to split the keys into ranges."""
+"""`Memtable.parts` samples one key in this many to choose the boundaries of its key ranges."""
 
 _POSITION = itemgetter(POSITION)
 
@@ -114,7 +114,7 @@ class Memtable:
             self.checkpoints.setdefault(key, []).append(version[POSITION])
 
     def pop(self) -> Version:
-        """Remove and return the latest version. `data_bytes` is not reduced."""
+        """Remove and return the most recently added version. This leaves `data_bytes` unchanged."""
         version = self.versions.pop()
         key, previous = version[KEY], self.at(version[PREVIOUS])
         if previous is None:
@@ -146,10 +146,10 @@ class Memtable:
         return self._created.count(start, end) - self._deleted.count(start, end)
 
     def parts(self, size: int) -> Iterator[list[bytes]]:
-        """Yield all keys in order, in lists of about `size`. This does not modify the memtable.
+        """Yield all keys in sorted order, in lists of about `size` keys. The memtable is unchanged.
 
-        One big sort would hold the GIL for 19 ms with 85,000 keys. Sorting in parts takes 22 ms,
-        but other threads can run in between.
+        Sorting 85,000 keys at once would hold the GIL for 19 ms. Sorting them in parts takes 22 ms,
+        but lets other threads run in between.
         """
         sample = sorted(islice(self.newest, 0, None, SAMPLE_STEP))
         ends = sample[:: max(1, size // SAMPLE_STEP)][1:]

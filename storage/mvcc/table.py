@@ -129,9 +129,9 @@ class Table:
     def read(
         self, start: bytes, end: bytes, *, reverse: bool = False
     ) -> tuple[list[bytes], list[bytes], KeyRange]:
-        """Read the rows of `[start, end)` that lie in its first segment (a bounded run of rows).
+        """Read the first rows of `[start, end)`, up to the end of one segment (run of rows).
 
-        With `reverse`, use its last segment. The range must not be empty.
+        With `reverse`, read the last rows instead. The range must not be empty.
 
         Returns:
             The keys in ascending order, their bodies, and the part of the range that they cover.
@@ -240,7 +240,10 @@ class Table:
     # Writes
 
     def create(self) -> None:
-        """Write a new table's first checksum record, so that even losing all rows is detected."""
+        """Initialize a new table by writing the summary row of one empty segment.
+
+        Every table thus has a summary row, so the loss of all its rows can be detected.
+        """
         self._store_all([Segment(self._prefix, self._end, Totals())])
 
     def put(self, keys: Sequence[bytes], bodies: Sequence[bytes], *, are_new: bool = False) -> None:

@@ -38,7 +38,10 @@ BATCH_BYTES = 16_777_216
 """A flush writes large values in batches of about this size, which bounds its memory use."""
 
 COMPACTED_BATCHES = 16
-"""How many batches of `Layout.batch` versions are compacted together, to save disk lookups."""
+"""The number of batches that compaction processes at once, to reduce disk lookups.
+
+Each batch has `Layout.batch` key versions.
+"""
 
 _STATUS_KEY = b"a"
 _HEAD = Struct(">QQQIq12sB")
@@ -58,7 +61,7 @@ class Layout(NamedTuple):
 
 
 class Status(NamedTuple):
-    """What the last flush recorded about a keyspace."""
+    """A keyspace's metadata as of the last flush: its latest change, compaction point and size."""
 
     last: Position = b""  # of the latest version
     compacted: Position = b""  # the garbage left by versions before this one has been deleted
@@ -137,10 +140,10 @@ class Tables:
         return self._blobs.get_many([position])[0]
 
     def first_checkpoint(self, key: bytes, position: Position) -> Position | None:
-        """Return the position of the key's oldest checkpoint at or after `position`, if any.
+        """Return the position of the key's oldest checkpoint at or after `position`, or None.
 
-        Every n-th version of a key is a checkpoint, which can be found without following the
-        versions.
+        None means that there is no such checkpoint on disk. Every n-th version of a key is indexed
+        as a checkpoint, so that it can be found without walking the key's chain of versions.
         """
         start, end = _checkpoint_key(key, position), _checkpoint_key(key, b"\xff")
         while start < end:
@@ -220,8 +223,8 @@ class Tables:
     def _delete_garbage(self, compacted: list[Version]) -> list[Position]:
         """Delete the versions that compaction has made unreadable, and return their positions.
 
-        These are the previous version of each version in `compacted`, and the tombstones in
-        `compacted`.
+        For each version in `compacted`, this deletes the older version that it replaced. If the
+        version is a tombstone, it is deleted too.
         """
         deletions = [version for version in compacted if not version[VERSION]]
         garbage = [version[PREVIOUS] for version in compacted if version[PREVIOUS]]
@@ -271,7 +274,10 @@ class Tables:
             yield
 
     def _write_heads(self, newest: list[Version], garbage: set[Position]) -> None:
-        """Store each key's latest metadata in `live` or `deleted`. `newest` is sorted by key."""
+        """Store the metadata of each key's latest version. `newest` must be sorted by key.
+
+        Existing keys go into the `live` table, and deleted keys into the `deleted` table.
+        """
         live = [version for version in newest if version[VERSION]]
         deleted = [version for version in newest if not version[VERSION]]
         self.live.put([version[KEY] for version in live], _encode_heads(live))
@@ -292,7 +298,7 @@ def decode_heads(keys: list[bytes], bodies: list[bytes]) -> list[Version]:
 
 
 def _decode_versions(bodies: list[bytes]) -> list[Version]:
-    """Decode all versions in one call, by giving them the header of a msgpack array."""
+    """Decode msgpack-encoded versions. For speed, they are joined and decoded as one array."""
     array = b"".join([_ARRAY_HEADER.pack(_ARRAY_TAG, len(bodies)), *bodies])
     return list(msgpack.unpackb(array, use_list=False))
 

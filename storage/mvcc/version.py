@@ -28,13 +28,22 @@ A version with depth 0 is a *checkpoint*, which historical reads can jump to dir
 """
 
 PREVIOUS = 8
-"""The position of the key's previous version, which may be a deletion, or b"" if there is none."""
+"""The index of the field that holds the position of the key's previous version.
+
+The previous version may be a tombstone. The field is b"" if there is no previous version.
+"""
 
 DELTA = 9
-"""The effect on the number of keys: 1 if the version created the key, -1 if it deleted it, or 0."""
+"""The index of the field that holds the version's effect on the number of keys.
+
+The field is 1 if the version created the key, -1 if it deleted the key, and otherwise 0.
+"""
 
 IS_OVERWRITTEN = 10
-"""Whether the same revision changed the key again. Such a version is not a watch event."""
+"""The index of the flag that is set if the key was changed again in the same revision.
+
+A version with this flag produces no watch event.
+"""
 
 ROW = slice(POSITION)
 

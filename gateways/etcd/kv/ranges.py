@@ -45,7 +45,7 @@ _SORT_FIELDS = {
 }
 
 FirstResult = int | Item | Page | None
-"""The result of `first_read`: a count, one key if it exists, or the first page of a range."""
+"""The result of `first_read`: a count, one key, a range's first page, or None for a missing key."""
 
 
 class Span(NamedTuple):
@@ -96,9 +96,10 @@ def first_read(
     keys_max: int = PAGE_KEYS,
     count_timeout_s: float | None = None,
 ) -> Request[Any]:
-    """Return the first read of a range request, which determines the request's revision.
+    """Build the Kvorum request that reads the first page (or the count) of an etcd range request.
 
-    Its result is a `FirstResult` with at most `keys_max` keys. Pass that to `RangeReader.finish`.
+    Its result is a `FirstResult` with at most `keys_max` keys. Pass it to `RangeReader.finish`,
+    which reads any remaining pages at the same revision.
     """
     revision = max(0, request.revision)
     if not (request.range_end or request.count_only) and len(request.key) <= KEY_BYTES_LIMIT:
@@ -141,7 +142,7 @@ class RangeReader:
         *,
         is_continuation: bool = False,
     ) -> RangeResult:
-        """Complete a range request, given the result of its `first_read`.
+        """Read the remaining pages of a range request, given the result of its `first_read`.
 
         The keys are serialized as entries of the protobuf field with the given `tag`. Pass
         `is_continuation` if the response already holds buffered keys from another range.
@@ -201,7 +202,10 @@ class RangeScan:
                 yield returned
 
     async def _pages(self) -> AsyncIterator[list[Item]]:
-        """Yield the keys that pass the filters, stopping early if the limit allows it."""
+        """Yield the keys that pass the revision filters, one page at a time.
+
+        Reading stops once enough keys have been read to satisfy the request's limit.
+        """
         request, reader, needed = self._request, self._reader, _keys_needed(self._request)
         revision, items, rest, offset = self._first
         span = Span(*bounds(request.key, request.range_end), revision, offset)

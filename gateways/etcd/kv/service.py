@@ -18,7 +18,10 @@ from .responses import KVS_TAG, ResponseBuilder, put_response, range_response
 from .txn import translate, translate_delete, translate_put, validate, validate_put
 
 CATCH_UP_S = 1.0
-"""How long a serializable read waits for this gateway's last write before returning older data."""
+"""How long a serializable read waits for a node to apply this gateway's latest write.
+
+After that, the read may return data that does not include the write.
+"""
 
 READ_ATTEMPTS = 3
 """How many times to try a range read whose revision is compacted before the read finishes."""

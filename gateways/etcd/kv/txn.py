@@ -12,9 +12,10 @@ from ..services.errors import failed
 from . import ranges
 
 FIRST_PAGE_KEYS = 100
-"""The most keys of one range that a transaction returns. The others are read after the commit.
+"""The most keys of one range that are read inside a transaction. The rest are read after it.
 
-Every replica executes the transaction and stores its result, whereas one node serves a read.
+The limit is low because every replica executes a transaction and stores its result, whereas only
+one node executes a separate read.
 """
 
 _TARGETS = {
@@ -153,7 +154,10 @@ def translate_put(request: pb.PutRequest) -> Request[int]:
 
 
 def translate_delete(request: pb.DeleteRangeRequest) -> list[Request[Any]]:
-    """Translate a delete. With `prev_kv`, a read of the deleted keys precedes it."""
+    """Translate an etcd delete into a list of Kvorum requests.
+
+    If `prev_kv` is set, the list starts with a read of the keys that will be deleted.
+    """
     delete: Request[Any]
     if request.key and not request.range_end and len(request.key) <= KEY_BYTES_LIMIT:
         delete = op.delete(request.key)

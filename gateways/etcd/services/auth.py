@@ -222,7 +222,7 @@ class AuthService:
 
 @asynccontextmanager
 async def _translating_errors(error: EtcdError) -> AsyncIterator[None]:
-    """Catch a LookupError or ValueError raised in the block, and raise the etcd `error` instead."""
+    """Convert a LookupError or ValueError from the `with` body into the etcd error `error`."""
     try:
         yield
     except (LookupError, ValueError):

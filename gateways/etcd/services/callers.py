@@ -84,12 +84,15 @@ class Callers:
 
     @property
     def privileged_clerk(self) -> AsyncClerk:
-        """The gateway's own admin client, or the caller's client if the gateway has no login."""
+        """The Kvorum client for operations that need administrator rights.
+
+        If the gateway has no admin secret, this is the calling user's client instead.
+        """
         return self._operator if self._operator_secret else self.clerk
 
     @property
     def revision(self) -> int:
-        """The highest store revision seen so far by this user's calls or by anonymous calls."""
+        """The highest store revision seen by the current user's client or the anonymous client."""
         return max(self._anonymous.revision, self.clerk.revision)
 
     def request_bytes_max(self) -> int:
@@ -98,9 +101,10 @@ class Callers:
 
     @contextmanager
     def watch_clerk(self, login: str) -> Iterator[AsyncClerk]:
-        """Yield a Kvorum client for one watch of the user with the given `login`.
+        """Yield a Kvorum client, logged in with `login`, on which to run one watch.
 
-        The client stays open until the block ends. Several watches of one user may share a client.
+        The client stays open during the `with` body. Several watches of one user may share a
+        client.
         """
         counts = self._watch_clerks.setdefault(login, Counter())
         available = (clerk for clerk, count in counts.items() if count < WATCHES_PER_CLERK_MAX)

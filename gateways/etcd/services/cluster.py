@@ -35,7 +35,7 @@ from .errors import (
 from .view import ClusterView
 
 CHANGE_TIMEOUT_S = 5.0
-"""How long a member call waits for the nodes to report its change before it times out."""
+"""How long a call such as MemberAdd waits for its change to appear in the polled member list."""
 
 
 async def register_node(clerk: AsyncClerk, view: ClusterView, own: NodeAddress) -> None:

@@ -33,7 +33,7 @@ BACKLOG_EVENTS_MAX, BACKLOG_BYTES_MAX = 1_000, 16_777_216
 """The event limit and the byte limit for one response to a watch that is catching up."""
 
 FRAGMENT_BYTES_MAX = 1_572_864 - 128
-"""The most event data in one fragment of a response. The rest of 1.5 MiB is for the header."""
+"""The most bytes of events in one fragment of a watch response: 1.5 MiB, less room for a header."""
 
 SPOOLED_BYTES_MIN = 65_536
 """Encoded events of at least this size go into the `Spool`, which may move them to disk."""
@@ -219,7 +219,7 @@ class Feed:
         return max(self.after, self._watch.revision) if self._watch else self.after
 
     def request_progress(self, revision: int) -> None:
-        """Publish a batch that reaches `revision`, even if there are no events to report."""
+        """Ask the feed to publish a batch once it has read up to `revision`, even an empty one."""
         if revision > self._wanted_revision:
             self._wanted_revision = revision
             if self._watch is not None:
@@ -269,7 +269,11 @@ class Feed:
         self._feeds.publish(self, batch, is_live=is_live, is_last=is_last)
 
     async def _add_backlog(self, clerk: AsyncClerk, events: list[Event], revision: int) -> int:
-        """Append the events after `revision` to `events`, and return the last revision read."""
+        """Extend `events` with the events after `revision`, and return the last revision read.
+
+        Reading stops at the latest known revision, or at `BACKLOG_EVENTS_MAX` or
+        `BACKLOG_BYTES_MAX`.
+        """
         size, latest = _size(events), clerk.revision
         with suppress(Compacted, op.LargeRevision):  # the next watch reports it, after these events
             while (

@@ -100,9 +100,10 @@ class LeaseService:
         requests: AsyncIterator[pb.LeaseKeepAliveRequest],
         renewals: asyncio.Queue[Renewal | CallFailed | None],
     ) -> None:
-        """Start a lease renewal for each request, and add it to `renewals`.
+        """Start a lease renewal for each request, and put its pending result in `renewals`.
 
-        When the stream ends, add None, or the error that ended it.
+        The last item put in the queue is None if the request stream ended normally, or else the
+        error.
         """
         try:
             async for request in requests:

@@ -54,7 +54,7 @@ async def serving(
     watches_per_user: int = 0,
     progress_s: float = PROGRESS_S,
 ) -> AsyncIterator[Api]:
-    """Run the etcd API services during the block.
+    """Start the etcd services, yield the `Api` that exposes them, and stop them on exit.
 
     Args:
         clerk: The gateway's own Kvorum client, from which a client for each user is derived.

@@ -15,7 +15,10 @@ IDLE_S = 300
 lock out clients that authenticate only once, such as python-etcd3."""
 
 TOKENS_MAX = 10_000
-"""The most tokens whose last use is tracked. An evicted token falls back to its issue time."""
+"""The most tokens whose time of last use is tracked.
+
+The idle time of an untracked token is measured from when the token was issued.
+"""
 
 KEY_BYTES = 64  # AES-256-SIV takes two 256-bit keys
 TIMESTAMP_BYTES = 8

@@ -67,7 +67,10 @@ class ClusterView:
 
     @asynccontextmanager
     async def polling(self) -> AsyncIterator[None]:
-        """Poll the nodes for the duration of the block. On entry, wait briefly for a leader."""
+        """Poll the nodes in the background during the `with` body.
+
+        Before the body starts, wait up to `STARTUP_TIMEOUT_S` for the cluster to have a leader.
+        """
         with suppress(TimeoutError):
             async with asyncio.timeout(STARTUP_TIMEOUT_S):
                 while not self._leader:
@@ -93,7 +96,10 @@ class ClusterView:
 
     @property
     def long_read_timeout_s(self) -> float | None:
-        """The timeout for a slow read such as a count, or None (the default) without a leader."""
+        """The timeout for a slow read, such as counting a large range.
+
+        While there is no leader, this is None, which selects the client's default timeout.
+        """
         return LONG_READ_TIMEOUT_S if self._leader else None
 
     def header(self, revision: int) -> ResponseHeader:
@@ -148,7 +154,10 @@ class ClusterView:
         return bool(condition())
 
     def members(self) -> list[ListedMember]:
-        """Return the current members, or the known nodes if no node has reported a member list."""
+        """Return the cluster's current members.
+
+        Until some node has reported a member list, the nodes being polled are returned as voters.
+        """
         listed = self._listed()
         if not listed:
             return [

@@ -39,7 +39,10 @@ UNSENT_BATCHES_MAX = 2
 """A watch is paused once this many of its batches are waiting for the client."""
 
 UNSENT_REPLIES_MAX = 16
-"""A stream handles no further requests while about this many replies are waiting for the client."""
+"""How many unsent responses a stream may queue before it stops handling the client's requests.
+
+Each watch on the stream raises this limit by `UNSENT_BATCHES_MAX`.
+"""
 
 REVISION_CACHE_S = 0.02
 """How long the store's current revision is cached as the starting point for new watches."""
@@ -134,7 +137,7 @@ class WatchService:
     async def read_revision(
         self, start: bytes = b"", end: bytes = b"", after: int = INTEGER_MAX, *, allow_stale: bool
     ) -> int:
-        """Read the changes to a range as the calling user, and return only the read's revision.
+        """Check that the caller may watch a range, and return the store's current revision.
 
         With `allow_stale`, a stale read is tried first, because it does not wait for long-running
         commands. If it fails, a linearizable read follows.
@@ -222,7 +225,7 @@ class WatchStream:
             self.service.feeds.detach(watcher)
 
     def on_caught_up(self, watcher: "Watcher") -> None:
-        """Record that a watcher has reached the revision that a progress request waits for."""
+        """Record that a watcher has caught up and no longer delays a pending progress response."""
         self._lagging.discard(watcher)
         if not self._lagging:
             self._has_caught_up.set()
@@ -378,7 +381,10 @@ class Watcher:
         self._id_field = WatchResponse(watch_id=watch_id).SerializeToString()
 
     def on_batch(self, batch: Batch) -> None:
-        """Queue the events for sending. Without events, queue a progress report if requested."""
+        """Queue a batch of events for sending to the client.
+
+        An empty batch is sent as a progress notification if the watch has enabled those.
+        """
         self.after = batch.revision
         if batch.parts or (self.subscription.progress_s and not self.wanted_revision):
             self.sent_revision = batch.revision
@@ -394,7 +400,7 @@ class Watcher:
             self._stream.on_caught_up(self)
 
     def on_error(self, error: KvorumError | CallFailed) -> None:
-        """Cancel the watch or fail its stream."""
+        """Cancel this watch on a permanent error, or fail the whole stream on a temporary one."""
         self._stream.on_watch_error(self, error)
 
 

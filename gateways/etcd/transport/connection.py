@@ -132,7 +132,7 @@ class GrpcConnection(asyncio.Protocol):
     Args:
         methods: The methods to serve, by path.
         tracker: Enforces the port's limits.
-        share: Limits the connection while it is much busier than another.
+        share: Throttles this connection while it is much busier than another on the same port.
         message_bytes_max: Returns the current size limit for one request message.
     """
 
@@ -171,7 +171,7 @@ class GrpcConnection(asyncio.Protocol):
         self._tracker.admit(self)
 
     def data_received(self, data: bytes) -> None:
-        """Start, feed or cancel calls according to the received frames."""
+        """Process HTTP/2 frames, which start calls, carry their requests or cancel them."""
         data, offset = self._unread + data, 0
         size = PACED_READ_BYTES if self._share.is_paced else len(data)
         while offset < len(data) and self._rest is None:

@@ -23,10 +23,10 @@ This applies separately to concurrent calls and to the time spent processing inp
 """
 
 RUNNING_MIN = 32
-"""A connection may always run this many calls at once."""
+"""The lowest value to which throttling can reduce a connection's limit on concurrent calls."""
 
 BYTES_PER_CALL = 16_384
-"""A call's weight in the concurrency limit grows by 1 per this many bytes of its request."""
+"""Toward the concurrency limit, a call counts as one extra call per this many request bytes."""
 
 HUGE_WEIGHT_MIN, COOLDOWN_FACTOR = 24, 4
 """The cooldown after a very large call on a connection that is at its concurrency limit.
@@ -36,7 +36,10 @@ finishes, for `COOLDOWN_FACTOR` times its duration (at most `PENALTY_S`).
 """
 
 READING_S_MIN = 0.1
-"""The input processing time that a connection may use in `WINDOWS` windows without throttling."""
+"""The input processing time below which a connection's reading is never throttled.
+
+The time is summed over the last `WINDOWS` measurement windows.
+"""
 
 QUANTUM_S, PAUSE_FACTOR = 0.0005, 3
 """How a throttled connection alternates between processing its input and pausing.
@@ -67,7 +70,7 @@ class Scheduler:
 
     Attributes:
         running_max: How many calls a connection may run at once.
-        lightest: The connection with the fewest concurrent calls, which has no such limit.
+        lightest: The connection with the fewest concurrent calls, exempt from `running_max`.
         paced: The connections that must pause after processing input.
     """
 
@@ -124,7 +127,7 @@ class Share:
 
     @property
     def waiting_bytes(self) -> int:
-        """The size of the requests that wait to run, each rounded down to BYTES_PER_CALL."""
+        """The approximate total size of the requests queued behind the concurrency limit."""
         return (self._open - self._running - len(self._waiting)) * BYTES_PER_CALL
 
     def record_activity(self) -> None:
@@ -159,7 +162,11 @@ class Share:
             self._start_waiting()
 
     def release_after(self, weight: int, duration_s: float) -> None:
-        """Like `release`, but delayed after a very large call if the connection is at its limit."""
+        """Record that a call has finished, and free its share of the concurrency limit.
+
+        If the call's weight is at least `HUGE_WEIGHT_MIN` and the connection is at its limit, the
+        share is freed only after a cooldown that is proportional to `duration_s`.
+        """
         if self._has_capacity() or weight < HUGE_WEIGHT_MIN:
             self.release(weight)
         else:

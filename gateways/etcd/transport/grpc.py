@@ -67,7 +67,7 @@ def length_prefix(message_bytes: int) -> bytes:
     """Return the bytes that precede a message of the given size.
 
     Raises:
-        CallFailed: gRPC cannot express the size.
+        CallFailed: The size exceeds `RESPONSE_BYTES_MAX`.
     """
     if message_bytes > RESPONSE_BYTES_MAX:
         sizes = f"({message_bytes} vs. {RESPONSE_BYTES_MAX})"

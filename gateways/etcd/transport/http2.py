@@ -31,7 +31,10 @@ CONNECTION_WINDOW_BYTES = 1_073_741_824
 
 HEADERS_BYTES_MAX = 16_384
 HEADERS_MAX = 128
-"""Per-request header limits. Exceeding one closes the connection, because HPACK state is lost."""
+"""The limits on the number and size of a request's headers.
+
+Exceeding either closes the connection, because its HPACK decoder state would be out of sync.
+"""
 
 RESET_RATE_LIMIT = (10_000, 500)
 """The rate limit on stream resets, as (burst, per second). Exceeding it closes the connection."""
@@ -109,7 +112,7 @@ class Http2Connection:
                 yield StreamEnded(event.stream_id)
 
     def acknowledge(self, stream: int, received_bytes: int) -> None:
-        """Return processed bytes to the flow control window so that the client can send more."""
+        """Reopen the flow control window by `received_bytes`, so that the client can send more."""
         self._unacknowledged_bytes -= received_bytes
         with suppress(ngh2.NGH2Error, ValueError):
             self._connection.acknowledge_received_data(received_bytes, stream)

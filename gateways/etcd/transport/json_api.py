@@ -148,7 +148,10 @@ def _is_large(response: Response) -> TypeGuard[Composite[Any]]:
 async def _large_line(
     response: Composite[Any], before: bytes = b"", after: bytes = b""
 ) -> AsyncGenerator[bytes, None]:
-    """Yield a response as one line of JSON, letting other calls run between its pieces."""
+    """Yield a large response as one line of JSON, in pieces, enclosed in `before` and `after`.
+
+    Other asyncio tasks can run between the pieces.
+    """
     for piece in _json_pieces(response):
         yield before + piece
         before = b""

@@ -23,16 +23,19 @@ UNREACHABLE_US = 500_000
 """A node that has not responded for this long is shown as unreachable."""
 
 VOTES_MAX, MESSAGES_MAX, ROLE_CHANGES_MAX = 4_000, 10_000, 2_000
-"""How many records are kept for replays. Votes have their own buffer, so they are kept longer."""
+"""How many vote messages, other Raft messages and role changes are kept for replays.
+
+Votes have their own buffer, so that replication traffic does not evict them.
+"""
 
 LATE_US = 2_000_000
-"""Raft messages older than this when they are reported are kept for replays, but not shown live."""
+"""A Raft message sent longer ago than this is left out of live updates, but kept for replays."""
 
 SAMPLES_PER_S = 16
-"""The target number of log entries and read rounds per second whose Raft messages are traced."""
+"""About how many log entries and ReadIndex rounds per second are sampled for message tracing."""
 
 RECENT_START_MS = 600_000
-"""Node starts that happened within this period before the page was opened are listed as events."""
+"""The event list includes node starts from up to this long before the page was opened."""
 
 DRIFT_US = 10
 """The most that a node's clock is assumed to drift from the gateway's between two responses."""

@@ -12,7 +12,10 @@ from ....client.trace import TraceRow
 SAMPLE_INTERVAL_MS = 1000
 
 COMMITS_MAX = 600
-"""The most commit index samples kept. At ten per second, the reported lag is at most a minute."""
+"""How many samples of the leader's commit index are kept for measuring replication lag.
+
+At ten samples per second they cover one minute, which is the longest lag that can be reported.
+"""
 
 
 class Rates(NamedTuple):

@@ -15,7 +15,10 @@ MATCH_TIMEOUT_US = 300_000
 """How long one node's trace record of a Raft message waits for the other node's record."""
 
 PENDING_MAX = 20_000
-"""The most trace records that wait for a match. Beyond that, the oldest time out early."""
+"""The most trace records that may wait for the other node's record of the same Raft message.
+
+Beyond this limit, the oldest records are treated as timed out.
+"""
 
 
 class Message(NamedTuple):
