@@ -6,6 +6,7 @@ of the same events.
 """
 
 from collections.abc import Iterable, Iterator, Sequence
+from functools import lru_cache
 from typing import Any, Generic, TypeVar
 
 from google.protobuf.message import Message
@@ -129,10 +130,26 @@ def encode_item(item: tuple[bytes, bytes, int, int, int, int, int]) -> bytes:
     # fmt: on
 
 
+@lru_cache(maxsize=4_096)
+def _put_event_header(kv_bytes: int) -> bytes:
+    """Return the bytes that precede a serialized KeyValue of this size in a plain PUT event."""
+    size = VARINTS[kv_bytes]
+    return b"\x5a%b\x12%b" % (VARINTS[1 + len(size) + kv_bytes], size)
+
+
 def encode_events(events: Iterable[Event]) -> list[bytes]:
     """Serialize each event as an entry of the `events` field of a WatchResponse."""
     n, entries = VARINTS, []
     for key, value, revision, version, previous, created, lease, _ in events:
+        if value and previous is None and not lease:  # the usual case takes half as long this way
+            # fmt: off
+            kv = b"".join((
+                b"\x0a", n[len(key)], key, b"\x10", n[created], b"\x18", n[revision],
+                b"\x20", n[version], b"\x2a", n[len(value)], value,
+            ))
+            # fmt: on
+            entries.append(_put_event_header(len(kv)) + kv)
+            continue
         if value is None:
             kind = b"\x08\x01"  # DELETE
             kv = b"\x0a%b%b\x18%b" % (n[len(key)], key, n[revision])
