@@ -2,7 +2,7 @@
 
 import pytest
 
-from kvorum.messages.history import Record
+from kvorum.messages.history import Record, rows_bytes
 
 
 @pytest.mark.parametrize(("expiry", "lease", "deadline_ms"), [(0, 0, 0), (7, 7, 0), (-9, 0, 9)])
@@ -10,3 +10,7 @@ def test_an_expiry_is_either_a_lease_or_a_deadline(expiry, lease, deadline_ms):
     record = Record(1, 1, 1, b"", expiry)
 
     assert (record.lease, record.deadline_ms) == (lease, deadline_ms)
+
+
+def test_the_size_of_rows_counts_keys_and_values():
+    assert rows_bytes([(b"key", 1, 1, 1, b"value", 0), (b"deleted", 0, 2, 0, b"", 0)]) == 15
