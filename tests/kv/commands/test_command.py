@@ -126,7 +126,7 @@ def test_heavy_operation_must_be_alone_in_its_request(validator):
 
     assert validator.first_too_large((heavy,)) is None
     for operations in ((heavy, heavy), (heavy, NOOP), (NOOP, heavy)):
-        with pytest.raises(CodecError, match="expensive"):
+        with pytest.raises(CodecError, match="its own request"):
             validator.first_too_large(operations)
 
 
