@@ -1,7 +1,15 @@
 """Detects when several clients use a region, so that a busy one can be slowed for the others."""
 
+from collections import deque
+
 SHARED_MS = 1_000
 """Clients count as competing for this long after requests from two different clients."""
+
+ALTERNATIONS_MIN = 6
+"""A region is contended if the requesting client changed this many times within SHARED_MS.
+
+Three requests per second reach this number. A health check or a metrics scraper does not.
+"""
 
 COOLDOWN_FACTOR, COOLDOWN_MS_MAX = 2, 50
 """The length of the pause in serving a busy client.
@@ -54,17 +62,28 @@ class Contention:
         self.reads, self.watches = Cooldown(), Cooldown()
         self._last_account = b""
         self._now_ms = self._shared_until_ms = 0
+        self._last_caller = b""  # of the last request other than a watch's long poll
+        self._alternations_ms = deque([-SHARED_MS] * ALTERNATIONS_MIN, ALTERNATIONS_MIN)
 
-    def on_request(self, account: bytes) -> None:
+    @property
+    def is_contended(self) -> bool:
+        """Whether at least two clients send requests frequently, not counting their watches."""
+        return self._now_ms - self._alternations_ms[0] < SHARED_MS
+
+    def on_request(self, account: bytes, *, is_watch: bool = False) -> None:
         """Record a request from the client whose ID is `account`."""
         if account != self._last_account:
             if self._last_account:
                 self._shared_until_ms = self._now_ms + SHARED_MS
             self._last_account = account
+        if account != self._last_caller and not is_watch:
+            self._last_caller = account
+            self._alternations_ms.append(self._now_ms)
 
-    def start_turn(self, now_ms: int) -> None:
-        """Update `is_shared` and both pauses at the start of an event loop iteration."""
+    def start_turn(self, now_ms: int, *, has_reads: bool = True) -> None:
+        """Update `is_shared` at the start of an event loop iteration, and the pauses if needed."""
         self.is_shared = now_ms < self._shared_until_ms
         worked_ms, self._now_ms = now_ms - self._now_ms if self.is_shared else 0, now_ms
-        self.reads.update(now_ms, worked_ms)
-        self.watches.update(now_ms, worked_ms)
+        if has_reads:
+            self.reads.update(now_ms, worked_ms)
+            self.watches.update(now_ms, worked_ms)

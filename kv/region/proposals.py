@@ -44,11 +44,11 @@ so one client's large batches would otherwise delay all other clients.
 SMALL_COST_MAX = 8_192
 """When several clients are active, requests up to this cost may be proposed before larger ones."""
 
-HUGE_BYTES_MIN, COOLDOWN_FACTOR, COOLDOWN_MS_MAX = 393_216, 4, 250
-"""Throttles a client that sends very large requests while other clients send only small ones.
+BULK_COST_MIN, COOLDOWN_FACTOR_MAX, COOLDOWN_MS_MAX = 131_072, 4, 250
+"""Throttles a client that sends bulk requests while other clients frequently send small ones.
 
-After a request of at least HUGE_BYTES_MIN bytes, the client's next write is delayed by
-COOLDOWN_FACTOR times the time that the request took, up to COOLDOWN_MS_MAX.
+After a request that costs at least BULK_COST_MIN, the client's next write is delayed. The delay is
+the time that the request took, once for every BULK_COST_MIN of its cost, within the two maxima.
 """
 
 OPERATION_COST = 512
@@ -126,6 +126,7 @@ class _Cooldown:
 
     account: bytes = b""
     started_ms: int = 0
+    factor: float = 0
     until_ms: int = 0  # 0 while that request is in flight
     held: Batch = field(default_factory=list)
 
@@ -160,7 +161,7 @@ class Proposals:
     @property
     def queued(self) -> int:
         """The number of requests that have not been proposed yet."""
-        return len(self._new) + len(self._overflow)
+        return len(self._new) + (len(self._overflow) if self._overflow.cost else 0)
 
     @property
     def clients(self) -> Collection[bytes]:
@@ -170,9 +171,7 @@ class Proposals:
     @property
     def is_idle(self) -> bool:
         """Whether nothing is queued or in flight."""
-        return not (
-            self._new or self._overflow or self._proposed or self._appended or self._cooldown.held
-        )
+        return not (self._count_by_client or self._proposed or self._appended)
 
     def has_capacity(self, client: bytes, size: int, account: bytes = b"") -> bool:
         """Return whether another request of `size` bytes may be added for this client."""
@@ -216,14 +215,16 @@ class Proposals:
             commit_ms = min(now_ms - self._proposed_at_ms, COMMIT_MS_MAX)
             self._delay.start(self._answered, self._count_by_client, now_ms, commit_ms)
             self._answered = set()
-        if self.queued:
+        if self._new or self._overflow.cost:
             self.is_delayed = self._delay.should_wait(self._bytes, now_ms)
         return not self.is_delayed
 
-    def take_batches(self, now_ms: int, *, is_shared: bool = False) -> Iterator[Batch]:
+    def take_batches(
+        self, now_ms: int, *, is_shared: bool = False, is_contended: bool = False
+    ) -> Iterator[Batch]:
         """Dequeue the requests that should be proposed now, and yield them in batches.
 
-        Each batch becomes one log entry. `is_shared` says whether clients compete for the region.
+        Each batch becomes one log entry. The flags say how clients compete; see `Contention`.
         """
         requests = self._dequeue(is_shared=is_shared)
         if requests:
@@ -232,8 +233,9 @@ class Proposals:
         batch: Batch = []
         size = 0
         for pending, request in requests:
-            if is_shared and pending.size >= HUGE_BYTES_MIN and not self._cooldown.account:
-                self._cooldown = _Cooldown(pending.account or pending.client, started_ms=now_ms)
+            if is_contended and pending.cost >= BULK_COST_MIN and not self._cooldown.account:
+                factor = min(COOLDOWN_FACTOR_MAX, pending.cost / BULK_COST_MIN)
+                self._cooldown = _Cooldown(pending.account or pending.client, now_ms, factor)
             if batch and (size + pending.size > PAYLOAD_BYTES_MAX or len(batch) == REQUESTS_MAX):
                 yield batch
                 batch, size = [], 0
@@ -301,9 +303,9 @@ class Proposals:
                 (cooldown.held if is_held else self._new).append(each)
             self._cost -= sum(pending.cost for pending, _ in cooldown.held)
             cooldown.until_ms = now_ms + min(
-                COOLDOWN_MS_MAX, COOLDOWN_FACTOR * (now_ms - cooldown.started_ms)
+                COOLDOWN_MS_MAX, round(cooldown.factor * (now_ms - cooldown.started_ms))
             )
-            if any(pending.size >= HUGE_BYTES_MIN for pending, _ in self._new):
+            if any(pending.cost >= BULK_COST_MIN for pending, _ in self._new):
                 self._end_cooldown()
 
     def _end_cooldown(self) -> None:
@@ -317,7 +319,7 @@ class Proposals:
         if is_shared:
             clients = len(self._count_by_account or self._count_by_client)
             cost_max = min(cost_max, SHARED_COST_MAX * clients)
-        if self._cost <= cost_max and not self._overflow:
+        if self._cost <= cost_max and not self._overflow.cost:
             return new
         for pending, request in new:
             self._overflow.add(pending.account or pending.client, pending.cost, (pending, request))

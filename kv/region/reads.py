@@ -133,7 +133,8 @@ class Reads:
 
     def submit(self, client: bytes, request: ReadRequest) -> None:
         """Queue a validated request, or refuse it if the queue is full."""
-        self.contention.on_request(self._host.account_of(client))
+        account = self._host.account_of(client)
+        self.contention.on_request(account, is_watch=request.consistency == WAIT)
         if request.consistency == WAIT:
             self._submit_watch(client, request)
         elif request.consistency == STALE and self._region.is_joining:
@@ -162,7 +163,11 @@ class Reads:
     def turn(self, now_ms: int) -> None:
         """Request a read index for the next batch, and serve the reads that are ready."""
         self._now_ms, contention = now_ms, self.contention
-        contention.start_turn(now_ms)
+        has_reads = bool(self._queue.waiting or self._paused or self.watches)
+        contention.start_turn(now_ms, has_reads=has_reads)
+        if not has_reads:
+            self._leader_seen_ms = now_ms
+            return
         slices = SHARED_SLICES if contention.is_shared else 1
         self._slice_steps = self._host.limits.slice_steps // slices or 1
         if self._paused:

@@ -333,7 +333,10 @@ class Region:
             may_propose = False
         self._lease_grace.update(now_ms, is_blocked=not may_propose)
         if proposals.is_batch_due(now_ms) and proposals.queued and may_propose:
-            for batch in proposals.take_batches(now_ms, is_shared=self.reads.contention.is_shared):
+            contention = self.reads.contention
+            for batch in proposals.take_batches(
+                now_ms, is_shared=contention.is_shared, is_contended=contention.is_contended
+            ):
                 self._propose(batch)
         elif may_propose and self._needs_empty_entry():
             self._propose([])

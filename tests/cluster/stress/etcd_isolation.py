@@ -6,7 +6,6 @@ For each attack, it prints the other client's latency next to its idle latency. 
 within five times its idle value.
 """
 
-import argparse
 import multiprocessing
 import socket
 import sys
@@ -21,7 +20,7 @@ import ngh2
 from kvorum.cluster.testing import Cluster
 from kvorum.gateways.etcd.protobuf.etcdserverpb_pb2 import PutRequest, RangeRequest
 from kvorum.gateways.etcd.transport.grpc import framed, length_prefix
-from tests.cluster.stress.isolation import SLOWDOWN_MAX, WARM_UP_S, Progress, measure_calls
+from tests.cluster.stress.isolation import SLOWDOWN_MAX, WARM_UP_S, Progress, main, measure_calls
 from tests.gateways.etcd.test_gateway import free_port, standalone
 
 PUT = framed(PutRequest(key=b"greedy", value=bytes(100)))
@@ -131,15 +130,5 @@ def run(name: str, nodes: int, seconds: float) -> bool:
     return all(attacked[call].p90 <= SLOWDOWN_MAX * idle[call].p90 for call in idle)
 
 
-def main() -> int:
-    parser = argparse.ArgumentParser(prog="python -m tests.cluster.stress.etcd_isolation")
-    parser.add_argument("attacks", nargs="*", metavar="ATTACK", help=", ".join(ATTACKS))
-    parser.add_argument("--seconds", type=float, default=6.0)
-    parser.add_argument("--nodes", type=int, default=3)
-    arguments = parser.parse_args()
-    names = arguments.attacks or ATTACKS
-    return not all([run(name, arguments.nodes, arguments.seconds) for name in names])  # noqa: C419
-
-
 if __name__ == "__main__":
-    sys.exit(main())
+    sys.exit(main("etcd_isolation", ATTACKS, run))

@@ -10,7 +10,7 @@ import argparse
 import multiprocessing
 import sys
 import time
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Collection, Mapping
 from contextlib import suppress
 from functools import partial
 from itertools import count
@@ -160,6 +160,7 @@ ATTACKS: dict[str, Attack] = {
     "scans": partial(pipeline_reads, [SCAN]),
     "sorts": partial(pipeline_reads, [SCAN._replace(limit=10, options=SORT_OPTIONS["version"])]),
     "puts": partial(pipeline_writes, 100),
+    "10k-puts": partial(pipeline_writes, 10_000),
     "medium-puts": partial(pipeline_writes, 100_000),
     "large-puts": partial(pipeline_writes, 2**20),
     "slow-frames": slow_requests,
@@ -237,15 +238,16 @@ def run(name: str, nodes: int, seconds: float) -> bool:
     return max(slowdowns.values()) <= SLOWDOWN_MAX
 
 
-def main() -> int:
-    parser = argparse.ArgumentParser(prog="python -m tests.cluster.stress.isolation")
-    parser.add_argument("attacks", nargs="*", metavar="ATTACK", help=", ".join(ATTACKS))
+def main(module: str, attacks: Collection[str], run: Callable[[str, int, float], bool]) -> int:
+    """Run the attacks named on the command line, and return the exit code."""
+    parser = argparse.ArgumentParser(prog=f"python -m tests.cluster.stress.{module}")
+    parser.add_argument("attacks", nargs="*", metavar="ATTACK", help=", ".join(attacks))
     parser.add_argument("--seconds", type=float, default=6.0)
     parser.add_argument("--nodes", type=int, default=3)
     arguments = parser.parse_args()
-    names = arguments.attacks or ATTACKS
+    names = arguments.attacks or attacks
     return not all([run(name, arguments.nodes, arguments.seconds) for name in names])  # noqa: C419
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    sys.exit(main("isolation", ATTACKS, run))

@@ -5,12 +5,12 @@ from collections import Counter
 import pytest
 
 from kvorum.kv.commands import FEATURE_LEVEL
+from kvorum.kv.region.contention import Contention
 from kvorum.kv.region.host import WriteBudget
 from kvorum.kv.region.proposals import (
     BATCH_COST_MAX,
     BATCH_MS_MAX,
-    COOLDOWN_FACTOR,
-    HUGE_BYTES_MIN,
+    COOLDOWN_FACTOR_MAX,
     SHARED_COST_MAX,
     Pending,
     Proposals,
@@ -152,10 +152,10 @@ def test_the_cost_in_flight_is_limited():
     assert node.server.backlog.write_bytes == 0
 
 
-def served(proposals, now_ms, *, is_shared=False):
+def served(proposals, now_ms, **contention: bool):
     """Commit the next batch and return how many requests each client had in it."""
     assert proposals.is_batch_due(now_ms)
-    (entry,) = proposals.take_batches(now_ms, is_shared=is_shared)
+    (entry,) = proposals.take_batches(now_ms, **contention)
     proposals.on_appended(proposals.on_proposed(entry), 3, now_ms)
     return Counter(pending.client for pending in proposals.on_committed(now_ms, 3)[0])
 
@@ -208,22 +208,37 @@ def test_while_clients_compete_small_requests_get_every_other_batch_to_themselve
 
 
 @pytest.mark.parametrize(
-    ("writers", "is_shared", "rests"), [(1, True, True), (1, False, False), (2, True, False)]
+    ("writers", "is_contended", "waits"), [(1, True, True), (1, False, False), (2, True, False)]
 )
-def test_the_only_writer_of_huge_requests_rests_while_clients_compete(writers, is_shared, rests):
+def test_the_only_bulk_writer_is_throttled_while_clients_compete(writers, is_contended, waits):
     proposals = Proposals(WriteBudget(10**9), 10**6)
     for number in range(2 * writers):
         client = b"greedy%d" % (number % writers)
-        proposals.add(Pending(client, 1, number, HUGE_BYTES_MIN, BATCH_COST_MAX), WRITE)
-    served(proposals, 100, is_shared=is_shared)
+        proposals.add(Pending(client, 1, number, 1, BATCH_COST_MAX), WRITE)
+    served(proposals, 100, is_contended=is_contended)
     assert proposals.is_batch_due(110)
     proposals.add(Pending(b"modest", 2, 1, 1, 1_000), WRITE)
 
-    assert (proposals.queued == 1) is rests
-    assert proposals.is_batch_due(110 + 10 * COOLDOWN_FACTOR)
+    assert (proposals.queued == 1) is waits
+    assert proposals.is_batch_due(110 + 10 * COOLDOWN_FACTOR_MAX)
     assert proposals.queued == 2 * writers
     assert len(proposals.drop_queued()) == 2 * writers
     assert proposals.is_idle
+
+
+@pytest.mark.parametrize(
+    ("interval_ms", "is_watch", "is_contended"),
+    [(100, False, True), (1_000, False, False), (100, True, False)],
+)
+def test_only_frequent_requests_compete_with_a_bulk_writer(interval_ms, is_watch, is_contended):
+    contention = Contention()
+    for now_ms in range(10_000, 15_000, 10):
+        contention.start_turn(now_ms)
+        contention.on_request(b"bulk")
+        if now_ms % interval_ms == 0:
+            contention.on_request(b"other", is_watch=is_watch)
+
+    assert contention.is_contended is is_contended
 
 
 def test_a_batch_is_split_into_entries_by_size():
