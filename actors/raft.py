@@ -25,8 +25,8 @@ FOREIGN_PEER = (
     " stop all nodes, and restore the data directories that belong together"
 )
 
-FLOOD_CHECK_TICKS = 100
-"""The number of ticks between checks of whether peer connections use too much memory."""
+CHECK_TICKS = 100
+"""The number of ticks between checks for misbehaving peers and their memory use."""
 
 SLEEP_MS_MAX = 250
 """How long the idle Raft actor may sleep beyond its next tick. This bounds the shutdown delay."""
@@ -110,14 +110,17 @@ class RaftActor(Actor):
 
     def tick(self) -> None:
         """Advance Raft's election and heartbeat timers, and log problems with other nodes."""
-        store, transport = self._store, self._transport
-        store.tick()
+        self._store.tick()
         self._to_kvserver.tick()
-        if store.knows_members:
-            self._search.close()
         self._ticks += 1
-        if self._ticks % FLOOD_CHECK_TICKS == 0 and transport.listener.enforce_limits():
-            self.has_new_sockets = True
+        if self._ticks % CHECK_TICKS == 0:
+            self.has_new_sockets |= self._transport.listener.enforce_limits()
+            self._log_problems()
+            if self._store.knows_members:
+                self._search.close()
+
+    def _log_problems(self) -> None:
+        store, transport = self._store, self._transport
         for peer in sorted(transport.foreign - self._logged_foreign):
             self._log.event("foreign_peer", "warning", peer=peer, reason=FOREIGN_PEER)
             self._logged_foreign.add(peer)

@@ -43,10 +43,19 @@ from ..messages.peer import (
     TransferLeader,
 )
 from . import election, membership, reads, replication, snapshot, transfer
-from .invariants import check, checked
-from .membership import Action, Change
+from .election import forget_leader
+from .invariants import check
+from .membership import Action, Change, propose_membership
+from .reads import read
 from .ready import applied, persisted, ready
 from .roles import become_follower, reset_to_follower
+from .snapshot import (
+    snapshot_failed,
+    snapshot_refused,
+    snapshot_sent,
+    snapshot_staged,
+    state_saved,
+)
 from .state.log import Log
 from .state.progress import ProgressState
 from .state.record import (
@@ -61,6 +70,7 @@ from .state.record import (
     RoleChangeCause,
     RoleChangeReason,
 )
+from .transfer import transfer_leader
 
 __all__ = [
     "Action",
@@ -84,16 +94,6 @@ __all__ = [
     "transfer_leader",
     "unreachable",
 ]
-
-forget_leader = checked(election.forget_leader)
-propose_membership = checked(membership.propose_membership)
-read = checked(reads.read)
-snapshot_failed = checked(snapshot.snapshot_failed)
-snapshot_refused = checked(snapshot.snapshot_refused)
-snapshot_sent = checked(snapshot.snapshot_sent)
-snapshot_staged = checked(snapshot.snapshot_staged)
-state_saved = checked(snapshot.state_saved)
-transfer_leader = checked(transfer.transfer_leader)
 
 
 def start(
@@ -138,7 +138,6 @@ def start(
     return raft
 
 
-@checked
 def tick(raft: Raft) -> None:
     """Advance the logical clock by one tick, which drives elections and heartbeats."""
     raft.clock += 1
@@ -147,7 +146,6 @@ def tick(raft: Raft) -> None:
     election.on_tick(raft)
 
 
-@checked
 def propose(raft: Raft, payloads: Sequence[bytes]) -> ProposedAt | Refusal:
     """Append commands to the leader's log, either all of them or none.
 
@@ -167,7 +165,6 @@ def propose(raft: Raft, payloads: Sequence[bytes]) -> ProposedAt | Refusal:
     return membership.append_own(raft, COMMAND, payloads)
 
 
-@checked
 def unreachable(raft: Raft, peer: int) -> None:
     """Report that the connection to `peer` was lost.
 
@@ -179,13 +176,11 @@ def unreachable(raft: Raft, peer: int) -> None:
         progress.become_probe()
 
 
-@checked
 def set_log_trailing_bytes(raft: Raft, size: int) -> None:
     """Set how many bytes of applied entries log compaction keeps for lagging followers."""
     raft.config = raft.config._replace(log_trailing_bytes=size)
 
 
-@checked
 def step(raft: Raft, message: Message) -> None:
     """Process one message from a peer.
 
@@ -216,6 +211,11 @@ def step(raft: Raft, message: Message) -> None:
     HANDLERS[type(message)](raft, message)
 
 
+def _on_request_vote(raft: Raft, message: RequestVote) -> None:
+    election.on_request_vote(raft, message)
+    check(raft)  # the check in `ready` would see only the last of two votes
+
+
 VOTE_REQUESTS = (RequestVote, PreVote)
 FROM_LEADER = (AppendEntries, Heartbeat, InstallSnapshot)
 TO_LEADER = (AppendEntriesReply, HeartbeatReply, InstallSnapshotReply)
@@ -225,7 +225,7 @@ HANDLERS: dict[type, Callable[[Raft, Any], None]] = {
     AppendEntriesReply: replication.on_append_entries_reply,
     Heartbeat: replication.on_heartbeat,
     HeartbeatReply: replication.on_heartbeat_reply,
-    RequestVote: election.on_request_vote,
+    RequestVote: _on_request_vote,
     RequestVoteReply: election.on_request_vote_reply,
     PreVote: election.on_pre_vote,
     PreVoteReply: election.on_pre_vote_reply,

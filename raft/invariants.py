@@ -1,37 +1,15 @@
-"""Invariants that are asserted after every event.
+"""Invariants that are asserted before any output leaves the Raft core.
 
 The checks stay enabled in production, because continuing after a violation could turn a bug into
-data loss. They cost about 0.2 µs per call.
+data loss.
 """
-
-from collections.abc import Callable
-from functools import wraps
-from typing import Concatenate, ParamSpec, TypeVar
 
 from ..messages.peer import NOBODY
 from .state.record import CANDIDATE, LEADER, Raft
 
-P = ParamSpec("P")
-R = TypeVar("R")
-
-
-def checked(
-    handler: Callable[Concatenate[Raft, P], R],
-) -> Callable[Concatenate[Raft, P], R]:
-    """Decorate an event handler so that `check` runs after it."""
-
-    @wraps(handler)
-    def wrapper(raft: Raft, /, *args: P.args, **kwargs: P.kwargs) -> R:
-        result = handler(raft, *args, **kwargs)
-        check(raft)
-        return result
-
-    return wrapper
-
 
 def check(raft: Raft) -> None:
     """Assert Raft's invariants on this server's log indexes, term, vote and role."""
-    # The checks are in one function for speed: it runs 17 times per client write.
     log, role = raft.log, raft.role
     truncated, stable, last = log.truncated_index, log.stable_index, log.last_index
     applied, applying, commit = raft.last_applied, raft.applying_index, raft.commit_index

@@ -2,11 +2,10 @@
 
 from ..messages.peer import HardState, InstallSnapshot, Message
 from . import election, reads, replication, snapshot
-from .invariants import checked
+from .invariants import check
 from .state.record import LEADER, CommittedEntries, Raft, Ready, Role, SoftState, Write
 
 
-@checked
 def ready(raft: Raft) -> Ready:
     """Return the work that has accumulated since the previous call.
 
@@ -41,10 +40,10 @@ def ready(raft: Raft) -> Ready:
     raft.outbox.clear()
     raft.chunks_received.clear()
     raft.read_states.clear()
+    check(raft)
     return result
 
 
-@checked
 def persisted(raft: Raft, write: Write) -> None:
     """Tell Raft that `write` is on disk, and that the messages attached to it were sent.
 
@@ -71,7 +70,6 @@ def persisted(raft: Raft, write: Write) -> None:
         election.on_durable_vote(raft)
 
 
-@checked
 def applied(raft: Raft, index: int) -> None:
     """Report that the entries up to `index` have been applied. Stale reports are ignored."""
     assert index <= raft.applying_index, "applied an entry that no Ready contained"

@@ -193,11 +193,13 @@ class Peer:
     def turn(self) -> PeerTurn:
         """Return the messages to send. Call this after handling all pending ticks and messages."""
         self._on_ready(core.ready(self.raft))
-        to_peers, to_server, to_writer = self._output
-        self._output = PeerTurn([], [], [])
-        to_peers = self._delayed_sends.release(self.raft, to_peers, has_ticked=self._has_ticked)
-        self._has_ticked = False
-        return PeerTurn(to_peers, to_server, to_writer)
+        output, self._output = self._output, PeerTurn([], [], [])
+        if output.to_peers or self._has_ticked:
+            output.to_peers[:] = self._delayed_sends.release(
+                self.raft, output.to_peers, has_ticked=self._has_ticked
+            )
+            self._has_ticked = False
+        return output
 
     @property
     def _may_change_members(self) -> bool:
@@ -405,9 +407,14 @@ class DelayedSends:
         if raft.role is not LEADER and not self._appends and not self._heartbeats:
             return messages
         send_all = has_ticked and self._on_tick(raft)
-        if not has_ticked and not messages:
+        others: list[PeerMessage] = []
+        may_wait = not has_ticked
+        for message in messages:
+            may_wait = may_wait and type(message) is Heartbeat and not message.read_round
+            if not self._delay(message):
+                others.append(message)
+        if may_wait:
             return []
-        others = [message for message in messages if not self._delay(message)]
         urgent = {message.target for message in others} if others else ()
         delayed = NO_FOLLOWERS if send_all else self._delayed_followers(raft)
         outgoing: list[PeerMessage] = []

@@ -10,6 +10,7 @@ region. The Raft actor and the simulator drive it in the same way on every turn:
 """
 
 from collections.abc import Callable, Iterable, Sequence
+from operator import attrgetter
 from typing import Any, NamedTuple
 
 from ..messages.client import RECEIVED, SENT, RaftViewRequest
@@ -40,6 +41,8 @@ ANNOUNCE_TICKS = 50
 
 ANNOUNCEMENT_TTL_TICKS = 4 * ANNOUNCE_TICKS
 """How long an address announced by another node stays valid. Expiry clears wrong addresses."""
+
+_RAFT = attrgetter("raft")
 
 
 class StoreTurn(NamedTuple):
@@ -115,7 +118,7 @@ class Store:
 
     def idle_ticks(self) -> int:
         """Return how many ticks the node can sleep through, provided that no message arrives."""
-        return min([idle_ticks(peer.raft) for peer in self.peers.values()])
+        return min(map(idle_ticks, map(_RAFT, self.peers.values())))
 
     def on_remote(self, messages: Sequence[PeerMessage]) -> None:
         """Handle messages from another node."""

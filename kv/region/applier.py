@@ -62,7 +62,7 @@ class Applier:
         self._machine = machine
         self._entries: deque[tuple[int, Entry]] = deque()
         self._slices: Sliced[list[Response]] | None = None  # of the first entry, once it has begun
-        self._stored_bytes_before = self._live_bytes_before = 0
+        self._sizes_before = (0, 0)  # `Keyspaces.sizes()` before that entry
         self._unreported_bytes: int | None = None  # None if Raft knows the applied index
 
     @property
@@ -107,8 +107,7 @@ class Applier:
             index, entry = self._entries[0]
             if self._slices is None:
                 self._slices = machine.apply_in_slices(index, entry)
-                self._stored_bytes_before = machine.keyspaces.stored_bytes
-                self._live_bytes_before = machine.keyspaces.live_bytes
+                self._sizes_before = machine.keyspaces.sizes()
             executed_before = machine.operations_executed
             try:
                 while self._steps_left > 0:
@@ -124,9 +123,9 @@ class Applier:
 
     def _history_growth(self, entry: Entry) -> int:
         """Estimate how many bytes of old key versions an applied entry added to the history."""
-        keyspaces = self._machine.keyspaces
-        written = max(len(entry.payload), keyspaces.stored_bytes - self._stored_bytes_before)
-        return max(0, written - max(0, keyspaces.live_bytes - self._live_bytes_before))
+        stored_before, live_before = self._sizes_before
+        stored, live = self._machine.keyspaces.sizes()
+        return max(0, max(len(entry.payload), stored - stored_before) - max(0, live - live_before))
 
 
 class LeaseGrace:

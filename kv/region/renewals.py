@@ -105,7 +105,8 @@ class Renewals:
             self._promised = {
                 lease: proposal for lease, proposal in self._promised.items() if proposal > applied
             }
-        self.send_responses(now_ms)
+        if self._responses:
+            self.send_responses(now_ms)
 
     def send_responses(self, now_ms: int) -> None:
         """Respond to the renewals that have been applied or have waited RESPONSE_DELAY_MS_MAX."""

@@ -157,6 +157,8 @@ class Admin:
             self._take_sample(now_ms)
         if self._system.machine.catalog.members != self._announced_members:
             self._announce_members()
+        if not (self._listings or self._raft_views):
+            return
         for _ in range(min(LISTINGS_PER_TURN, len(self._listings))):
             self._serve_listing(*self._listings.popleft(), now_ms)
         if not self._raft_views or self._raft_view_client:

@@ -22,12 +22,15 @@ from ...messages.client_codec import decode_request
 from ...messages.codec import CodecError
 from ...messages.errors import ErrorCode
 from ...messages.local import (
+    Committed,
     DiskSpace,
     FlushFailed,
     FromStateWriter,
     InstallState,
     LogStatus,
+    Proposed,
     ReadChunk,
+    ReadIndexResponse,
     StageChunk,
     StateFlushed,
     StateInstalled,
@@ -165,7 +168,9 @@ class Server:
 
     def on_raft(self, message: ToServer) -> None:
         """Handle a message from the Raft actor."""
-        if isinstance(message, (ReadChunk, StageChunk, InstallState, StateRequest)):
+        if isinstance(message, (Proposed, Committed, ReadIndexResponse)):
+            self.regions[message.region].on_raft(message)
+        elif isinstance(message, (ReadChunk, StageChunk, InstallState, StateRequest)):
             # Relaying these keeps them in order with the flushes that this actor starts.
             self._outbox.to_state_writer.append(message)
         elif isinstance(message, DiskSpace):

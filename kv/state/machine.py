@@ -546,21 +546,22 @@ class StateMachine:
     ) -> Sliced[None]:
         sessions, hashes, changes = self.sessions, self.hashes, 0
         keys_before, users_before, index_before = revisions_before
-        keyspaces = {
-            name: self.keyspaces[each.database] for name, each in self.catalog.spaces.items()
-        }
-        keyspaces[_INDEX_NAME] = self.keyspaces[INDEX_DATABASE]
-        before = {USERS: users_before, _INDEX_NAME: index_before}
-        for name, keyspace in keyspaces.items():
-            since = position_of(before.get(name, keys_before) + 1, 0)
+        for name, space in self.catalog.spaces.items():
+            keyspace = self.keyspaces[space.database]
+            since = position_of((users_before if name == USERS else keys_before) + 1, 0)
             if keyspace.last >= since:
                 changes += yield from hashes.add_changes(keyspace, since)
+        if self.index_revision > index_before:
+            since = position_of(index_before + 1, 0)
+            changes += yield from hashes.add_changes(self.keyspaces[INDEX_DATABASE], since)
         counters = (self.feature_level, self.revision, self.compacted, sessions.clock_ms, steps)
         hashes.add_counters(
             (*counters, len(self.catalog.alarms), len(sessions), sessions.result_bytes)
         )
         if hashes.is_scrub_due(sessions.clock_ms, elapsed_ms, changes):
-            yield from hashes.scrub(keyspaces)
+            spaces = self.catalog.spaces.items()
+            keyspaces = {name: self.keyspaces[space.database] for name, space in spaces}
+            yield from hashes.scrub(keyspaces | {_INDEX_NAME: self.keyspaces[INDEX_DATABASE]})
 
     def _read_users_space(self, key: bytes) -> bytes | None:
         space = self.catalog.spaces.get(USERS)

@@ -103,13 +103,8 @@ class Keyspaces(Protocol):
     def memtable_bytes(self) -> int:
         """The estimated memory use of the active memtables, in bytes."""
 
-    @property
-    def stored_bytes(self) -> int:
-        """The bytes of keys and values that the unflushed changes will add to the history."""
-
-    @property
-    def live_bytes(self) -> int:
-        """The total size of the current keys and values."""
+    def sizes(self) -> tuple[int, int]:
+        """Return the bytes of keys and values in unflushed changes, and in the current state."""
 
     def __getitem__(self, database: int, /) -> Keyspace: ...
 

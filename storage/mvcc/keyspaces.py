@@ -47,21 +47,13 @@ class Keyspaces:
             size += keyspace.memtable.memory_bytes
         return size
 
-    @property
-    def stored_bytes(self) -> int:
-        """The bytes of keys and values that the next flush will add to the on-disk history."""
-        size = 0
+    def sizes(self) -> tuple[int, int]:
+        """Return the bytes of keys and values in unflushed changes, and in the current state."""
+        unflushed = live = 0
         for keyspace in self._keyspaces.values():
-            size += keyspace.memtable.data_bytes
-        return size
-
-    @property
-    def live_bytes(self) -> int:
-        """The total size of the current keys and values in the keyspaces used so far."""
-        size = 0
-        for keyspace in self._keyspaces.values():
-            size += keyspace.live_bytes
-        return size
+            unflushed += keyspace.memtable.data_bytes
+            live += keyspace.live_bytes
+        return unflushed, live
 
     @property
     def unflushed_bytes(self) -> int:

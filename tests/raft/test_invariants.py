@@ -2,7 +2,7 @@
 
 import pytest
 
-from kvorum.messages.peer import Heartbeat, InstallSnapshot, Membership
+from kvorum.messages.peer import RequestVote
 from kvorum.raft import core
 from kvorum.raft.invariants import check
 from kvorum.raft.state.progress import Progress
@@ -112,32 +112,15 @@ def test_leader_must_name_itself_and_have_a_durable_vote(changes):
         check(raft)
 
 
-@pytest.mark.parametrize("event", sorted(set(core.__all__) - {"Action", "Change", "start"}))
-def test_every_event_ends_with_check(event):
+@pytest.mark.parametrize(
+    "call", [core.ready, lambda raft: core.step(raft, RequestVote(0, 3, 1, 4, 9, 3, True))]
+)
+def test_a_violation_stops_output_and_votes(call):
     raft = valid_follower()
-    core_function = getattr(core, event)
-    arguments = {
-        "applied": (0,),
-        "propose": ([b"x"],),
-        "propose_membership": ([],),
-        "read": (7,),
-        "set_log_trailing_bytes": (0,),
-        "snapshot_failed": (2,),
-        "snapshot_refused": (2, 9),
-        "snapshot_sent": (InstallSnapshot(0, 1, 2, 3, 9, 3, Membership(), 0, b"", done=True),),
-        "snapshot_staged": (2, 9, 0),
-        "state_saved": (0,),
-        "step": (Heartbeat(9, 2, 1, 3, 0, 0),),
-        "transfer_leader": (2,),
-        "unreachable": (2,),
-    }
-    if event == "persisted":
-        arguments[event] = (core.ready(raft).write,)
-
     raft.last_applied = 1
 
     with pytest.raises(AssertionError, match="compacted past the saved state"):
-        core_function(raft, *arguments.get(event, ()))
+        call(raft)
 
 
 def valid_follower() -> Raft:

@@ -64,7 +64,10 @@ LIMITS = Limits(
 class OneSpace(dict[int, Keyspace]):
     """The keyspaces of a node that never compacts its history."""
 
-    stored_bytes = live_bytes = memtable_bytes = memtable_keys = 0
+    memtable_bytes = memtable_keys = 0
+
+    def sizes(self) -> tuple[int, int]:
+        return 0, 0
 
 
 class RecordingKeyspace(Keyspace):
