@@ -19,7 +19,7 @@ TINY_LIMITS: dict[ModuleType, dict[str, int]] = {
     watch: {"PAGE_EVENTS": 1},
     machine: {"SESSION_STEPS_MAX": 3, "ENTRY_STEPS_MAX": 5},
     leases: {"UNSAVED_RENEWALS_MAX": 0},
-    proposals: {"HUGE_BYTES_MIN": 600, "COOLDOWN_MS_MAX": 20},
+    proposals: {"BULK_COST_MIN": 1_100, "COOLDOWN_MS_MAX": 20},
     replication: {"PROBE_BYTES_MAX": 100},
 }
 
