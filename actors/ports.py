@@ -1,4 +1,4 @@
-"""Opens the ports of a node, which has to respond even while it bootstraps or repairs its data."""
+"""Opens a node's peer port, and answers status requests while the node cannot serve clients yet."""
 
 import os
 import random

@@ -52,7 +52,7 @@ class ServerQueue:
         self._has_readers = False  # a read index has been passed on since the last tick
 
     def add(self, messages: list[ToServer]) -> None:
-        """Queue messages for the KVServer, and set `is_due` if any of them is urgent."""
+        """Queue messages, and mark the queue for sending if a client is waiting for one of them."""
         self.messages += messages
         for message in messages:
             if type(message) is Committed:

@@ -54,10 +54,10 @@ class AsyncLeaseHolder:
 
     @property
     def fence(self) -> Compare:
-        """A transaction condition that is true only while this client holds the lock or job.
+        """A transaction condition that holds only while this client owns the lock or queue item.
 
         Add it to the `when` list of a transaction. The writes in `then` are then skipped if this
-        client has lost the lock or job, for example during a long pause.
+        client has lost its ownership, for example during a long pause.
         """
         lease_id = self.lease.id
         return op.lease(self._key) == lease_id

@@ -87,6 +87,7 @@ def _check_hard_state(loaded: LoadedLog, region: int) -> None:
     if hard_state.commit_index > last_index or hard_state.current_term < last_term:
         raise Damaged(
             LOG,
-            f"region {region} ends at index {last_index} in term {last_term}, which contradicts its"
-            " hard state",
+            f"the log of region {region} ends at index {last_index} in term {last_term}, but its"
+            f" saved commit index is {hard_state.commit_index} and its saved term is"
+            f" {hard_state.current_term}",
         )

@@ -184,7 +184,10 @@ def sync_directory(path: Path) -> None:
 
 
 def open_log(path: Path, identity: Identity, *, must_exist: bool = False) -> lmdb.Environment:
-    """Open the Raft log's LMDB environment, and redo appends that a power failure rolled back.
+    """Open the Raft log's LMDB environment, and recover its latest appends after a power failure.
+
+    LMDB may roll back the last commits, whose meta page was not synced. They are redone from their
+    synced copies (see tail.py), so no acknowledged entry is lost.
 
     The arguments and errors are those of `open_environment`.
     """

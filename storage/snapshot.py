@@ -120,8 +120,9 @@ class SnapshotReader:
         """Return the chunk that starts at byte `offset` of the stream, and whether it is the last.
 
         Raises:
-            UnknownOffset: No known chunk starts there.
-            CorruptRecord: The state is damaged. The last chunk of such a state is never returned.
+            UnknownOffset: `offset` is not the start of a chunk.
+            CorruptRecord: The state is damaged. This is raised at the last chunk at the latest,
+                so a follower never installs a damaged state.
         """
         boundary = self._boundaries.get(offset) or self._forward_to(offset)
         block, next_boundary = self._block(boundary)

@@ -88,7 +88,7 @@ class Inbox:
     """The receiving side of a node's client port.
 
     Attributes:
-        expelled: The number of connections that were cut off.
+        expelled: The number of clients that this node disconnected for flooding it.
         multipart_messages: The number of messages that were discarded for having several frames.
     """
 

@@ -369,7 +369,7 @@ class ChangesPage(NamedTuple, Generic[V]):
     Attributes:
         revision: All changes through this revision are in this page or in earlier pages.
         events: The changes to the watched keys, oldest first.
-        offset: Where to continue in the next revision, or 0 if the page ends between revisions.
+        offset: How many changes of `revision + 1` the pages so far also cover; usually 0.
     """
 
     revision: int
@@ -571,8 +571,8 @@ def changes(  # noqa: PLR0913
 def changes_page(request: Request[WatchResponse[V]], offset: int = 0) -> Request[ChangesPage[V]]:
     """Limit a `changes` request to one page of events, which may end partway through a revision.
 
-    To get the next page, repeat the request with this page's `revision` as `after`, and pass this
-    page's `offset`.
+    A page's `revision` is the last revision that it covers completely, and its `offset` counts the
+    changes of `revision + 1` that it also covers. Pass them as `after` and `offset` to continue.
     """
     command = request.command
     assert isinstance(command, Changes)

@@ -176,10 +176,10 @@ class Observer:
     """Receives events that are worth logging. This base class ignores them."""
 
     def on_retry(self, endpoint: str, cause: str) -> None:
-        """Called when requests sent to `endpoint` will be sent again."""
+        """Log that the requests sent to `endpoint` are being retried, and why."""
 
     def on_server_change(self, old: str, new: str) -> None:
-        """Called when results start to come from a different server, usually a new leader."""
+        """Log that results now come from a different server, usually a new leader."""
 
 
 class SharedState(NamedTuple):

@@ -34,15 +34,17 @@ SORT_BITS = sum(SORT_OPTIONS.values())
 
 
 class Scan(NamedTuple):
-    """Return one page of `[start, end)` as (revision, next key, rows, offset).
+    """Read one page of the keys in `[start, end)`.
 
-    The next key is where the following page starts; it is empty after the last page. That page must
-    be read at the returned revision and offset. Inside a transaction, the offset is the number of
-    its own writes that the scan saw. The revision filters are inclusive, and 0 disables them.
+    The `min_` and `max_` fields are inclusive filters on each key's revisions; 0 disables one.
 
-    With a sort option, the page has the first `limit` rows of the whole range in that order. If
-    those are too large, the server returns no rows but a next key, and the client sorts the range
-    itself.
+    The result is (revision, next key, rows, offset). To continue, scan from the next key, which is
+    empty after the last page, at the same revision and offset. The offset is 0, except inside a
+    transaction, where it counts the transaction's earlier writes so that later pages see them too.
+
+    With a sort option, the result has the first `limit` rows of the whole range in that order. If
+    they exceed SORTED_KEYS_MAX or SORTED_BYTES_MAX, it has no rows and a non-empty next key, which
+    tells the client to read the range and sort it itself.
     """
 
     start: Bound

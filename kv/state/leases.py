@@ -5,7 +5,8 @@ clock jump or a lost quorum therefore never expires a lease early, and every rep
 the same log index.
 
 Each lease is a row in the index database (index.py), and this table holds a copy in memory. Writing
-the row on every renewal would be slow, so recent renewals are saved with the metadata instead.
+the row on every renewal would be slow, so each flush saves the recent renewals in one record
+instead. Renewals since the last flush are replayed from the log after a crash.
 """
 
 from collections import Counter

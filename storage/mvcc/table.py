@@ -75,7 +75,7 @@ def seal(key: bytes, body: bytes) -> bytes:
 def unseal(key: bytes, value: bytes) -> bytes:
     """Return the body of a stored value, or raise CorruptRecord if its checksum is wrong."""
     if crc32(value, crc32(key)) != _CRC_RESIDUE:
-        raise CorruptRecord(f"the row {key[:80]!r} does not match its checksum")
+        raise CorruptRecord(f"the LMDB record {key[:80]!r} does not match its checksum")
     return value[: -_CRC.size]
 
 
@@ -124,7 +124,7 @@ class Table:
         try:
             return _unseal_all(keys, list(map(values.__getitem__, keys)))
         except KeyError as error:
-            raise CorruptRecord(f"the row {error.args[0][:80]!r} is missing") from None
+            raise CorruptRecord(f"the LMDB record {error.args[0][:80]!r} is missing") from None
 
     def read(
         self, start: bytes, end: bytes, *, reverse: bool = False
@@ -139,7 +139,7 @@ class Table:
         low, high = self._bounds(start, end)
         segment = next(self._segments(high if reverse else low + b"\0"))
         if segment.start >= high if reverse else segment.start > low:
-            raise CorruptRecord(f"no checksum covers the rows after {low[:80]!r}")
+            raise CorruptRecord(_summary_missing(low))
         low, high = max(low, segment.start), min(high, segment.end)
         keys, bodies = self._cached_rows(segment)
         first = bisect_left(keys, low[1:])
@@ -183,7 +183,10 @@ class Table:
         keys, values = self._load(segment)
         _check_all(keys, values)
         if list(map(self._database.get, keys)) != values:  # `get_many` may skip branch pages
-            raise CorruptRecord(f"the rows at {segment.start[:80]!r} cannot be found by key")
+            raise CorruptRecord(
+                f"the LMDB records from {segment.start[:80]!r} on can be scanned, but a lookup by"
+                " key misses some of them"
+            )
         if len(self._verified) >= VERIFIED_SEGMENTS_MAX:
             self._verified.clear()
         self._verified.add(segment.end)
@@ -205,13 +208,13 @@ class Table:
         start, end, totals = segment
         keys, values = self._database.first_rows(start, end, totals.rows + 1)
         if Totals.of(values) != totals or not all(map(lt, keys, keys[1:])):
-            raise CorruptRecord(f"the rows at {start[:80]!r} have a wrong count or checksum")
+            raise CorruptRecord(_summary_mismatch(start))
         return keys, values
 
     def _segment_of(self, key: bytes) -> Segment:
         segment = next(self._segments(key + b"\0"))
         if segment.start > key:
-            raise CorruptRecord(f"no checksum covers the rows at {key[:80]!r}")
+            raise CorruptRecord(_summary_missing(key))
         return segment
 
     def _segments(self, end: bytes) -> Iterator[Segment]:
@@ -222,13 +225,13 @@ class Table:
             body = unseal(key, value)
             segment = Segment(body[_TOTALS.size :], key[1:], Totals(*_TOTALS.unpack_from(body)))
             if segment.end < end or last_end not in (b"", segment.start):
-                raise CorruptRecord(f"range checksums are out of order at {segment.start[:80]!r}")
+                raise CorruptRecord(_summary_missing(last_end or end))
             yield segment
             last_end = segment.end
         if last_end == self._end:
             return
         if not self._database.is_empty():  # otherwise `create` has not been called yet
-            raise CorruptRecord(f"no checksum covers the last rows of table {self._prefix!r}")
+            raise CorruptRecord(_summary_missing(last_end or self._prefix))
         yield Segment(self._prefix, self._end, Totals())
 
     def _bounds(self, start: bytes, end: bytes) -> KeyRange:
@@ -278,7 +281,7 @@ class Table:
         values = _seal_all(keys, bodies)
         start, end, totals = self._segment_of(keys[0])
         if end != self._end:
-            raise CorruptRecord(f"cannot append {keys[0][:80]!r}: the table has later rows")
+            raise CorruptRecord(f"the new LMDB record {keys[0][:80]!r} sorts before stored records")
         self._database.put_many(keys, values)
         if self._fits(extended := totals.plus(Totals.of(values))):
             self._store_all([Segment(start, end, extended)])
@@ -307,9 +310,7 @@ class Table:
         keys, values = [], []
         for segment in segments:
             if min(segment.totals) < 0:
-                raise CorruptRecord(
-                    f"the rows at {segment.start[:80]!r} have a wrong count or checksum"
-                )
+                raise CorruptRecord(_summary_mismatch(segment.start))
             for start, end, totals in self._split(segment):
                 keys.append(SUMMARY + end)
                 values.append(seal(keys[-1], _TOTALS.pack(*totals) + start))
@@ -352,6 +353,14 @@ class Table:
         following = self._segment_of(end)
         self._database.delete_many([SUMMARY + end])
         return Segment(start, following.end, totals.plus(following.totals))
+
+
+def _summary_missing(key: bytes) -> str:
+    return f"the stored count and checksum of the LMDB records from {key[:80]!r} on are missing"
+
+
+def _summary_mismatch(key: bytes) -> str:
+    return f"the LMDB records from {key[:80]!r} on do not match their stored count or checksum"
 
 
 def _shortest_boundary(below: bytes, key: bytes) -> bytes:

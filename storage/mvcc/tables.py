@@ -61,7 +61,7 @@ class Layout(NamedTuple):
 
 
 class Status(NamedTuple):
-    """A keyspace's metadata as of the last flush: its latest change, compaction point and size."""
+    """A keyspace's size on disk, and the positions up to which it is flushed and compacted."""
 
     last: Position = b""  # of the latest version
     compacted: Position = b""  # the garbage left by versions before this one has been deleted
@@ -80,8 +80,8 @@ class Tables:
 
     Args:
         database: The transaction.
-        layout: The size limits for groups of rows, inline values and batches.
-        verified: The groups of rows that were already checked for damage, by their end keys.
+        layout: The storage engine's size limits.
+        verified: The end keys of the segments that were already checked for damage.
     """
 
     def __init__(
@@ -98,7 +98,9 @@ class Tables:
         value = database.get(_STATUS_KEY)
         self._is_new = value is None
         if self._is_new and not self._database.is_empty():
-            raise CorruptRecord("the status row of a database is missing")
+            raise CorruptRecord(
+                "a keyspace has data, but the record of its size and revision is missing"
+            )
         self.status = Status(*msgpack.unpackb(unseal(_STATUS_KEY, value))) if value else Status()
 
     # Reads
@@ -115,7 +117,9 @@ class Tables:
         """Return the version written at `position`. Raise CorruptRecord if it is missing."""
         body = self._versions.get(position, verify_absence=False)
         if body is None:
-            raise CorruptRecord(f"no version at (revision, index) {split_position(position)}")
+            raise CorruptRecord(
+                f"a value written at revision {split_position(position)[0]} is missing"
+            )
         version: Version = msgpack.unpackb(body, use_list=False)
         return version
 
