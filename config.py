@@ -151,6 +151,15 @@ class StorageSettings(Struct, frozen=True):
     verify_interval_ms: Annotated[int, Meta(ge=100, le=10**12)] = 3_600_000
 
 
+class RegionSettings(Struct, frozen=True):
+    """How the regions of sharded spaces are split, repaired and balanced."""
+
+    region_bytes_max: Window = 256 * MIB
+    region_load_max: EntryCount = 5_000
+    store_timeout_ms: Annotated[int, Meta(ge=100, le=10**12)] = 600_000
+    balance: bool = True
+
+
 class QuotaSettings(Struct, frozen=True):
     """Optional limits for each space and each user. 0 disables a quota."""
 
@@ -218,6 +227,7 @@ class Config(Struct, frozen=True):
     replication: ReplicationSettings = ReplicationSettings()
     limits: LimitSettings = LimitSettings()
     storage: StorageSettings = StorageSettings()
+    regions: RegionSettings = RegionSettings()
     quotas: QuotaSettings = QuotaSettings()
     security: SecuritySettings = SecuritySettings()
     web: WebSettings = WebSettings()

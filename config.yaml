@@ -53,6 +53,12 @@ storage:  # durability comes from the log; flushing only limits memory use and r
   quota_bytes: 0                # raise a NOSPACE alarm when the data exceeds this size; 0: no quota
   verify_interval_ms: 3600000   # check all stored data for damage at startup, and then this often
 
+regions:  # only for sharded spaces; see docs/scaling.md
+  region_bytes_max: 268435456  # split a region whose current keys and values exceed this size
+  region_load_max: 5000        # ... or that serves more operations per second for 10 s; 0: never
+  store_timeout_ms: 600000     # replace the peers of a node that has been down for this long
+  balance: true                # move peers and leaders to even out the nodes
+
 quotas:  # 0: no quota; exceeding one fails with QuotaExceeded; see docs/security.md
   bytes_per_space: 0    # total size of a space's current keys and values
   leases_per_user: 0    # leases that one user owns

@@ -1,6 +1,7 @@
 """The KVServer actor: connects the `Server` core to clients, Raft and the StateWriter."""
 
 import time
+from typing import Any
 
 import zmq
 
@@ -205,9 +206,13 @@ class KVServerActor(Actor):
             self._server.on_state_writer(message)
 
     def _log_role(self, message: RoleChanged) -> None:
-        _, role, leader_id, term, reason = message
-        leader = node_of(leader_id) or None
-        self._log.event("became", role=role, leader=leader, term=term, because=reason or None)
+        region, role, leader_id, term, reason = message
+        fields: dict[str, Any] = {"role": role, "leader": node_of(leader_id) or None, "term": term}
+        if region:  # a store has many regions, and their leaders change whenever they are balanced
+            level = "info" if role == "leader" else "debug"
+            self._log.event("peer_became", level, region=region, **fields, because=reason or None)
+        else:
+            self._log.event("became", **fields, because=reason or None)
 
 
 class LargeResponses:

@@ -9,7 +9,11 @@ from functools import partial
 from pathlib import Path
 from threading import Event
 
+from msgspec.structs import astuple
+
 from ..config import OLDER, Config, ConfigError, raft_config
+from ..kv.placement.replicas import StoreSetup
+from ..kv.placement.settings import PlacementSettings
 from ..kv.region.host import Limits
 from ..kv.region.region import RegionSetup
 from ..kv.server.admin import NodeInfo
@@ -31,9 +35,10 @@ from ..storage.damage import crash_reports
 from ..storage.directory import NodeDirectory, lock_node, open_environments, set_aside
 from ..storage.errors import STATE, Damaged, OutOfSpace, StorageUnusable
 from ..storage.identity import Identity, MemberFile
-from ..storage.lmdb_env import RESERVE
-from ..storage.log import LogStore
+from ..storage.lmdb_env import RESERVE, free_bytes
+from ..storage.log import EMPTY_LOG, LogStore
 from ..storage.log_writer import LogWriter
+from ..storage.peers import PeerDirectory
 from ..storage.reserve import Reserve
 from ..storage.snapshot import SnapshotReader, SnapshotWriter
 from ..storage.state import StateStore
@@ -140,14 +145,24 @@ class Node:
         self._directory = directory
         self._state = StateStore(directory.state, config.storage.disk_reserve_bytes // 2)
         self._log_store = LogStore(directory.log, config.storage.disk_reserve_bytes)
-        self._saved = PersistentState(*load_region(self._log_store, self._state, SYSTEM_REGION))
+        logs = self._log_store.load_all()
+        system_log = logs.get(SYSTEM_REGION, EMPTY_LOG)
+        self._saved = PersistentState(
+            *load_region(self._log_store, self._state, SYSTEM_REGION, system_log)
+        )
+        self._peer_states = states = PeerDirectory(
+            directory.path, directory.member.identity, config.storage.disk_reserve_bytes // 2
+        )
+        self._peers = states.load(self._log_store, logs, self._log.event)
+        loaded = {region: states.get(peer) for region, peer, saved in self._peers if saved}
         self._writer = StateWriter(
-            {SYSTEM_REGION: self._state},
+            {SYSTEM_REGION: self._state, **loaded},
             SnapshotReader,
             SnapshotWriter,
             time.monotonic,
             self._log.event,
             config.storage.verify_interval_ms / 1000,
+            states,
         )
 
     def run(self) -> int:
@@ -157,7 +172,7 @@ class Node:
         errors are those of `NodeProcess.run_actors`.
         """
         self._log_start()
-        with closing(self._state):
+        with closing(self._state), closing(self._peer_states):
             if self._directory.member.state.stage is MemberStage.WAITING:
                 plan: Plan = ("bootstrap", self._bootstrap_actor, BOOTSTRAP_TICK_S)
                 if (code := self._process.run_actors([plan])) != FINISHED:
@@ -242,16 +257,19 @@ class Node:
 
     def _raft(self) -> RaftActor:
         config = self._config
-        raft = start(
-            SYSTEM_REGION, self._server, raft_config(config), random.SystemRandom(), self._saved
-        )
+        peers = [(SYSTEM_REGION, self._server, self._saved), *self._peers]
+        rafts = [
+            start(region, peer, raft_config(config), random.SystemRandom(), PersistentState(*saved))
+            for region, peer, saved in peers
+            if saved
+        ]
         bootstrap = new_bootstrap(self._process, self._directory.member.state)
-        peers = open_peer_port(self._process, self._member_keys, bootstrap)
+        transport = open_peer_port(self._process, self._member_keys, bootstrap)
         search = MemberSearch(self._context, config, self._key)
         return RaftActor(
             self._context,
-            Store([raft], config.raft.tick_ms, time.monotonic_ns),
-            peers,
+            Store(rafts, config.raft.tick_ms, time.monotonic_ns),
+            transport,
             search,
             config.raft.tick_ms,
             self._log,
@@ -263,6 +281,9 @@ class Node:
             *self._writer.verification.counters(),
             ("repairs", self._process.repairs),
         )
+
+    def _free_bytes(self, data: Path) -> int:
+        return max(0, free_bytes(data) - self._config.storage.disk_reserve_bytes)
 
     def _kvserver(self) -> KVServerActor:
         config, address = self._config, self._address
@@ -294,13 +315,27 @@ class Node:
         system = RegionSetup(
             SYSTEM_REGION, self._server, self._state, saved.base, saved.hard_state.commit_index
         )
+        states = self._peer_states
+        regions = [
+            RegionSetup(region, peer, states.get(peer), its.base, its.hard_state.commit_index)
+            for region, peer, its in self._peers
+            if its
+        ]
+        store = StoreSetup(
+            states.get,
+            partial(self._free_bytes, data),
+            self._log.event,
+            PlacementSettings(*astuple(config.regions)),
+            {peer: region for region, peer, its in self._peers if not its},
+            (*CORRUPTION_ERRORS, Damaged),
+        )
         probe = HostProbe(partial(self._counters, int(time.time())), partial(sizes, data))
         flush_at = FlushLimits(
             config.storage.flush_bytes, config.storage.flush_keys, config.storage.flush_ms / 1000
         )
         return KVServerActor(
             self._context,
-            Server(info, limits, flush_at, [system], time.monotonic(), probe),
+            Server(info, limits, flush_at, [system, *regions], time.monotonic(), probe, store),
             (address.host, address.client_port),
             port_keys(config, address, self._key),
             config.raft.transfer_timeout_ms / 1000,

@@ -176,7 +176,7 @@ class RaftActor(Actor):
             self._store.on_join_request(joining)
 
     def _send_to_peers(self, messages: list[PeerMessage]) -> None:
-        for server in self._transport.send(messages):
+        for server in self._transport.send(messages, self._store.servers):
             self._store.on_unreachable(server)
         unreachable = self._transport.unreachable
         if unreachable != self._logged_unreachable:

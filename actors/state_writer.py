@@ -40,18 +40,22 @@ class StateWriterActor(Actor):
         self._has_ticked = True
 
     def flush(self) -> None:
-        """Check more of the stored data for corruption. A busy node does so only once per tick."""
+        """Copy more keys for a split, or else check more of the stored data for corruption."""
         verification, now = self._writer.verification, time.monotonic()
-        if self._has_ticked:
+        if self._writer.has_copies:
+            self._respond(self._writer.copy_step())
+        elif self._has_ticked:
             self._has_ticked = False
             self._measure_load(now)
             while verification.has_work and time.monotonic() < now + BUSY_VERIFY_S:
-                verification.step()
+                self._respond(self._writer.verify_step())
         elif not self._is_busy:
-            verification.step()
+            self._respond(self._writer.verify_step())
 
     def wait_ms(self, until_tick_ms: int) -> int:
-        """Return how long to wait for a request, or 0 if an idle node has state to verify."""
+        """Return how long to wait for a request, or 0 if there are keys to copy or to verify."""
+        if self._writer.has_copies:
+            return 0
         return until_tick_ms if self._is_busy or not self._writer.verification.has_work else 0
 
     def close(self) -> None:

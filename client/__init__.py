@@ -51,6 +51,7 @@ from .errors import (
     ClerkClosed,
     Compacted,
     Conflict,
+    CrossShard,
     DecodeError,
     DiskFull,
     ErrorCode,
@@ -65,6 +66,7 @@ from .errors import (
     Overloaded,
     PermissionDenied,
     QuotaExceeded,
+    RegionBusy,
     TooLarge,
     TransactionClosed,
     Unavailable,
@@ -72,6 +74,7 @@ from .errors import (
     WrongVersion,
 )
 from .lease import AsyncLease, Lease
+from .regions import PeerInfo, RegionInfo
 from .status import NodeReport, StatusPoller, leadership, poll_once
 from .target import load_target, operator_target, resolve_target
 from .txn import Transaction
@@ -112,6 +115,7 @@ __all__ = [
     "Conflict",
     "Consistency",
     "Credentials",
+    "CrossShard",
     "DecodeError",
     "DiskFull",
     "Encryption",
@@ -133,12 +137,15 @@ __all__ = [
     "OutcomeUnknown",
     "Overloaded",
     "Page",
+    "PeerInfo",
     "PendingCall",
     "Permission",
     "PermissionDenied",
     "Pipeline",
     "QuotaExceeded",
     "RaftView",
+    "RegionBusy",
+    "RegionInfo",
     "Request",
     "SortOrder",
     "SpaceInfo",

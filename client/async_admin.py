@@ -1,5 +1,7 @@
 """Cluster administration: node status, membership, maintenance, users and roles."""
 
+import asyncio
+import time
 from collections.abc import Awaitable, Callable, Iterable
 from contextlib import suppress
 from functools import partial
@@ -9,7 +11,8 @@ from ..actors.clerk.aio import AsyncTransport
 from ..actors.clerk.connections import Target
 from ..kv.client import op
 from ..kv.client.admin import NodeRequest
-from ..kv.client.op import Request, Text
+from ..kv.client.op import Consistency, Request, Text
+from ..kv.commands.regions import MovePeer, RecoverRegion, SetRegionLeader, SplitRegion
 from ..messages.access import (
     AUTH_ENABLED,
     ROLE_PREFIX,
@@ -35,6 +38,8 @@ from ..messages.client import (
     Login,
     MemberList,
     MembersRequest,
+    PeerList,
+    PeersRequest,
     RaftView,
     RaftViewRequest,
     Samples,
@@ -44,13 +49,19 @@ from ..messages.client import (
     TraceRow,
 )
 from ..messages.meta import Alarm
+from ..messages.peer import SYSTEM_REGION
+from ..messages.regions import REPORT_NUMBERS, PeerReport, RegionRecord, ShardedSpace
 from .auth import Access, UserInfo, fingerprint_of, make_permission, new_salt, new_secret
-from .errors import ClerkClosed, NoSuchSpace, NotApplied
+from .errors import ClerkClosed, NoSuchSpace, NotApplied, OutcomeUnknown, RegionBusy
+from .regions import RegionInfo, describe_region
 from .status import leadership
 
 T = TypeVar("T")
 
 STATUS_TIMEOUT_S = 1.0
+
+POLL_S, REGION_TIMEOUT_S = 0.05, 600.0
+"""How often a change to a region is checked for completion, and for how long by default."""
 
 Node = str | int
 """A node's client address as host:port, its name, or its ID."""
@@ -137,7 +148,13 @@ class AsyncAdmin:
         return dict(response.counters)
 
     async def raft_view(
-        self, node: Node, *, after: int = 0, every: int = 1, timeout: float = STATUS_TIMEOUT_S
+        self,
+        node: Node,
+        *,
+        after: int = 0,
+        every: int = 1,
+        region: int = SYSTEM_REGION,
+        timeout: float = STATUS_TIMEOUT_S,
     ) -> RaftView:
         """Return a node's Raft state and the Raft messages that it has recently recorded.
 
@@ -147,12 +164,13 @@ class AsyncAdmin:
             node: The node's client address, name or ID.
             after: Return only messages recorded after this timestamp.
             every: Record only one message per this many log entries or ReadIndex rounds.
+            region: The region whose Raft group to show.
             timeout: How long to wait, in seconds.
 
         Raises:
             LookupError: No node with this name or ID responded.
         """
-        build = partial(RaftViewRequest, after=after, every=every)
+        build = partial(RaftViewRequest, after=after, every=every, region=region)
         view: RaftView = await self._request(node, build, timeout)
         return view
 
@@ -257,6 +275,197 @@ class AsyncAdmin:
         request is committed, before the transfer completes.
         """
         await self._call(op.transfer_leadership(node, timeout=timeout))
+
+    # Regions of sharded spaces
+
+    async def regions(
+        self,
+        space: Text = b"",
+        *,
+        include_sealed: bool = False,
+        consistency: Consistency = "linearizable",
+        timeout: float | None = None,
+    ) -> list[RegionInfo]:
+        """List the regions of one sharded space or of all, ordered by space and key.
+
+        Args:
+            space: The name of the space. By default, all spaces that the user may access.
+            include_sealed: Also list the regions that have been split but keep their history, and
+                the children of a split in progress.
+            consistency: With "stale", any node can list the regions, even without a quorum.
+            timeout: How long to wait for the catalog, in seconds.
+        """
+        spaces: dict[bytes, ShardedSpace] = {}
+        records: list[RegionRecord] = []
+        has_more = True
+        while has_more:
+            after = records[-1].id if records else 0
+            page = await self._call(
+                op.regions(space, after, consistency=consistency, timeout=timeout)
+            )
+            spaces |= {each.name: each for each in page.spaces}
+            records += page.regions
+            has_more = page.has_more
+        reports = await self._peer_reports({peer.node for each in records for peer in each.peers})
+        regions = [describe_region(record, spaces[record.space], reports) for record in records]
+        listed = [
+            each
+            for each in regions
+            if include_sealed or each.is_serving or not (each.parent or each.children)
+        ]
+        return sorted(listed, key=lambda region: (region.space, region.start, region.id))
+
+    async def peers(self, node: Node, *, timeout: float = STATUS_TIMEOUT_S) -> list[PeerReport]:
+        """Return the condition of the region replicas on one node, as of at most a second ago."""
+        response: PeerList = await self._request(node, PeersRequest, timeout)
+        return _peer_reports(response)
+
+    async def split_region(
+        self, space: Text, key: Text, *, timeout: float = REGION_TIMEOUT_S
+    ) -> bool:
+        """Split a sharded space so that a region starts at the shard key of `key`, and wait.
+
+        Returns:
+            False if a region already started there.
+
+        Raises:
+            NotApplied: The space is not sharded, or was created with `splittable=False`.
+            OutcomeUnknown: The split has not finished after `timeout` seconds. It continues.
+        """
+        deadline, name = time.monotonic() + timeout, op.space_name(space)
+        command = SplitRegion(name, op.encode_key(key))
+        is_new = False
+        while True:  # a split is abandoned if a peer fails before the region is sealed
+            is_new |= await self._change_region(Request(command), deadline)
+            (sharded,) = (await self._call(op.regions(name))).spaces
+            start = sharded.sharding.shard_key(command.key)
+            regions = await self.regions(name)
+            if any(each.start == start and each.is_serving and each.leader for each in regions):
+                return is_new
+            await self._pause(deadline, "the split")
+
+    async def move_region(
+        self, region: int, source: Node, target: Node, *, timeout: float = REGION_TIMEOUT_S
+    ) -> bool:
+        """Move a region's peer from one node to another, and wait until it has moved.
+
+        Automatic balancing then leaves the region alone for ten minutes.
+
+        Returns:
+            False if the peer had already been moved.
+
+        Raises:
+            NotApplied: The region does not exist, `source` has no peer, or `target` has one.
+            OutcomeUnknown: The move has not finished after `timeout` seconds. It continues.
+        """
+        deadline = time.monotonic() + timeout
+        command = MovePeer(region, 0, await self._node_id(source), await self._node_id(target))
+        is_new: bool = await self._change_region(Request(command), deadline)
+        while (info := await self._region(region)) and any(
+            peer.node == command.source for peer in info.peers
+        ):
+            await self._pause(deadline, "the move")
+        return is_new
+
+    async def transfer_region(
+        self, region: int, node: Node, *, timeout: float = REGION_TIMEOUT_S
+    ) -> None:
+        """Make a node the leader of a region, and wait until it is.
+
+        Automatic balancing then leaves the region alone for ten minutes.
+
+        Raises:
+            NotApplied: The region does not exist, or has no peer on the node.
+            OutcomeUnknown: The node is not the leader after `timeout` seconds, or is down.
+        """
+        deadline = time.monotonic() + timeout
+        command = SetRegionLeader(region, 0, await self._node_id(node))
+        await self._change_region(Request(command), deadline)
+        while (info := await self._region(region)) and info.leader != command.node:
+            if info.preferred_leader != command.node:
+                raise OutcomeUnknown(f"node {node} cannot lead region {region}; it may be down")
+            await self._pause(deadline, "the transfer")
+
+    async def recover_region(
+        self, region: int, node: Node, *, empty: bool = False, timeout: float = REGION_TIMEOUT_S
+    ) -> int:
+        """Replace a region that has lost its quorum for good, and return the new region's ID.
+
+        Writes that the node's peer has not received are lost, even if they were acknowledged. Make
+        sure first that the other peers can never return, by removing or wiping their nodes.
+
+        Args:
+            region: The ID of the region.
+            node: The node whose peer provides the keys.
+            empty: Give up the region's keys, because no peer is left. `node` hosts the new region.
+            timeout: How long to wait until the new region serves requests, in seconds.
+        """
+        deadline = time.monotonic() + timeout
+        command = RecoverRegion(region, await self._node_id(node), int(empty))
+        successor: int = await self._change_region(Request(command), deadline)
+        while (info := await self._region(successor)) and not (info.is_serving and info.leader):
+            await self._pause(deadline, "the recovery")
+        return successor
+
+    async def _change_region(self, request: Request[T], deadline: float) -> T:
+        while True:
+            try:
+                return await self._call(request)
+            except RegionBusy:
+                if time.monotonic() >= deadline:
+                    raise
+            await asyncio.sleep(POLL_S)
+
+    async def _pause(self, deadline: float, change: str) -> None:
+        if time.monotonic() >= deadline:
+            raise OutcomeUnknown(f"{change} is still in progress; see `kvorum region list --all`")
+        await asyncio.sleep(POLL_S)
+
+    async def _region(self, region: int) -> RegionInfo | None:
+        """Describe a region, or return None if it has been sealed or dropped."""
+        page = await self._call(op.regions(after=region - 1))
+        record = page.regions[0] if page.regions else None
+        if record is None or record.id != region:
+            return None
+        (space,) = (each for each in page.spaces if each.name == record.space)
+        reports = await self._peer_reports({peer.node for peer in record.peers})
+        info = describe_region(record, space, reports)
+        return None if info.state == "sealed" else info
+
+    async def _peer_reports(self, nodes: set[int]) -> dict[int, PeerReport]:
+        """Ask these nodes about their peers, and return the reports by peer ID."""
+        members = await self._known_members() if nodes else []
+        calls = [
+            self._transport.start(
+                NodeRequest[PeerList](each.client, PeersRequest, STATUS_TIMEOUT_S)
+            )
+            for each in members
+            if each.node in nodes and each.client
+        ]
+        reports: dict[int, PeerReport] = {}
+        for call in calls:
+            with suppress(NotApplied):
+                reports |= {
+                    each.peer: each for each in _peer_reports(await self._transport.wait(call))
+                }
+        return reports
+
+    async def _known_members(self) -> list[ListedMember]:
+        """List the members as the node that served the last request knows them."""
+        while True:
+            assert self._transport.router is not None
+            try:
+                return await self.members(
+                    self._transport.router.session().endpoint, timeout=STATUS_TIMEOUT_S
+                )
+            except NotApplied:
+                await self._call(op.spaces(consistency="stale"))  # finds a node that is up
+
+    async def _node_id(self, node: Node) -> int:
+        for member in await self.members():
+            if node in (member.node, member.name, member.client):
+                return member.node
+        raise LookupError(f"the cluster has no node {node!r}; see `kvorum member list`")
 
     # Maintenance
 
@@ -589,6 +798,11 @@ class AsyncAdmin:
             result = await self._call_users(op.txn([unchanged], [write]))
             if result.succeeded:
                 return
+
+
+def _peer_reports(response: PeerList) -> list[PeerReport]:
+    rows: Any = response.rows
+    return [PeerReport(*row[:REPORT_NUMBERS]) for row in rows]
 
 
 def _key(prefix: bytes, name: str) -> bytes:

@@ -3,6 +3,7 @@
 import asyncio
 import math
 import random
+import time
 from asyncio import Future
 from collections import deque
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping
@@ -26,10 +27,19 @@ from ..kv.commands.transaction import Compare
 from ..messages.client import VALUE_BYTES_LIMIT
 from ..messages.codec import INTEGER_MAX
 from . import hints
-from .async_admin import AsyncAdmin
+from .async_admin import POLL_S, AsyncAdmin
 from .async_txn import AsyncTransaction
 from .codecs import resolve_codec
-from .errors import BatchFailed, Compacted, Conflict, DecodeError, KvorumError, make_error
+from .errors import (
+    BatchFailed,
+    Compacted,
+    Conflict,
+    DecodeError,
+    KvorumError,
+    OutcomeUnknown,
+    check_one_shard,
+    make_error,
+)
 from .lease import AsyncLeaseGrant, AsyncLeaseKeeper
 from .target import TIMEOUT_S, Endpoints, LoginArgument, resolve_target
 from .watch import AsyncWatch
@@ -545,6 +555,10 @@ class AsyncClerk(hints.ClerkHints, Generic[V]):
                 )
             except BatchFailed as failure:
                 raise next(one for one in failure.results if isinstance(one, Exception)) from None
+            finally:
+                encoded = map(op.encode_key, wanted if self._space else ())
+                ranges = ((self._space, (key, key + b"\0")) for key in encoded)
+                check_one_shard(self._transport.router, ranges)
 
         # The reads usually share a request. If a write came between them, repeat the older ones.
         results = await read(keys, revision)
@@ -800,6 +814,7 @@ class AsyncClerk(hints.ClerkHints, Generic[V]):
         start: Text = b"",
         end: Text = b"",
         after: int | None = None,
+        cursor: str | None = None,
         previous: bool = False,
         puts: bool = True,
         deletes: bool = True,
@@ -823,6 +838,8 @@ class AsyncClerk(hints.ClerkHints, Generic[V]):
             start: The start of an explicit range, inclusive.
             end: The end of that range, exclusive.
             after: Start with the changes after this revision. The default is the current revision.
+                In a sharded space, this needs a range within one shard key.
+            cursor: Resume where an earlier watch on the same keys stopped; see `Watch.cursor`.
             previous: Include the key's previous item in each event.
             puts: Whether to report writes.
             deletes: Whether to report deletions and expirations.
@@ -846,7 +863,7 @@ class AsyncClerk(hints.ClerkHints, Generic[V]):
             progress=progress,
             large_revisions=large_revisions,
         )
-        return AsyncWatch(self._transport, loop, self._space, self._codec)
+        return AsyncWatch(self._transport, loop, self._space, self._codec, cursor)
 
     # Leases
 
@@ -1017,6 +1034,10 @@ class AsyncClerk(hints.ClerkHints, Generic[V]):
         *,
         history: int = INTEGER_MAX,
         value_bytes_max: int = VALUE_BYTES_LIMIT,
+        sharded: bool = False,
+        shard_separator: Text | None = None,
+        replicas: int | None = None,
+        splittable: bool | None = None,
         timeout: float | None = None,
     ) -> bool:
         """Create a named keyspace (a "space"). Return False if it already exists.
@@ -1028,23 +1049,47 @@ class AsyncClerk(hints.ClerkHints, Generic[V]):
             history: How many recent revisions stay readable in this space. The default is every
                 revision that has not been compacted. With 0, the space cannot be watched.
             value_bytes_max: The size limit for the values in this space, in bytes.
+            sharded: Divide the space into regions, which split and spread over the nodes as it
+                grows. Transactions, revisions and the order of events are then limited to one
+                shard key, and keys cannot have a lease. See docs/scaling.md.
+            shard_separator: A key's shard key is its prefix through the first occurrence of this.
+                By default, each key is a shard key of its own.
+            replicas: The number of nodes that store each region. The default is 3.
+            splittable: If False, the space stays in one region, and counts as one shard key.
             timeout: How long to wait, in seconds.
 
         Raises:
-            ValueError: The name is empty or longer than 64 bytes.
-            TooLarge: The cluster already has 64 spaces, including the default one.
+            ValueError: The name is empty or longer than 64 bytes, or a sharding option is invalid.
+            TooLarge: The cluster already has 64 unsharded spaces, including the default one.
         """
-        return await self._call(
-            op.create_space(name, history=history, value_bytes_max=value_bytes_max, timeout=timeout)
+        request = op.create_space(
+            name,
+            history=history,
+            value_bytes_max=value_bytes_max,
+            sharded=sharded,
+            shard_separator=shard_separator,
+            replicas=replicas,
+            splittable=splittable,
+            timeout=timeout,
         )
+        return await self._call(request)
 
     async def drop_space(self, name: Text, *, timeout: float | None = None) -> bool:
         """Atomically delete a named keyspace and all of its keys. Return whether it existed.
 
+        A sharded space is deleted region by region. The call returns once all are gone.
+
         Raises:
             ValueError: The name is empty or longer than 64 bytes.
         """
-        return await self._call(op.drop_space(name, timeout=timeout))
+        existed = await self._call(op.drop_space(name, timeout=timeout))
+        listing = op.regions(name, timeout=timeout)
+        deadline = time.monotonic() + (self._transport.timeout if timeout is None else timeout)
+        while any(space.is_dropping for space in (await self._call(listing)).spaces):
+            if time.monotonic() >= deadline:
+                raise OutcomeUnknown("the space is still being dropped; see `kvorum region list`")
+            await asyncio.sleep(POLL_S)
+        return existed
 
     async def spaces(
         self, *, consistency: Consistency = "linearizable", timeout: float | None = None

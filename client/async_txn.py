@@ -9,7 +9,7 @@ from ..kv.client.outcomes import rejected
 from ..kv.client.txn import Steps, TxnBuffer
 from ..kv.commands.command import Rejected
 from ..kv.commands.validate import SizeLimits
-from .errors import Conflict, TransactionClosed, make_error
+from .errors import Conflict, TransactionClosed, check_one_shard, make_error
 
 T = TypeVar("T")
 
@@ -139,12 +139,19 @@ class AsyncTransaction(Generic[V]):
         try:
             request = next(steps)
             while True:
-                request = steps.send(await self._transport.call(request))
+                request = steps.send(await self._call(request))
         except StopIteration as end:
             result: T = end.value
             return result
         except Rejected as error:
             raise make_error(rejected(error.code, error.limit), None, SizeLimits()) from None
+
+    async def _call(self, request: op.Request[T]) -> T:
+        try:
+            return await self._transport.call(request)
+        finally:  # a read at another region's revision can fail, or return the wrong data
+            reads = self._buffer.reads
+            check_one_shard(self._transport.router, reads[:1] + reads[-1:])
 
     def _check_open(self) -> None:
         if not self._buffer.is_open:

@@ -5,6 +5,7 @@ from typing import Any
 
 from ..kv.client.op import DecodeError
 from ..kv.client.outcomes import Failed, Unknown
+from ..kv.client.router import Router
 from ..kv.commands.command import Command
 from ..kv.commands.leases import Renew
 from ..kv.commands.transaction import RESULT_BYTES_MAX, Transaction
@@ -12,6 +13,7 @@ from ..kv.commands.validate import LIST_LENGTH_MAX, SizeLimits
 from ..messages.client_codec import request_bytes_max
 from ..messages.codec import INTEGER_MAX
 from ..messages.errors import ErrorCode
+from ..messages.history import KeyRange
 
 __all__ = [
     "BatchFailed",
@@ -151,6 +153,14 @@ class Conflict(NotApplied):
     """A key that the transaction read was changed before it could commit."""
 
 
+class CrossShard(NotApplied):
+    """The request needs one revision or transaction for several shard keys of a sharded space."""
+
+
+class RegionBusy(NotApplied):
+    """The region cannot be split or moved until the change that is in progress has finished."""
+
+
 class PermissionDenied(NotApplied, PermissionError):
     """The login is missing or wrong, or none of the user's roles allows the request."""
 
@@ -205,17 +215,26 @@ EXCEPTIONS: dict[ErrorCode, type[NotApplied]] = {
     ErrorCode.BAD_VERSION: WrongVersion,
     ErrorCode.UNSUPPORTED: WrongVersion,
     ErrorCode.CLOSED: ClerkClosed,
+    ErrorCode.CROSS_SHARD: CrossShard,
+    ErrorCode.REGION_BUSY: RegionBusy,
 }
 """Maps error codes to exceptions. A code that is not listed raises the base class, NotApplied."""
 
 _LIMIT_TEXTS = {
     ErrorCode.COMPACTED: "the first available revision is {}",
     ErrorCode.FUTURE_REVISION: "the current revision is {}",
+    ErrorCode.TOO_MANY_PEERS: "the limit is {}",
     ErrorCode.TOO_MANY_SPACES: "the limit is {}",
     ErrorCode.SPACE_QUOTA_EXCEEDED: "the quota is {}",
     ErrorCode.LEASE_QUOTA_EXCEEDED: "the quota is {}",
     ErrorCode.WATCH_QUOTA_EXCEEDED: "the quota is {}",
 }
+
+
+def check_one_shard(router: Router | None, reads: Iterable[tuple[bytes, KeyRange]]) -> None:
+    """Raise `CrossShard` if reads of these spaces and ranges cannot share a revision."""
+    if router is not None and router.shards.is_cross_shard(reads):
+        raise make_error(Failed(ErrorCode.CROSS_SHARD), None, router.limits) from None
 
 
 def make_error(
@@ -230,7 +249,7 @@ def make_error(
     if code is ErrorCode.TOO_LARGE:
         subject, limit = _exceeded_limit(command or (), outcome.limit, limits)
         message = f"the {subject} is too large; the limit is {limit}"
-    elif code in _LIMIT_TEXTS:
+    elif code in _LIMIT_TEXTS and (outcome.limit or code is not ErrorCode.SPACE_QUOTA_EXCEEDED):
         message = f"{message}; {_LIMIT_TEXTS[code].format(outcome.limit)}"
     return EXCEPTIONS.get(code, NotApplied)(message, key=key, code=code, limit=outcome.limit)
 

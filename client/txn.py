@@ -10,7 +10,7 @@ from ..kv.client.outcomes import rejected
 from ..kv.client.txn import Steps, TxnBuffer
 from ..kv.commands.command import Rejected
 from ..kv.commands.validate import SizeLimits
-from .errors import Conflict, TransactionClosed, make_error
+from .errors import Conflict, TransactionClosed, check_one_shard, make_error
 
 T = TypeVar("T")
 
@@ -140,12 +140,19 @@ class Transaction(Generic[V]):
         try:
             request = next(steps)
             while True:
-                request = steps.send(self._transport.call(request))
+                request = steps.send(self._call(request))
         except StopIteration as end:
             result: T = end.value
             return result
         except Rejected as error:
             raise make_error(rejected(error.code, error.limit), None, SizeLimits()) from None
+
+    def _call(self, request: op.Request[T]) -> T:
+        try:
+            return self._transport.call(request)
+        finally:  # a read at another region's revision can fail, or return the wrong data
+            reads = self._buffer.reads
+            check_one_shard(self._transport.router, reads[:1] + reads[-1:])
 
     def _check_open(self) -> None:
         if not self._buffer.is_open:

@@ -19,8 +19,9 @@ from ..actors.clerk.aio import AsyncTransport
 from ..actors.clerk.threaded import Transport
 from ..kv.client import op
 from ..kv.client.op import BYTES, Codec, Event, V, WatchResponse
-from ..kv.client.watch import WatchLoop, WatchRequest
-from .errors import ClerkClosed, Compacted
+from ..kv.client.sharded_watch import ShardedWatchLoop, decode_cursor, encode_cursor
+from ..kv.client.watch import Position, WatchLoop, WatchRequest
+from .errors import ClerkClosed, Compacted, CrossShard
 
 logger = logging.getLogger("kvorum")
 
@@ -42,12 +43,16 @@ class BaseWatch(Generic[V]):
     A watch requests more events from the server only as the caller consumes the buffered ones.
     """
 
-    def __init__(self, loop: WatchLoop, space: bytes, codec: Codec[V]) -> None:
-        self._loop = loop
+    def __init__(self, loop: WatchLoop, space: bytes, codec: Codec[V], cursor: str | None) -> None:
+        self._loop: WatchLoop | ShardedWatchLoop = loop
+        if cursor is not None:
+            if loop.has_started:
+                raise ValueError("pass either `after` or `cursor`, not both")
+            self._loop = ShardedWatchLoop(loop, decode_cursor(cursor, loop.range))
         self._events = loop.events
         self._space = space
         self._codec = codec
-        self._in_flight: set[_AnyFuture] = set()  # at most two
+        self._in_flight: set[_AnyFuture] = set()  # at most two per region
         self._responses: list[tuple[WatchRequest, _AnyFuture]] = []
         self._error: BaseException | None = None
         self._is_closed = False
@@ -56,9 +61,19 @@ class BaseWatch(Generic[V]):
     def revision(self) -> int:
         """The revision up to which all events have been delivered to the caller.
 
-        To resume from this point, pass it as `after` to a new watch.
+        To resume from this point, pass it as `after` to a new watch. A watch on several shard keys
+        of a sharded space has no such revision, and reports 0; use `cursor` instead.
         """
         return self._loop.revision
+
+    @property
+    def cursor(self) -> str:
+        """An opaque marker of the point up to which all events have been delivered to the caller.
+
+        To resume from this point, pass it as `cursor` to a new watch on the same keys. Unlike
+        `revision`, it works in every space.
+        """
+        return encode_cursor(self._loop.positions)
 
     def request_progress(self, revision: int = 0) -> None:
         """Request a progress notification, as in etcd.
@@ -130,10 +145,17 @@ class BaseWatch(Generic[V]):
         if error is None:
             self._loop.on_response(request, future.result())
         elif not isinstance(error, Compacted):
-            self._error = error
+            self._error = None if self._divide_by_region(error) else error
         elif not self._loop.on_compacted(request, error.limit):
             error.revision = self._loop.after
             self._error = error
+
+    def _divide_by_region(self, error: BaseException) -> bool:
+        """Switch to one revision per region if the first request has shown that this is needed."""
+        loop = self._loop
+        if isinstance(error, CrossShard) and isinstance(loop, WatchLoop) and not loop.has_started:
+            self._loop = ShardedWatchLoop(loop)
+        return self._loop is not loop
 
     def _forget_requests(self) -> None:
         """Forget the requests in flight, so that they are sent again.
@@ -170,15 +192,30 @@ class Watch(BaseWatch[V]):
     """
 
     def __init__(
-        self, transport: Transport, loop: WatchLoop, space: bytes, codec: Codec[V]
+        self,
+        transport: Transport,
+        loop: WatchLoop,
+        space: bytes,
+        codec: Codec[V],
+        cursor: str | None = None,
     ) -> None:
-        super().__init__(loop, space, codec)
+        super().__init__(loop, space, codec, cursor)
         self._transport = transport
         self._process = os.getpid()
         self._wakeups: SimpleQueue[None] = SimpleQueue()  # safe to use in a signal handler
-        self._checkpoint = 0  # a copy of `revision` that is valid whenever another thread forks
-        if not loop.has_started:
-            loop.take(transport.call(op.bind(loop.next(), space, BYTES)))
+        self._checkpoint: list[Position] = []  # it is valid whenever another thread forks
+        while not self._loop.has_started:
+            self._start()
+
+    def _start(self) -> None:
+        """Read the revision at which the watch starts, or those of some of its regions."""
+        try:
+            for request in self._loop.requests(time.monotonic()):
+                response = self._transport.call(op.bind(request, self._space, BYTES))
+                self._loop.on_response(request, response)
+        except CrossShard as error:
+            if not self._divide_by_region(error):
+                raise
 
     def poll(self, timeout: float = math.inf) -> Event[V] | None:
         """Return the next event, or None after `timeout` seconds or if the watch is closed.
@@ -230,7 +267,7 @@ class Watch(BaseWatch[V]):
             try:
                 with self, suppress(ClerkClosed):
                     while self._wait(math.inf):
-                        self._checkpoint = self.revision
+                        self._checkpoint = self._loop.checkpoint
                         try:
                             callback(self._pop_event())
                         except Exception:
@@ -248,7 +285,7 @@ class Watch(BaseWatch[V]):
             self._loop.rewind(self._checkpoint)
             start(FORK_GRACE_S)
 
-        self._checkpoint = self.revision
+        self._checkpoint = self._loop.checkpoint
         if in_children:
             _resume_in_child[self] = resume
         start(0)
@@ -273,7 +310,7 @@ class Watch(BaseWatch[V]):
         deadline = time.monotonic() + timeout
         self._reset_if_forked()
         while not (self._events or self._advance()):
-            self._checkpoint = self._loop.after
+            self._checkpoint = self._loop.checkpoint
             self._transport.check_may_block()
             now = time.monotonic()
             if now >= deadline:
@@ -323,9 +360,14 @@ class AsyncWatch(BaseWatch[V]):
     """
 
     def __init__(
-        self, transport: AsyncTransport, loop: WatchLoop, space: bytes, codec: Codec[V]
+        self,
+        transport: AsyncTransport,
+        loop: WatchLoop,
+        space: bytes,
+        codec: Codec[V],
+        cursor: str | None = None,
     ) -> None:
-        super().__init__(loop, space, codec)
+        super().__init__(loop, space, codec, cursor)
         self._transport = transport
         self._event_loop = asyncio.get_running_loop()
         self._wakeup: asyncio.Future[None] = self._event_loop.create_future()
@@ -415,8 +457,9 @@ class AsyncWatch(BaseWatch[V]):
             self._event_loop = asyncio.get_running_loop()
             self._wakeup = self._event_loop.create_future()
             self._forget_requests()
-        if timeout == math.inf and self._loop.is_simple and not (self._error or self._is_closed):
-            await self._receive_directly()
+        loop, has_ended = self._loop, self._error or self._is_closed
+        if timeout == math.inf and isinstance(loop, WatchLoop) and loop.is_simple and not has_ended:
+            await self._receive_directly(loop)
         deadline = time.monotonic() + timeout
         while not (self._events or self._advance()):
             if time.monotonic() >= deadline:
@@ -424,14 +467,14 @@ class AsyncWatch(BaseWatch[V]):
             await self._sleep(deadline)
         return not self._is_closed
 
-    async def _receive_directly(self) -> None:
+    async def _receive_directly(self, loop: WatchLoop) -> None:
         """Send the watch's next long-poll request, await the response and buffer its events."""
         # This fast path saves a third of the time per event when many watches share one request.
-        future: asyncio.Future[Any] = self._submit(self._loop.next())
+        future: asyncio.Future[Any] = self._submit(loop.next())
         self._wakeup = future
         try:
             if response := await future:
-                self._events += self._loop.take(response)
+                self._events += loop.take(response)
             else:  # woken by `close` or `request_progress`
                 future.cancel()
         except Compacted as error:

@@ -63,6 +63,10 @@ class Guard:
         allowed_end = ranges[index][1]
         return not allowed_end or (end != b"" and (end <= allowed_end or start >= end))
 
+    def has_access_to(self, space: bytes) -> bool:
+        """Return whether the user has any permission in a space."""
+        return space in self._spaces or None in self._spaces
+
     def allows_key(self, action: int, space: bytes, key: bytes) -> bool:
         """Return whether `action` is allowed on one key."""
         return self.allows(action, space, key, key + b"\0")

@@ -154,6 +154,19 @@ class WriteResponse(NamedTuple):
     batches: tuple[BatchResult, ...]  # all unacknowledged results
 
 
+class Sealed(NamedTuple):
+    """The region's state is final. This is the last `WriteResponse` of the session.
+
+    The writes after `through` were not executed and never will be, so the client sends them to the
+    regions that replace this one.
+    """
+
+    session: int
+    through: int
+    revision: int
+    batches: tuple[BatchResult, ...]
+
+
 class ReadRequest(NamedTuple):
     """Execute reads against one consistent state."""
 
@@ -263,10 +276,11 @@ class RaftViewRequest(NamedTuple):
     request_id: int
     after: int  # return only trace rows with a later timestamp
     every: int  # the sampling rate: trace one message per this many entries or read rounds
+    region: int = SYSTEM_REGION
 
 
 class RaftView(NamedTuple):
-    """A detailed view of the system region's Raft state and recent messages, for the web page."""
+    """A detailed view of a region's Raft state and recent messages, for the web page."""
 
     request_id: int
     clock_us: int  # the node's monotonic clock, which also timestamps the trace
@@ -287,6 +301,19 @@ class Samples(NamedTuple):
 
     request_id: int
     rows: tuple[TraceRow, ...]
+
+
+class PeersRequest(NamedTuple):
+    """Ask a node for the condition of the region replicas that it hosts."""
+
+    request_id: int
+
+
+class PeerList(NamedTuple):
+    """The response to PeersRequest."""
+
+    request_id: int
+    rows: tuple[TraceRow, ...]  # the integer fields of each peer's `PeerReport`
 
 
 class ClientsRequest(NamedTuple):
@@ -350,6 +377,7 @@ ClientRequest = (
     | RaftViewRequest
     | SamplesRequest
     | ClientsRequest
+    | PeersRequest
 )
 ClientReply = (
     Welcome
@@ -365,4 +393,6 @@ ClientReply = (
     | RaftView
     | Samples
     | ClientList
+    | PeerList
+    | Sealed
 )

@@ -29,6 +29,8 @@ from .client import (
     MembersRequest,
     OpenSession,
     Operation,
+    PeerList,
+    PeersRequest,
     RaftView,
     RaftViewRequest,
     ReadRequest,
@@ -36,6 +38,7 @@ from .client import (
     Result,
     Samples,
     SamplesRequest,
+    Sealed,
     SessionOpened,
     Status,
     StatusRequest,
@@ -84,6 +87,7 @@ TAGS: dict[type, int] = {  # part of the wire format: never reuse a tag
     SamplesRequest: 10,
     ClientsRequest: 11,
     CancelRead: 12,
+    PeersRequest: 13,
     Welcome: 65,
     SessionOpened: 66,
     WriteResponse: 67,
@@ -97,6 +101,8 @@ TAGS: dict[type, int] = {  # part of the wire format: never reuse a tag
     Samples: 75,
     ClientList: 76,
     Busy: 77,
+    Sealed: 78,
+    PeerList: 79,
 }
 _FIRST_REPLY_TAG = 65
 

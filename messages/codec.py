@@ -35,6 +35,8 @@ from .peer import (
     StateHashReply,
     StateHashRequest,
     StateRequest,
+    StoreHeartbeat,
+    StoreReport,
     SupportedLevel,
     TimeoutNow,
     TransferLeader,
@@ -83,6 +85,8 @@ TAGS: dict[type, int] = {  # part of the wire format: append only, never renumbe
     PeerAddress: 19,
     StateRequest: 20,
     StateChunk: 21,
+    StoreReport: 22,
+    StoreHeartbeat: 23,
 }
 
 

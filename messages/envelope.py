@@ -16,9 +16,9 @@ from zlib import crc32
 import msgpack
 
 from .codec import ENTRIES_MAX, FRAME_BYTES_MAX, CodecError, decode, encode
-from .hello import PeerHello, decode_hello, encode_hello, is_hello
+from .hello import PeerHello, decode_hello, encode_hello, is_hello, node_of
 from .packing import pack
-from .peer import PeerMessage
+from .peer import SYSTEM_REGION, PeerMessage
 
 VERSION = 1
 """The version of the peer protocol. Frames of any other version are refused."""
@@ -135,7 +135,12 @@ def unpack_messages(envelope: Envelope) -> list[PeerMessage]:
     messages: list[PeerMessage] = []
     for data in envelope.messages:
         message = decode(data)
-        if message.source != envelope.source or message.target != envelope.target:
+        if message.group == SYSTEM_REGION:
+            is_matching = message.source == envelope.source and message.target == envelope.target
+        else:  # the peers of other regions have IDs of their own
+            nodes = node_of(envelope.source), node_of(envelope.target)
+            is_matching = (node_of(message.source), node_of(message.target)) == nodes
+        if not is_matching:
             raise CodecError("the message's sender or recipient ID differs from the envelope's")
         messages.append(message)
     return messages

@@ -57,6 +57,27 @@ class ErrorCode(IntEnum):
     LEASE_QUOTA_EXCEEDED = 28, "the user has reached quotas.leases_per_user; revoke a lease"
     WATCH_QUOTA_EXCEEDED = 29, "the user has reached quotas.watches_per_user; close a watch"
 
+    # Sharded spaces and their regions.
+    SHARDED = 30, "the space is sharded, so the request must be sent to one of its regions"
+    REGION_SEALED = 31, "the region has been split or dropped"
+    REGION_GONE = 32, "the region does not exist, or has been split; see `kvorum region list`"
+    WRONG_REGION = 33, "the request is for keys that the region does not hold"
+    CROSS_SHARD = (
+        34,
+        (
+            "in a sharded space, transactions and revisions are limited to one shard key;"
+            " use `batch` for independent requests, or give related keys the same shard key"
+        ),
+    )
+    LEASE_UNSUPPORTED = (
+        35,
+        "keys in a sharded space cannot be attached to a lease; use `ttl`, or an unsharded space",
+    )
+    REGION_BUSY = 36, "the region is being split or moved; retry later"
+    INVALID_MOVE = 37, "the region has no peer on the source node, or the target cannot take one"
+    NOT_SPLITTABLE = 38, "only a sharded space that was created with splittable=True can be split"
+    TOO_MANY_PEERS = 39, "a store hosts too many regions; add nodes"
+
     # Detected by the client; these never appear on the wire.
     UNAVAILABLE = 64, "no leader responded before the timeout; the cluster may have no quorum"
     ENCRYPTED = 65, "this is a peer port, not a client port, or the servers require public_key"

@@ -3,14 +3,16 @@
 Every message that concerns one region has the region's ID as its first field.
 
     KVServer -> Raft         Propose, ReadIndexRequest, LogStatusRequest, Applied, StateSaved,
-                             TransferLeadership, DesiredMembers
+                             TransferLeadership, DesiredMembers, StartPeer, StopPeer, DesiredPeers
     Raft -> KVServer         Proposed, ProposalRefused, Committed, ReadIndexResponse, RoleChanged,
-                             LogStatus, DiskSpace
+                             LogStatus, DiskSpace, PeerStopped
     Raft -> LogWriter        WriteLog
     LogWriter -> Raft        LogWritten, DiskSpace
-    KVServer -> StateWriter  FlushState, ReadChunk, StageChunk, InstallState, StateRequest
+    KVServer -> StateWriter  FlushState, ReadChunk, StageChunk, InstallState, StateRequest,
+                             CreateState, CopyState, DeleteState
     StateWriter -> KVServer  StateFlushed, FlushFailed, ChunkRead, SnapshotUnavailable,
-                             ChunkStaged, StagingFailed, StateInstalled, StateChunk
+                             ChunkStaged, StagingFailed, StateInstalled, StateChunk,
+                             StateCreated, CopyPrepared, StateDeleted, StateDamaged
 
 The KVServer relays the snapshot messages between Raft and the StateWriter. Raft relays the messages
 that KVServers on different nodes exchange (`ServerMessage`), and answers `RaftViewRequest`.
@@ -216,7 +218,7 @@ class WriteLog(NamedTuple):
     The response is `LogWritten`.
     """
 
-    region: int
+    region: int  # the log's ID: 0 for the system region, and otherwise the peer's ID
     number: int
     hard_state: HardState
     snapshot: Snapshot | None  # discard the whole log and restart it after this snapshot
@@ -258,7 +260,126 @@ class FlushFailed(NamedTuple):
     region: int
 
 
-ToStateWriter = FlushState | ReadChunk | StageChunk | InstallState | StateRequest
+# The life of a peer in a sharded space
+
+
+class InitialState(NamedTuple):
+    """The metadata with which a new region starts, at log index 1."""
+
+    snapshot: Snapshot
+    meta: bytes
+    revision: int
+
+
+class CreateState(NamedTuple):
+    """Create a peer's state without any keys. The response is `StateCreated`."""
+
+    region: int
+    peer: int
+    initial: InitialState | None  # None if the peer will receive a snapshot
+
+
+class ChildCopy(NamedTuple):
+    """A new peer that gets the keys in `[start, end)` from its parent."""
+
+    region: int
+    peer: int
+    start: bytes
+    end: bytes
+    initial: InitialState | None  # set once the parent's final state is on disk
+
+
+class CopyState(NamedTuple):
+    """Copy a region's keys to these children, and abandon any copies to others.
+
+    The response is `CopyPrepared` once the copies have caught up. They then follow each flush. If
+    the children have their initial metadata, the response is a `StateCreated` for each.
+    """
+
+    region: int
+    children: tuple[ChildCopy, ...]
+
+
+class CopyPrepared(NamedTuple):
+    """The copies of a region's keys have caught up with its state on disk."""
+
+    region: int
+    children: tuple[int, ...]  # the IDs of the new peers
+
+
+class StateCreated(NamedTuple):
+    """A new peer's state is durable, so the peer can start."""
+
+    region: int
+    peer: int
+
+
+class DeleteState(NamedTuple):
+    """Close and delete a peer's state. The response is `StateDeleted`."""
+
+    region: int
+    peer: int
+    is_damaged: bool = False  # only move it aside
+
+
+class StateDeleted(NamedTuple):
+    """The StateWriter no longer uses a peer's state, and will send nothing more about it."""
+
+    region: int
+    peer: int
+
+
+class StateDamaged(NamedTuple):
+    """The StateWriter has found damage in the state of a region other than the system region."""
+
+    region: int
+    reason: str
+
+
+class StartPeer(NamedTuple):
+    """Start a new peer, whose log is empty and whose state is at `snapshot`."""
+
+    region: int
+    peer: int
+    snapshot: Snapshot
+    campaigns: bool  # start an election without waiting for a timeout
+
+
+class StopPeer(NamedTuple):
+    """Stop a peer if it is running. The response is `PeerStopped`."""
+
+    region: int
+    peer: int
+    deletes_log: bool
+
+
+class PeerStopped(NamedTuple):
+    """Raft has stopped a peer, and will send nothing more about it."""
+
+    region: int
+    peer: int
+
+
+class DesiredPeers(NamedTuple):
+    """Tells Raft what the catalog says about a region's peers."""
+
+    region: int
+    voters: tuple[int, ...]
+    leaving: tuple[int, ...]
+    leader: int  # the ID of the node that should lead
+    is_recovering: bool = False  # this peer must become the only voter, without a quorum
+
+
+ToStateWriter = (
+    FlushState
+    | ReadChunk
+    | StageChunk
+    | InstallState
+    | StateRequest
+    | CreateState
+    | CopyState
+    | DeleteState
+)
 FromStateWriter = (
     StateFlushed
     | FlushFailed
@@ -268,6 +389,10 @@ FromStateWriter = (
     | StagingFailed
     | StateInstalled
     | StateChunk
+    | StateCreated
+    | CopyPrepared
+    | StateDeleted
+    | StateDamaged
 )
 ToRaft = (
     Propose
@@ -286,6 +411,9 @@ ToRaft = (
     | DiskSpace
     | ServerMessage
     | RaftViewRequest
+    | StartPeer
+    | StopPeer
+    | DesiredPeers
 )
 ToServer = (
     Proposed
@@ -300,4 +428,5 @@ ToServer = (
     | InstallState
     | ServerMessage
     | RaftView
+    | PeerStopped
 )

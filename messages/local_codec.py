@@ -24,6 +24,7 @@ from .peer import (
     StateHashReply,
     StateHashRequest,
     StateRequest,
+    StoreReport,
     SupportedLevel,
 )
 
@@ -62,6 +63,18 @@ TYPES: tuple[type[Any], ...] = (
     StateChunk,
     RaftViewRequest,
     RaftView,
+    StoreReport,
+    local.CreateState,
+    local.CopyState,
+    local.CopyPrepared,
+    local.StateCreated,
+    local.DeleteState,
+    local.StateDeleted,
+    local.StateDamaged,
+    local.StartPeer,
+    local.StopPeer,
+    local.PeerStopped,
+    local.DesiredPeers,
 )
 """A message's tag is its index in this tuple. Tags have no meaning outside the process."""
 
@@ -111,6 +124,21 @@ def _write_log(fields: Any) -> local.WriteLog:
     )
 
 
+def _initial(fields: Any) -> Any:
+    return fields and local.InitialState(_snapshot(fields[0]), *fields[1:])
+
+
+def _copy_state(fields: Any) -> local.CopyState:
+    region, rows = fields
+    children = [local.ChildCopy._make((*row[:-1], _initial(row[-1]))) for row in rows]
+    return local.CopyState(region, tuple(children))
+
+
+def _start_peer(fields: Any) -> local.StartPeer:
+    region, peer, snapshot, campaigns = fields
+    return local.StartPeer(region, peer, _snapshot(snapshot), campaigns)
+
+
 _NESTED: dict[type[Any], Callable[[Any], Any]] = {
     local.Committed: _committed,
     local.WriteLog: _write_log,
@@ -118,6 +146,9 @@ _NESTED: dict[type[Any], Callable[[Any], Any]] = {
     local.ReadChunk: lambda fields: local.ReadChunk(fields[0], _chunk(fields[1])),
     local.ChunkRead: lambda fields: local.ChunkRead(fields[0], _chunk(fields[1]), fields[2]),
     local.StageChunk: lambda fields: local.StageChunk(fields[0], _chunk(fields[1])),
+    local.CreateState: lambda fields: local.CreateState(fields[0], fields[1], _initial(fields[2])),
+    local.CopyState: _copy_state,
+    local.StartPeer: _start_peer,
     StateChunk: lambda fields: _chunk(fields, StateChunk),
 }
 

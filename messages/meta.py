@@ -1,6 +1,7 @@
 """The state machine's metadata, as stored next to the keys on disk and in snapshots."""
 
 import re
+from struct import Struct
 from typing import Any, NamedTuple
 from zlib import crc32
 
@@ -9,6 +10,7 @@ import msgpack
 from .client import VALUE_BYTES_LIMIT
 from .codec import INTEGER_MAX
 from .packing import pack
+from .regions import NO_REGIONS, REGION_DATABASE, RegionCatalog, Shard, Sharding, decode_catalog
 
 ENDPOINT = re.compile(r"[A-Za-z0-9][A-Za-z0-9.-]*:[0-9]{1,5}")
 """Matches host:port. ZeroMQ raises an error when asked to connect to anything else."""
@@ -23,6 +25,16 @@ INDEX_DATABASE = SPACES_MAX
 """The number of the database that lists the leases, their keys, and the keys with a TTL."""
 
 DATABASES = SPACES_MAX + 1
+
+ALL_DATABASES = tuple(range(DATABASES))
+SHARD_DATABASES = REGION_DATABASE, INDEX_DATABASE
+"""The database numbers of the system region, and of a region in a sharded space."""
+
+INITIAL_REVISION = 1
+"""The revision of an empty store, as in etcd."""
+
+EXPIRY_KEY = Struct(">cQQ")
+"""The start of an index key for a lease or a deadline. kv/state/index.py describes the index."""
 
 NOSPACE, CORRUPT = 1, 2
 """The kinds of alarms, numbered as in etcd. NOSPACE rejects all writes that add data."""
@@ -87,6 +99,8 @@ class Meta(NamedTuple):
     leases: tuple[Any, ...]
     earliest_deadline_ms: int | None  # a lower bound for the keys with a TTL
     sessions: tuple[Any, ...]
+    regions: RegionCatalog = NO_REGIONS  # only in the system region
+    shard: Shard | None = None  # only in the other regions
 
 
 def encode_meta(meta: Meta) -> bytes:
@@ -96,12 +110,20 @@ def encode_meta(meta: Meta) -> bytes:
 
 def decode_meta(data: bytes) -> Meta:
     """Decode the metadata. The caller has already verified its checksum."""
-    meta = Meta._make(msgpack.unpackb(data, use_list=False, strict_map_key=False))
+    meta = Meta(*msgpack.unpackb(data, use_list=False, strict_map_key=False))
+    shard = meta.shard and Shard._make(meta.shard)
     return meta._replace(
         spaces=tuple(map(Space._make, meta.spaces)),
         members={node: fields and MemberAddress(*fields) for node, fields in meta.members.items()},
         alarms=tuple(map(Alarm._make, meta.alarms)),
+        regions=decode_catalog(meta.regions),
+        shard=shard and shard._replace(sharding=Sharding._make(shard.sharding)),
     )
+
+
+def expiry_key(expiry: int, space_id: int, key: bytes) -> bytes:
+    """Return the index key that records a key's lease (`expiry` > 0) or deadline (`expiry` < 0)."""
+    return EXPIRY_KEY.pack(b"a" if expiry > 0 else b"t", abs(expiry), space_id) + key
 
 
 def extend_hash(state_hash: int, values: Any) -> int:  # noqa: ANN401 - any plain values

@@ -74,6 +74,7 @@ class Payload(NamedTuple):
     lease_grace_ms: int = 0  # only leases that are overdue by at least this long expire
     quotas: Quotas = NO_QUOTAS  # the leader's settings
     renewed: tuple[int, ...] = ()  # these leases are renewed before any lease expires
+    operations: tuple[Operation, ...] = ()  # the leader's own commands, run after the requests
 
 
 _QUOTAS = Payload._fields.index("quotas") - Payload._fields.index("value_bytes_max")

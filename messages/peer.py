@@ -305,6 +305,24 @@ class SupportedLevel(NamedTuple):
     level: int
 
 
+class StoreReport(NamedTuple):
+    """Tells the system region's leader the condition of the sender's store and its peers."""
+
+    group: int
+    source: int
+    target: int
+    status: bytes  # an encoded StoreStatus
+
+
+class StoreHeartbeat(NamedTuple):
+    """Shows that a store is up, and replaces the heartbeats of the idle regions that it leads."""
+
+    group: int
+    source: int
+    target: int
+    idle_regions: bytes  # each region's ID, term and commit index, as 64-bit integers
+
+
 class PeerAddress(NamedTuple):
     """Tells another node at which address the sender can be reached.
 
@@ -337,8 +355,10 @@ Message = (
 )
 """Any Raft message."""
 
-ServerMessage = StateHashRequest | StateHashReply | SupportedLevel | StateRequest | StateChunk
+ServerMessage = (
+    StateHashRequest | StateHashReply | SupportedLevel | StateRequest | StateChunk | StoreReport
+)
 """Any message between KVServers."""
 
-PeerMessage = Message | ServerMessage | PeerAddress
+PeerMessage = Message | ServerMessage | PeerAddress | StoreHeartbeat
 """Any message between the members of a running cluster."""

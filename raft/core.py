@@ -1,7 +1,8 @@
 """The public API of the Raft core, and the dispatch of incoming messages.
 
-    create    start
-    input     step, tick, propose, propose_membership, read, transfer_leader, forget_leader
+    create    start, create
+    input     step, tick, propose, propose_membership, read, transfer_leader, forget_leader,
+              campaign, suspend, force_single_voter
     output    ready
     feedback  persisted, applied, state_saved, unreachable,
               snapshot_sent, snapshot_failed, snapshot_staged, snapshot_refused
@@ -22,16 +23,20 @@ while its logical clock lags behind real time.
 from collections.abc import Callable, Sequence
 from typing import Any
 
-from ..messages.codec import ENTRY_BYTES_MAX
+from ..messages.codec import ENTRY_BYTES_MAX, encode_membership
 from ..messages.peer import (
     COMMAND,
+    MEMBERSHIP,
     NOBODY,
     AppendEntries,
     AppendEntriesReply,
+    Entry,
+    HardState,
     Heartbeat,
     HeartbeatReply,
     InstallSnapshot,
     InstallSnapshotReply,
+    Membership,
     Message,
     PreVote,
     PreVoteReply,
@@ -39,11 +44,12 @@ from ..messages.peer import (
     ReadIndexReply,
     RequestVote,
     RequestVoteReply,
+    Snapshot,
     TimeoutNow,
     TransferLeader,
 )
 from . import election, membership, reads, replication, snapshot, transfer
-from .election import forget_leader
+from .election import campaign, forget_leader
 from .invariants import check
 from .membership import Action, Change, propose_membership
 from .reads import read
@@ -76,6 +82,9 @@ __all__ = [
     "Action",
     "Change",
     "applied",
+    "campaign",
+    "create",
+    "force_single_voter",
     "forget_leader",
     "persisted",
     "propose",
@@ -90,10 +99,14 @@ __all__ = [
     "start",
     "state_saved",
     "step",
+    "suspend",
     "tick",
     "transfer_leader",
     "unreachable",
 ]
+
+FORCED_TERMS = 2**20
+"""How far `force_single_voter` advances the term, to outrank any server that it leaves behind."""
 
 
 def start(
@@ -136,6 +149,42 @@ def start(
     reset_to_follower(raft)
     check(raft)
     return raft
+
+
+def create(
+    group: int, server_id: int, config: RaftConfig, random: RandomSource, snapshot: Snapshot
+) -> Raft:
+    """Create a server that has never run, and whose state machine is at `snapshot`.
+
+    The first `Ready` writes its log. The other arguments are those of `start`.
+    """
+    index, term, _ = snapshot
+    saved = PersistentState(HardState(term, NOBODY, index), snapshot, (), index)
+    raft = start(group, server_id, config, random, saved)
+    raft.durable_base = 0
+    raft.no_vote_before = 0  # no leader's lease can rely on it yet
+    return raft
+
+
+def suspend(raft: Raft) -> None:
+    """Prepare for a period without ticks. A lease is measured in ticks, so it must end now."""
+    raft.election_elapsed = raft.lease_until = 0
+    raft.rounds_sent.clear()
+
+
+def force_single_voter(raft: Raft) -> None:
+    """Make this server the only voter, without the consent of a quorum.
+
+    This is a last resort after a majority was lost for good. Committed entries that this server
+    lacks are lost, and its uncommitted entries will commit.
+    """
+    is_installing = raft.receiving is not None and raft.receiving.verified
+    if raft.membership.servers() == {raft.server_id} or is_installing:
+        return
+    removed = {*raft.membership.servers(), *raft.membership.removed} - {raft.server_id}
+    alone = Membership((raft.server_id,), removed=tuple(sorted(removed)))
+    become_follower(raft, raft.current_term + FORCED_TERMS, NOBODY)
+    membership.append(raft, [Entry(raft.current_term, MEMBERSHIP, encode_membership(alone))])
 
 
 def tick(raft: Raft) -> None:

@@ -5,7 +5,7 @@ flight at a time, and sends a write's messages only once the write is durable. I
 snapshot in the state machine before it resets the log.
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Container
 from typing import Any, NamedTuple
 
 from ..messages.errors import ErrorCode
@@ -16,6 +16,7 @@ from ..messages.local import (
     ChunkStaged,
     Committed,
     DesiredMembers,
+    DesiredPeers,
     DiskSpace,
     InstallState,
     LogStatus,
@@ -40,6 +41,7 @@ from ..messages.local import (
 )
 from ..messages.peer import (
     NOBODY,
+    SYSTEM_REGION,
     AppendEntries,
     Heartbeat,
     PeerAddress,
@@ -48,6 +50,8 @@ from ..messages.peer import (
     StateChunk,
     StateHashReply,
     StateHashRequest,
+    StoreHeartbeat,
+    StoreReport,
     SupportedLevel,
 )
 from ..raft import core, transfer
@@ -55,6 +59,7 @@ from ..raft.membership import membership_at
 from ..raft.state.progress import REPLICATE
 from ..raft.state.quorum import VoteResult, joint_vote_result, majority
 from ..raft.state.record import (
+    CANDIDATE,
     LEADER,
     ProposedAt,
     Raft,
@@ -64,7 +69,13 @@ from ..raft.state.record import (
     RoleChangeReason,
     Write,
 )
-from .reconcile import admit_server, remove_servers
+from .reconcile import (
+    admit_server,
+    change_peers,
+    next_peer_changes,
+    preferred_leader,
+    remove_servers,
+)
 from .trace import RaftCounters
 
 FULL_DISK_TRAILING_BYTES = 262_144
@@ -78,6 +89,12 @@ REMOVE_TICKS = 10
 """The interval between attempts to remove a server from the Raft group.
 
 An attempt is refused while an earlier membership change is uncommitted.
+"""
+
+RETURN_TIMEOUTS, RETURN_TIMEOUTS_MAX = 4, 200
+"""How many election timeouts a leader waits before it transfers to the preferred leader.
+
+Writes pause during a transfer, so the wait doubles after each attempt, up to the maximum.
 """
 
 SILENT_TIMEOUTS = 3
@@ -111,18 +128,24 @@ class Peer:
         raft: The region's Raft core.
         counters: The node's metrics.
         tick_ms: The length of a tick. It is used only in log messages.
+
+    Attributes:
+        log_id: The ID under which the LogWriter stores this peer's log.
     """
 
     def __init__(self, raft: Raft, counters: RaftCounters, tick_ms: int) -> None:
         self.raft = raft
         self.region = raft.group
+        self.log_id = SYSTEM_REGION if raft.group == SYSTEM_REGION else raft.server_id
         self.senders = SenderFilter(raft)
         self._counters = counters
         self._tick_ms = tick_ms
         self._transfer_reason = ""
-        self._log_trailing_bytes = raft.config.log_trailing_bytes
         self._has_ticked = False
         self._desired = DesiredMembers(raft.group, (), ())
+        self._placement: DesiredPeers | None = None
+        self._campaigns_until = 0  # in ticks, like the next two
+        self._transfer_at = self._transfer_delay = 0
         self._delayed_sends = DelayedSends()
         self._output = PeerTurn([], [], [])
 
@@ -145,6 +168,47 @@ class Peer:
         removed = self._desired.removed
         if removed and self.raft.clock % REMOVE_TICKS == 0 and self._may_change_members:
             remove_servers(self.raft, removed)
+        if self._placement is not None:
+            self._follow_catalog(self._placement)
+
+    def campaign_early(self) -> None:
+        """Campaign on every tick for a while, because the other peers start at about this time."""
+        self._campaigns_until = self.raft.clock + self.raft.config.election_ticks_min
+        core.campaign(self.raft)
+
+    def is_settled(self, live_nodes: Container[int]) -> bool:
+        """Return whether the peers and the leader match the catalog, as far as they can."""
+        raft, placement = self.raft, self._placement
+        if placement is None:
+            return True
+        successor = preferred_leader(raft, placement)
+        return not (next_peer_changes(raft, placement) or node_of(successor) in live_nodes)
+
+    def _follow_catalog(self, placement: DesiredPeers) -> None:
+        raft = self.raft
+        if raft.role is not LEADER:
+            self._transfer_delay = RETURN_TIMEOUTS * raft.config.election_ticks_max
+            self._transfer_at = raft.clock + self._transfer_delay
+        if placement.is_recovering:
+            core.force_single_voter(raft)
+        elif raft.clock < self._campaigns_until and not raft.leader_id:
+            if raft.role is not CANDIDATE:
+                core.campaign(raft)
+        elif raft.clock % raft.config.heartbeat_ticks == 0 and self._may_change_members:
+            change_peers(raft, placement)
+            self._transfer_to(preferred_leader(raft, placement))
+
+    def _transfer_to(self, successor: int) -> None:
+        raft = self.raft
+        if successor == NOBODY or raft.clock < self._transfer_at:
+            return
+        progress = raft.progress[successor]
+        if progress.recent_active and raft.log.term_at(progress.match_index) == raft.current_term:
+            delay_max = RETURN_TIMEOUTS_MAX * raft.config.election_ticks_max
+            self._transfer_at = raft.clock + self._transfer_delay
+            self._transfer_delay = min(2 * self._transfer_delay, delay_max)
+            self._transfer_reason = "it is the region's preferred leader"
+            core.transfer_leader(raft, successor)
 
     def on_remote(self, message: PeerMessage) -> None:
         """Handle a message from another replica, unless its sender is not a member."""
@@ -153,7 +217,7 @@ class Peer:
         if isinstance(message, ServerMessage):
             self._output.to_server.append(message)
         else:
-            assert not isinstance(message, PeerAddress), "the store handles addresses"
+            assert not isinstance(message, PeerAddress | StoreHeartbeat), "these are for the store"
             core.step(self.raft, message)
 
     def on_local(self, message: ToRaft) -> None:
@@ -173,9 +237,8 @@ class Peer:
         else:
             respond(ProposalRefused(region, number, ERROR_CODES.get(outcome, ErrorCode.NOT_LEADER)))
 
-    def on_disk_space(self, space: DiskSpace) -> None:
-        """Retain fewer log entries for lagging followers while the disk is full."""
-        trailing = self._log_trailing_bytes
+    def limit_log(self, trailing: int, space: DiskSpace) -> None:
+        """Retain `trailing` bytes of entries for lagging followers, or fewer on a full disk."""
         if not space.has_space:
             trailing = min(trailing, FULL_DISK_TRAILING_BYTES)
         core.set_log_trailing_bytes(self.raft, trailing)
@@ -236,7 +299,7 @@ class Peer:
             to_server.append(ReadIndexResponse(region, context, read_index))
 
     def _log_request(self, write: Write) -> WriteLog:
-        return WriteLog(self.region, *write[:-1])  # without the messages that wait for the write
+        return WriteLog(self.log_id, *write[:-1])  # without the messages that wait for the write
 
     def _explain(self, reason: RoleChangeReason | None) -> str:
         if reason is None:
@@ -272,6 +335,12 @@ class Peer:
 
     def _on_desired_members(self, message: DesiredMembers) -> None:
         self._desired = message
+
+    def _on_desired_peers(self, message: DesiredPeers) -> None:
+        if self._placement is None or self._placement.leader != message.leader:
+            self._transfer_at = 0
+            self._transfer_delay = RETURN_TIMEOUTS * self.raft.config.election_ticks_max
+        self._placement = message
 
     def _on_chunk_read(self, message: ChunkRead) -> None:
         self._output.to_peers.append(message.chunk)
@@ -309,6 +378,7 @@ _HANDLERS: dict[type, Callable[[Peer, Any], None]] = {
     LogStatusRequest: Peer._on_log_status_request,
     TransferLeadership: Peer._on_transfer_leadership,
     DesiredMembers: Peer._on_desired_members,
+    DesiredPeers: Peer._on_desired_peers,
     ChunkRead: Peer._on_chunk_read,
     SnapshotUnavailable: lambda peer, message: core.snapshot_failed(peer.raft, message.peer),
     ChunkStaged: lambda peer, message: core.snapshot_staged(peer.raft, *message[1:]),
@@ -318,6 +388,7 @@ _HANDLERS: dict[type, Callable[[Peer, Any], None]] = {
     StateHashReply: Peer._relay,
     SupportedLevel: Peer._relay,
     StateChunk: Peer._relay,
+    StoreReport: Peer._relay,
 }
 
 

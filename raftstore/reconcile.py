@@ -4,11 +4,15 @@ A node that was wiped or newly added has a new server ID, and repeatedly asks to
 request, the leader takes the next possible step. It first adds the server as a learner. Once the
 learner has caught up, a single change promotes it and removes the node's earlier server IDs. No
 quorum ever counts a server that has lost data, and a new leader can resume the process at any step.
+
+The regions of sharded spaces take the same steps, but follow the catalog instead of join requests.
 """
 
 from collections.abc import Collection
 
 from ..messages.hello import node_of
+from ..messages.local import DesiredPeers
+from ..messages.peer import NOBODY
 from ..raft.core import Action, Change, propose_membership
 from ..raft.state.record import Raft
 
@@ -27,13 +31,14 @@ def remove_servers(raft: Raft, removed: Collection[int]) -> None:
 
 def has_quorum_without(raft: Raft, server: int) -> bool:
     """Return whether a majority of the voters would be active if `server` were removed."""
-    remaining = set(raft.membership.voters) - {server}
+    return _has_active_quorum(raft, set(raft.membership.voters) - {server})
+
+
+def _has_active_quorum(raft: Raft, voters: set[int]) -> bool:
     active = {
-        voter
-        for voter in remaining
-        if voter == raft.server_id or raft.progress[voter].recent_active
+        voter for voter in voters if voter == raft.server_id or raft.progress[voter].recent_active
     }
-    return 2 * len(active) > len(remaining)
+    return 2 * len(active) > len(voters)
 
 
 def admit_server(
@@ -78,3 +83,40 @@ def next_changes(
         return [Change(Action.ADD_LEARNER, joining)]
     promotion = [Change(Action.PROMOTE, joining)] if votes else []
     return promotion + [Change(Action.REMOVE, server) for server in sorted(earlier_ids)]
+
+
+def next_peer_changes(raft: Raft, desired: DesiredPeers) -> list[Change]:
+    """Return the next membership changes that move a region toward its peers in the catalog.
+
+    An outdated catalog cannot undo a move: only peers that it marks as leaving are removed, and
+    Raft never readmits those. So that this holds for a leaving peer that was never a member, it is
+    added first.
+    """
+    membership = raft.membership
+    missing = {*desired.voters, *desired.leaving} - membership.servers() - set(membership.removed)
+    if missing:
+        return [Change(Action.ADD_LEARNER, server) for server in sorted(missing)]
+    if abandoned := [server for server in desired.leaving if server in membership.learners]:
+        return [Change(Action.REMOVE, server) for server in abandoned]
+    joining = [server for server in desired.voters if server in membership.learners]
+    leaving = [server for server in desired.leaving if server in membership.voters]
+    changes = [Change(Action.PROMOTE, server) for server in joining]
+    return changes + [Change(Action.REMOVE, server) for server in leaving]
+
+
+def change_peers(raft: Raft, desired: DesiredPeers) -> None:
+    """Propose a region's next membership change, if a quorum of the resulting voters is active."""
+    changes = next_peer_changes(raft, desired)
+    voters = set(raft.membership.voters)
+    voters |= {server for action, server in changes if action is Action.PROMOTE}
+    voters -= {server for action, server in changes if action is Action.REMOVE}
+    if changes and _has_active_quorum(raft, voters):
+        propose_membership(raft, changes)  # refused while a learner lags; the caller tries again
+
+
+def preferred_leader(raft: Raft, desired: DesiredPeers) -> int:
+    """Return the voter to which this leader should transfer leadership, or `NOBODY`."""
+    for server in desired.voters:
+        if node_of(server) == desired.leader and server in raft.membership.voters:
+            return NOBODY if server == raft.server_id else server
+    return NOBODY

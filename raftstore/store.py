@@ -13,23 +13,38 @@ from collections.abc import Callable, Iterable, Sequence
 from operator import attrgetter
 from typing import Any, NamedTuple
 
-from ..messages.client import RECEIVED, SENT, RaftViewRequest
+from ..messages.client import RECEIVED, SENT, RaftView, RaftViewRequest
 from ..messages.codec import MEMBERS_MAX
 from ..messages.hello import node_of
 from ..messages.local import (
     DesiredMembers,
     DiskSpace,
+    LogStatusRequest,
     LogWritten,
+    PeerStopped,
     Propose,
+    StartPeer,
+    StopPeer,
     ToRaft,
     ToServer,
     WriteLog,
 )
 from ..messages.meta import ENDPOINT
-from ..messages.peer import SYSTEM_REGION, PeerAddress, PeerMessage
+from ..messages.peer import (
+    NOBODY,
+    SYSTEM_REGION,
+    HardState,
+    HeartbeatReply,
+    Membership,
+    PeerAddress,
+    PeerMessage,
+    Snapshot,
+    StoreHeartbeat,
+)
 from ..raft import core
 from ..raft.membership import membership_at
 from ..raft.state.record import LEADER, Raft, Role
+from .idle import IdleRegions
 from .peer import Peer
 from .trace import MessageTrace, RaftCounters
 
@@ -41,6 +56,9 @@ ANNOUNCE_TICKS = 50
 
 ANNOUNCEMENT_TTL_TICKS = 4 * ANNOUNCE_TICKS
 """How long an address announced by another node stays valid. Expiry clears wrong addresses."""
+
+TRAILING_BYTES_MIN = 1_048_576
+"""The regions of sharded spaces share `log_trailing_bytes`, but each retains at least this much."""
 
 _RAFT = attrgetter("raft")
 
@@ -67,19 +85,34 @@ class Store:
     def __init__(self, rafts: Iterable[Raft], tick_ms: int, clock_ns: Callable[[], int]) -> None:
         self._clock_ns = clock_ns
         self._counters = RaftCounters()
-        self._trace = MessageTrace(lambda: clock_ns() // 1000)
+        self._tick_ms = tick_ms
+        self._traces = {SYSTEM_REGION: MessageTrace(self._clock_us)}
         self.peers = {raft.group: Peer(raft, self._counters, tick_ms) for raft in rafts}
         self.system = self.peers[SYSTEM_REGION]
+        self._config = self.system.raft.config
+        self._idle = IdleRegions(self.peers)
+        self._by_log = {peer.log_id: peer for peer in self.peers.values()}
+        self._logs = PeerLogs()
         self._addresses = AddressBook(self.system.raft)
         self._space = DiskSpace(has_space=True)
         self._ticks = 0
         self._active = dict(self.peers)  # the peers that have had input since the last turn
         self._elections_due: set[int] = set()  # regions whose next tick starts an election
         self._unknown_region_messages = 0
-        self._announcements: list[PeerAddress] = []
+        self._to_peers: list[PeerMessage] = []
         self._to_server: list[ToServer] = []
         self._endpoints: dict[int, str] | None = None
         self._requests_join = False
+        self._limit_logs()
+
+    def servers(self) -> dict[int, int]:
+        """Return a dict from node ID to the node's server ID in the system region.
+
+        Messages of all regions are addressed to that ID. A wiped node has two IDs until its new
+        one, a learner, has replaced the old one.
+        """
+        voters, outgoing, learners, *_ = self.system.raft.membership
+        return {node_of(server): server for server in (*outgoing, *voters, *learners)}
 
     @property
     def knows_members(self) -> bool:
@@ -104,34 +137,47 @@ class Store:
         process pause, the leader's heartbeat may already be queued, which makes the election
         unnecessary.
         """
-        for region, peer in self.peers.items():
+        awake = self._idle.awake
+        for region, peer in awake.items():
             if region in self._elections_due or not peer.would_campaign:
                 peer.tick()
-        self._active.update(self.peers)
-        self._trace.on_tick(self.system.raft)
+        self._active.update(awake)
+        if len(self.peers) > 1 and self._ticks % self._config.heartbeat_ticks == 0:
+            self._to_peers += self._idle.on_heartbeat_due(self.servers())
+        for region, trace in list(self._traces.items()):
+            trace.on_tick(self.peers[region].raft)
+            if region != SYSTEM_REGION and not trace.is_watched:
+                del self._traces[region]
         self._ticks += 1
         if self._ticks % JOIN_TICKS == 0:
-            self._requests_join = not all(peer.is_voter for peer in self.peers.values())
+            self._requests_join = not self.system.is_voter
         if self._ticks % ANNOUNCE_TICKS == 0:
             self._endpoints = self._addresses.endpoints()
-            self._announcements = self._addresses.announcements()
+            self._to_peers += self._addresses.announcements()
 
     def idle_ticks(self) -> int:
         """Return how many ticks the node can sleep through, provided that no message arrives."""
-        return min(map(idle_ticks, map(_RAFT, self.peers.values())))
+        ticks = min(map(idle_ticks, map(_RAFT, self._idle.awake.values())))
+        if len(self.peers) > 1:
+            return min(ticks, -self._ticks % self._config.heartbeat_ticks)
+        return ticks
 
     def on_remote(self, messages: Sequence[PeerMessage]) -> None:
         """Handle messages from another node."""
         self._counters.on_message(self._clock_ns())
-        self._trace.on_messages(RECEIVED, messages)
+        for trace in self._traces.values():
+            trace.on_messages(RECEIVED, messages)
+        system = self._active[SYSTEM_REGION] = self.system
         for message in messages:
-            peer = self._route(message.group)
-            if peer is None:
-                continue
-            if type(message) is not PeerAddress:
-                peer.on_remote(message)
-            elif peer.senders.admit(message.source):
-                self._addresses.on_announcement(message)
+            if message.group != SYSTEM_REGION:
+                self._on_region_message(message)
+            elif type(message) is PeerAddress:
+                if system.senders.admit(message.source):
+                    self._addresses.on_announcement(message)
+            elif type(message) is StoreHeartbeat:
+                self._idle.on_heartbeat(message)
+            else:
+                system.on_remote(message)
 
     def on_local(self, messages: Sequence[ToRaft]) -> None:
         """Handle messages from the KVServer or the LogWriter."""
@@ -141,32 +187,33 @@ class Store:
             if type(message) is DiskSpace:
                 self._on_disk_space(message)
             elif type(message) is RaftViewRequest:
-                self._to_server.append(self._trace.view(message, self.system.raft))
-            elif peer := self._route(message[0]):  # every other message starts with its region
-                self._deliver(peer, message, now)
+                self._to_server.append(self._view(message))
+            elif message[0] == SYSTEM_REGION:  # every other message starts with its region
+                self._deliver(self.system, message, now)
+            else:
+                self._on_region_request(message, now)
 
     def on_join_request(self, server: int) -> None:
-        """Handle a server's request to join the cluster.
-
-        Each Raft group that this node leads proposes the next membership change to add the server.
-        """
-        for peer in self.peers.values():
-            peer.on_join_request(server)
-        self._active.update(self.peers)
+        """Handle a server's request to join the cluster. The leader proposes the next step."""
+        self.system.on_join_request(server)
+        self._active[SYSTEM_REGION] = self.system
 
     def on_unreachable(self, server: int) -> None:
         """Record that messages to a server were lost.
 
         Raft sends the missing entries again once the server is reachable.
         """
-        for peer in self.peers.values():
-            core.unreachable(peer.raft, server)
-        self._active.update(self.peers)
+        core.unreachable(self.system.raft, server)
+        for region, peer in self._idle.awake.items():
+            for follower in peer.raft.progress if region != SYSTEM_REGION else ():
+                if node_of(follower) == node_of(server):
+                    core.unreachable(peer.raft, follower)
+        self._active.update(self._idle.awake)
 
     def turn(self) -> StoreTurn:
         """Return the messages to send. Call this after handling all pending ticks and messages."""
-        to_peers: list[PeerMessage] = []
-        to_writer: list[WriteLog] = []
+        to_writer = self._logs.take_deletions() if self._logs.stopping else []
+        to_peers, self._to_peers = self._to_peers, []
         to_server, self._to_server = self._to_server, []
         for region, peer in self._active.items():
             output = peer.turn()
@@ -178,12 +225,11 @@ class Store:
             else:
                 self._elections_due.discard(region)
         self._active.clear()
-        if self._announcements:
-            to_peers += self._announcements
-            self._announcements = []
-        if to_peers:
-            self._trace.on_messages(SENT, to_peers)
+        for trace in self._traces.values() if to_peers else ():
+            trace.on_messages(SENT, to_peers)
         for write in to_writer:
+            if write.region != SYSTEM_REGION:
+                self._logs.on_write(write)
             self._counters.on_write(self._clock_ns(), write.region, len(write.entries))
         turn = StoreTurn(to_peers, to_server, to_writer, self._endpoints, self._requests_join)
         self._endpoints, self._requests_join = None, False
@@ -194,17 +240,81 @@ class Store:
         raft = self.system.raft
         last_index = raft.log.last_index if raft.role is LEADER else 0
         self._counters.on_turn_end(self._clock_ns(), last_index, raft.applying_index)
-        self._trace.on_turn_end(raft)
+        for region, trace in self._traces.items():
+            trace.on_turn_end(self.peers[region].raft)
 
-    def _route(self, region: int) -> Peer | None:
-        peer = self.peers.get(region)
+    def _clock_us(self) -> int:
+        return self._clock_ns() // 1000
+
+    def _view(self, request: RaftViewRequest) -> RaftView:
+        peer = self.peers.get(request.region)
         if peer is None:
+            return RaftView(request.request_id, self._clock_us(), (), (), (), ())
+        if peer.region not in self._traces:
+            self._traces[peer.region] = MessageTrace(self._clock_us, peer.region)
+        self._idle.wake(peer)  # so that there are heartbeats to look at
+        return self._traces[peer.region].view(request, peer.raft)
+
+    def _on_region_message(self, message: PeerMessage) -> None:
+        peer = self.peers.get(message.group)
+        is_for_store = isinstance(message, PeerAddress | StoreHeartbeat)
+        if peer is None or message.target != peer.raft.server_id or is_for_store:
             self._unknown_region_messages += 1
+            return
+        if type(message) is not HeartbeatReply:
+            self._idle.wake(peer)
+        if peer.region in self._idle.awake:
+            self._active[peer.region] = peer
+            peer.on_remote(message)
+
+    def _on_region_request(self, message: Any, now: int) -> None:  # noqa: ANN401 - any of ToRaft
+        kind, region = type(message), message[0]
+        if kind is StartPeer:
+            self._start(message)
+            return
+        if kind is StopPeer:
+            self._stop(message)
+            return
+        if kind is LogWritten and (stopped := self._logs.on_written(message)):
+            self._to_server.append(stopped)
+        elif peer := (self._by_log if kind is LogWritten else self.peers).get(region):
+            if kind is not LogStatusRequest:
+                self._idle.wake(peer)
+            self._deliver(peer, message, now)
+
+    def _start(self, message: StartPeer) -> None:
+        region, server, snapshot, campaigns = message
+        assert region not in self.peers, "two peers of one region on a store"
+        raft = core.create(region, server, self._config, self.system.raft.random, snapshot)
+        peer = self.peers[region] = self._active[region] = Peer(raft, self._counters, self._tick_ms)
+        self._by_log[server] = peer
+        self._idle.wake(peer)
+        self._limit_logs()
+        if campaigns:
+            peer.campaign_early()
+
+    def _stop(self, message: StopPeer) -> None:
+        region = message.region
+        if self._by_log.pop(message.peer, None):
+            del self.peers[region]
+            self._active.pop(region, None)
+            self._traces.pop(region, None)
+            self._elections_due.discard(region)
+            self._idle.forget(region)
+            self._limit_logs()
+        if message.deletes_log:
+            self._logs.delete(message)
         else:
-            self._active[region] = peer
-        return peer
+            self._to_server.append(PeerStopped(region, message.peer))
+
+    def _limit_logs(self) -> None:
+        total = self._config.log_trailing_bytes
+        share = max(total // max(1, len(self.peers) - 1), min(total, TRAILING_BYTES_MIN))
+        for peer in self.peers.values():
+            peer.limit_log(total if peer is self.system else share, self._space)
 
     def _deliver(self, peer: Peer, message: Any, now: int) -> None:  # noqa: ANN401 - any of ToRaft
+        self._active[peer.region] = peer
         kind = type(message)
         if kind is Propose:
             peer.propose(message, self._space)
@@ -218,9 +328,41 @@ class Store:
 
     def _on_disk_space(self, space: DiskSpace) -> None:
         self._space = space
-        for peer in self.peers.values():
-            peer.on_disk_space(space)
+        self._limit_logs()
         self._to_server.append(space)
+
+
+class PeerLogs:
+    """Tracks the log writes of the peers in sharded spaces, and deletes the logs of stopped ones.
+
+    The LogWriter takes one write per log at a time, so a deletion waits for the write in flight.
+
+    Attributes:
+        stopping: The requests whose log has yet to be deleted, by peer.
+    """
+
+    def __init__(self) -> None:
+        self.stopping: dict[int, StopPeer] = {}
+        self._writing: set[int] = set()  # the peers that have a write in flight
+
+    def delete(self, request: StopPeer) -> None:
+        """Schedule the deletion of a stopped peer's log."""
+        self.stopping[request.peer] = request
+
+    def take_deletions(self) -> list[WriteLog]:
+        """Return the writes that delete logs. The caller must pass each to `on_write`."""
+        empty = HardState(0, NOBODY, 0), Snapshot(0, 0, Membership())
+        idle = [peer for peer in self.stopping if peer not in self._writing]
+        return [WriteLog(peer, 0, *empty, None, 0, ()) for peer in idle]
+
+    def on_write(self, write: WriteLog) -> None:
+        """Record that a write is being sent to the LogWriter."""
+        self._writing.add(write.region)
+
+    def on_written(self, message: LogWritten) -> PeerStopped | None:
+        """Record that a write has finished. Return the response to send if it deleted a log."""
+        self._writing.discard(message.region)
+        return None if message.number else PeerStopped(*self.stopping.pop(message.region)[:2])
 
 
 class AddressBook:

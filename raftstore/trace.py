@@ -58,7 +58,7 @@ TERMS_MAX = 8
 
 
 class MessageTrace:
-    """Records the messages that the system region's peer sends and receives.
+    """Records the messages that one peer sends and receives.
 
     Votes and role changes are rare, and always recorded. Other messages are recorded only while a
     dashboard is open, and appends and heartbeats are sampled. The sender and the receiver sample
@@ -66,14 +66,19 @@ class MessageTrace:
 
     Args:
         clock: Returns monotonic microseconds. It is called only for recorded messages.
+        region: The peer's region.
+
+    Attributes:
+        is_watched: Whether a dashboard has asked for the trace recently.
     """
 
-    def __init__(self, clock: Callable[[], int]) -> None:
+    def __init__(self, clock: Callable[[], int], region: int = SYSTEM_REGION) -> None:
         self._clock = clock
+        self._region = region
         self._rare: deque[TraceRow] = deque(maxlen=RARE_MAX)
         self._sampled: deque[TraceRow] = deque(maxlen=SAMPLED_MAX)
         self._latest = 0  # the time of the latest row; row times are unique
-        self._is_watched = False
+        self.is_watched = False
         self._watched_until = 0  # in ticks
         self._sample_interval = 1  # in log entries and in read rounds
         # (direction of the reply, peer) -> last index of the sampled append that awaits the reply
@@ -83,19 +88,19 @@ class MessageTrace:
 
     def on_tick(self, raft: Raft) -> None:
         """Record the state of the election timer, and stop sampling if no dashboard is open."""
-        if self._is_watched:
+        if self.is_watched:
             self._timeout_left = min(self._timeout_left, _timeout_permille(raft))
-            self._is_watched = raft.clock < self._watched_until
+            self.is_watched = raft.clock < self._watched_until
 
     def on_messages(self, direction: int, messages: Iterable[PeerMessage]) -> None:
         """Record messages whose `direction` is `SENT` or `RECEIVED`."""
         for message in messages:
-            if message.group != SYSTEM_REGION:
+            if message.group != self._region:
                 continue
             kind = type(message)
             if kind in RARE:
                 self._rare.append(self._row(direction, message))
-            elif self._is_watched and kind in SAMPLED and self._is_in_sample(direction, message):
+            elif self.is_watched and kind in SAMPLED and self._is_in_sample(direction, message):
                 self._sampled.append(self._row(direction, message))
 
     def on_turn_end(self, raft: Raft) -> None:
@@ -111,7 +116,7 @@ class MessageTrace:
 
         The result includes the traced messages that the requesting client has not received yet.
         """
-        self._is_watched = True
+        self.is_watched = True
         self._watched_until = raft.clock + WATCHED_TICKS
         self._sample_interval = max(1, request.every)
         timeout_left, self._timeout_left = min(self._timeout_left, _timeout_permille(raft)), 1000

@@ -17,15 +17,18 @@ class RecoveredState(NamedTuple):
     last_applied: int
 
 
-def load_region(log: LogStore, state: StateStore, region: int) -> RecoveredState:
+def load_region(
+    log: LogStore, state: StateStore, region: int, loaded: LoadedLog | None = None
+) -> RecoveredState:
     """Load a region's Raft log, and check that it matches the stored state machine.
 
-    If the node crashed while installing a snapshot, this finishes the installation.
+    If the node crashed while installing a snapshot, this finishes the installation. Pass `loaded`
+    if the log has already been read.
 
     Raises:
         Damaged: The log is damaged, or there is a gap between the log and the state.
     """
-    loaded = log.load(region)
+    loaded = loaded or log.load(region)
     snapshot = state.last_included
     if snapshot.last_included_index < loaded.base.last_included_index:
         raise Damaged(

@@ -98,7 +98,7 @@ class Disk:
 
         Call this between transactions. It does nothing if the disk is nearly full.
         """
-        if free_bytes(self._directory) >= 4 * size:
+        if size and free_bytes(self._directory) >= 4 * size:
             end = (self.environment.info()["last_pgno"] + 1) * self._page_bytes
             with suppress(OSError), (self.path / "data.mdb").open("r+b") as file:
                 os.posix_fallocate(file.fileno(), end, size)
@@ -227,6 +227,7 @@ def open_environment(
     readers_max: int = READERS_MAX,
     must_exist: bool = False,
     metasync: bool = True,
+    map_bytes: int = MAP_BYTES,
 ) -> lmdb.Environment:
     """Open an LMDB environment and check its owner, or create it.
 
@@ -236,6 +237,7 @@ def open_environment(
         readers_max: The limit on concurrent read transactions.
         must_exist: Fail instead of initializing an empty environment.
         metasync: Whether LMDB syncs the meta page on every commit.
+        map_bytes: The address space to reserve, which limits the size of the file.
 
     Raises:
         Damaged: The environment is damaged.
@@ -249,7 +251,7 @@ def open_environment(
         raise StorageUnusable(f"cannot use {path}: {error.strerror}") from error
     if is_foreign:
         raise StorageUnusable(f"{path} is not empty, and does not contain Kvorum data")
-    environment = _open(path, readers_max, metasync=metasync)
+    environment = _open(path, readers_max, map_bytes, metasync=metasync)
     try:
         _check_length(environment)
         environment.reader_check()  # a killed reader would pin its pages forever
@@ -263,14 +265,14 @@ def open_environment(
 def copy_environment(source: lmdb.Environment, path: Path, identity: Identity) -> None:
     """Write a compacted copy of an environment into the directory `path`, under a new identity."""
     source.copy(str(path), compact=True)
-    copy = _open(path, READERS_MAX, metasync=True)
+    copy = _open(path, READERS_MAX, MAP_BYTES, metasync=True)
     with closing(copy), Disk(copy).transaction() as txn:
         txn.put(IDENTITY_KEY, identity.encode())
 
 
-def _open(path: Path, readers_max: int, *, metasync: bool) -> lmdb.Environment:
+def _open(path: Path, readers_max: int, map_bytes_max: int, *, metasync: bool) -> lmdb.Environment:
     """Open the environment with the largest memory map that the system allows."""
-    map_bytes = MAP_BYTES
+    map_bytes = map_bytes_max
     while True:
         try:
             return lmdb.open(
@@ -285,12 +287,12 @@ def _open(path: Path, readers_max: int, *, metasync: bool) -> lmdb.Environment:
                 writemap=False,  # if true, a full disk would raise SIGBUS
             )
         except lmdb.Error as error:
-            if _is_full(error, path) and map_bytes == MAP_BYTES:
+            if _is_full(error, path) and map_bytes == map_bytes_max:
                 raise OutOfSpace(f"not enough disk space to open {path}: {error}") from error
             if _is_damage(error):
                 raise Damaged(path.name, error) from error
             # LMDB maps at least as many pages as the file claims to have.
-            if claimed_bytes(path / "data.mdb") > MAP_BYTES:
+            if claimed_bytes(path / "data.mdb") > map_bytes_max:
                 raise Damaged(
                     path.name, f"the header of {path} has an invalid page count"
                 ) from error

@@ -1,11 +1,15 @@
 """The Raft log on disk: the hard state and entries of all regions in one LMDB environment.
 
+Each log has an ID, which this module calls its region: 0 for the system region, and otherwise the
+ID of the peer. A region that returns to a node thus shares nothing with its earlier peer.
+
 An entry's key is its region and index, each as 8 big-endian bytes. Its value is the term, kind and
 payload, followed by a CRC-32 of key and value, which detects both flipped bits and misplaced pages.
 The hard state and the compaction base are in the root database, which every commit rewrites anyway.
 """
 
 import struct
+from collections import defaultdict
 from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
 from struct import Struct
 from typing import NamedTuple
@@ -70,6 +74,9 @@ class LoadedLog(NamedTuple):
     entries: tuple[Entry, ...]
 
 
+EMPTY_LOG = LoadedLog(_NO_HARD_STATE, _NO_BASE, ())
+
+
 class EntryRange(NamedTuple):
     """The range of a region's log indexes that are on disk, and the log's compaction point."""
 
@@ -102,16 +109,25 @@ class LogStore:
         Raises:
             Damaged: A row of any region is missing or altered, or the log has a gap.
         """
+        return self.load_all().get(region, EMPTY_LOG)
+
+    def load_all(self) -> dict[int, LoadedLog]:
+        """Read every log that has been written, by region. The errors are those of `load`."""
+        logs = {}
         try:
             with self._environment.begin() as txn:
                 root = dict(_checked_rows(txn, None, {IDENTITY_KEY, TAIL_KEY, _ENTRIES}))
+                rows: defaultdict[int, list[tuple[bytes, bytes]]] = defaultdict(list)
+                for row in _checked_rows(txn, self._entries):
+                    rows[int.from_bytes(row[0][:8])].append(row)
+            for region in sorted({int.from_bytes(key[-8:]) for key in root} | rows.keys()):
                 base = _decode_base(root.get(_root_key(b"base", region)))
                 hard_state = _decode_hard_state(root.get(_root_key(b"hard_state", region)))
-                rows = _checked_rows(txn, self._entries)
-                entries = tuple(_decode_entries(rows, region, base, hard_state.current_term))
+                entries = _decode_entries(rows.pop(region, ()), region, base, hard_state[0])
+                logs[region] = LoadedLog(hard_state, base, tuple(entries))
         except (ValueError, struct.error, CodecError, lmdb.Error) as error:
             raise Damaged(LOG, error) from error
-        return LoadedLog(hard_state, base, entries)
+        return logs
 
     def write(
         self,
@@ -150,17 +166,24 @@ class LogStore:
         self._ranges = ranges
 
     def reset(self, region: int, hard_state: HardState, snapshot: Snapshot) -> None:
-        """Discard a region's log, so that it continues after the newly installed `snapshot`."""
+        """Discard a region's log, so that it continues after the newly installed `snapshot`.
+
+        A snapshot at index 0 without members deletes the log together with its term and vote.
+        """
         # Raft paper, Figure 13, step 7.
-        self._ranges = {}
+        self._ranges.pop(region, None)
         with self._disk.transaction() as txn:
             cursor = txn.cursor(self._entries)
             if _is_only_region(cursor, region):
                 txn.drop(self._entries, delete=False)  # faster than one by one
             else:
                 _delete_from(cursor, region, 0)
-            txn.put(*_hard_state_row(region, hard_state))
-            _put_base(txn, region, snapshot)
+            if snapshot == _NO_BASE:
+                txn.delete(_root_key(b"hard_state", region))
+                txn.delete(_root_key(b"base", region))
+            else:
+                txn.put(*_hard_state_row(region, hard_state))
+                _put_base(txn, region, snapshot)
             self._tails.put(txn, ())
         self._tails.on_committed()
 

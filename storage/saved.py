@@ -5,6 +5,7 @@ slot, and installed by a small transaction that makes that slot the active one.
 """
 
 import struct
+from collections.abc import Sequence
 from struct import Struct
 from typing import NamedTuple
 from zlib import crc32
@@ -12,13 +13,12 @@ from zlib import crc32
 import lmdb
 
 from ..messages.codec import CodecError, decode_membership, encode_membership
-from ..messages.meta import DATABASES
 from ..messages.peer import Membership, Snapshot
 from .errors import STATE, Damaged
 from .lmdb_env import Disk
 
-Slot = tuple["lmdb._Database", ...]  # noqa: SLF001 lmdb has no public name for this type
-"""A set of LMDB databases, one per keyspace, that holds one copy of the state machine.
+Slot = dict[int, "lmdb._Database"]  # noqa: SLF001 lmdb has no public name for this type
+"""A set of LMDB databases, by database number, that holds one copy of the state machine.
 
 All databases are opened at startup, because opening one takes LMDB's write lock, and readers must
 never wait for that lock.
@@ -46,7 +46,7 @@ EMPTY = StateHeader(0, installed=False, snapshot=Snapshot(0, 0, Membership()), m
 """The header of a new state machine, which has not applied any log entries."""
 
 
-def open_slots(disk: Disk) -> tuple[Slot, Slot]:
+def open_slots(disk: Disk, numbers: Sequence[int]) -> tuple[Slot, Slot]:
     """Open both sets of LMDB databases (slots), creating them for a new node.
 
     One slot holds the active state, and the other receives incoming snapshots.
@@ -57,14 +57,16 @@ def open_slots(disk: Disk) -> tuple[Slot, Slot]:
     with disk.transaction() as txn:
         is_new = txn.get(_SAVED) is None
         first, second = (
-            tuple(
-                disk.environment.open_db(b"keys%d.%d" % (slot, database), txn, create=is_new)
-                for database in range(DATABASES)
-            )
+            {
+                number: disk.environment.open_db(b"keys%d.%d" % (slot, number), txn, create=is_new)
+                for number in numbers
+            }
             for slot in range(2)
         )
         if is_new:
-            if any(txn.stat(database)["entries"] for database in (*first, *second)):
+            if any(
+                txn.stat(database)["entries"] for database in (*first.values(), *second.values())
+            ):
                 raise Damaged(STATE, "it contains keys but no header record")
             write_header(txn, EMPTY)
     return first, second

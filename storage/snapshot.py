@@ -11,7 +11,7 @@ the same stream, so a lost chunk can be read again.
 """
 
 import sys
-from collections.abc import Iterator
+from collections.abc import Container, Iterator
 from hashlib import blake2b
 from itertools import groupby, islice
 from operator import itemgetter
@@ -23,7 +23,6 @@ import lmdb
 import zstandard
 
 from ..messages.history import CorruptRecord
-from ..messages.meta import DATABASES
 from ..messages.peer import Snapshot
 from .mvcc.tables import Tables
 from .saved import (
@@ -105,8 +104,10 @@ class SnapshotReader:
         self.snapshot = saved.snapshot
         self._position = encode_position(saved.snapshot, saved.meta)
         self._databases = state.slots[saved.slot]
-        self._records = 1 + sum(self._txn.stat(database)["entries"] for database in self._databases)
-        databases = map(databases_of(self._txn, self._databases), range(DATABASES))
+        self._records = 1 + sum(
+            self._txn.stat(each)["entries"] for each in self._databases.values()
+        )
+        databases = map(databases_of(self._txn, self._databases), self._databases)
         value_bytes = sum(Tables(database, LAYOUT).value_bytes() for database in databases)
         self._raw_bytes = len(self._position) + value_bytes + _ROW_OVERHEAD_BYTES * self._records
         self._compression_ratio = 0.0
@@ -197,7 +198,7 @@ class SnapshotReader:
     def _rows(self, space: int, start: bytes) -> Iterator[_Row]:
         if not start:
             yield _Row(0, b"", self._position)
-        for database in range(space, len(self._databases)):
+        for database in [number for number in self._databases if number >= space]:
             cursor = self._txn.cursor(self._databases[database])
             if cursor.set_range(start) if start else cursor.first():
                 for key, value in cursor.iternext():
@@ -288,7 +289,7 @@ class SnapshotWriter:
 
         If the write fails, the transfer's position is unchanged, so the chunk can be retried.
         """
-        rows, rest = _split(self._rest + block)
+        rows, rest = _split(self._rest + block, self._slots[0])
         meta = self._meta
         if rows and not self._records:
             meta = self._check_position(rows[0])
@@ -349,11 +350,11 @@ def _decode_chunk(data: bytes, sequence: int, done: bool) -> bytes:  # noqa: FBT
 
 
 def _clear(txn: "lmdb.Transaction[bytes]", slot: Slot) -> None:
-    for database in slot:
+    for database in slot.values():
         txn.drop(database, delete=False)
 
 
-def _split(raw: bytes) -> tuple[list[_Row], bytes]:
+def _split(raw: bytes, databases: Container[int]) -> tuple[list[_Row], bytes]:
     """Parse the complete records in `raw`. Return them and any trailing partial record's bytes."""
     rows = []
     position = 0
@@ -361,7 +362,7 @@ def _split(raw: bytes) -> tuple[list[_Row], bytes]:
         space, key_length, value_length = _RECORD.unpack_from(raw, position)
         if value_length > META_BYTES_MAX:
             raise SnapshotCorrupt("a value is too long")
-        if space >= DATABASES:
+        if space not in databases:
             raise SnapshotCorrupt("a key in the snapshot has an invalid keyspace number")
         middle = position + _RECORD.size + key_length
         end = middle + value_length

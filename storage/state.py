@@ -5,15 +5,15 @@ Two threads share a `StateStore` without a lock. The KVServer owns it. The State
 """
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from contextlib import suppress
+from contextlib import contextmanager, suppress
 from functools import partial
-from itertools import chain, takewhile
+from itertools import takewhile
 from operator import gt
 from typing import NamedTuple
 
 import lmdb
 
-from ..messages.meta import DATABASES
+from ..messages.meta import ALL_DATABASES
 from ..messages.peer import Snapshot
 from .errors import OutOfSpace
 from .lmdb_env import RESERVE_BYTES, Disk
@@ -80,11 +80,19 @@ class StateStore:
     The data on disk is always a complete state as of one log index.
     """
 
-    def __init__(self, environment: lmdb.Environment, reserve_bytes: int = RESERVE_BYTES) -> None:
+    layout = LAYOUT
+
+    def __init__(
+        self,
+        environment: lmdb.Environment,
+        reserve_bytes: int = RESERVE_BYTES,
+        numbers: Sequence[int] = ALL_DATABASES,
+    ) -> None:
         self.disk = Disk(environment, reserve_bytes)
-        self.slots = open_slots(self.disk)
-        self.disk.track_databases(chain(*self.slots))
+        self.slots = open_slots(self.disk, numbers)
+        self.disk.track_databases(each for slot in self.slots for each in slot.values())
         self._reserve_bytes = reserve_bytes
+        self._is_system = numbers is ALL_DATABASES  # only that state holds back disk space
         self._frozen: Frozen | None = None
         self.has_garbage = False  # the last flush left compacted versions for the next to delete
         self._switch_to(environment.begin())
@@ -199,12 +207,24 @@ class StateStore:
                 write_header(txn, written)
         if not self.disk.has_space(2 * self._reserve_bytes):
             self._reuse_freed_pages()
-        self.disk.preallocate(self._reserve_bytes // 2)
+        self.disk.preallocate(self._reserve_bytes // 2 if self._is_system else 0)
         self.disk.unmap_pages()
+
+    def frozen_keys(self, database: int) -> Iterable[bytes]:
+        """Return the keys that the next `flush` changes. This runs on a background thread."""
+        frozen = self._frozen
+        return frozen.changes.keys_of(database) if frozen else ()
+
+    @contextmanager
+    def read_flushed(self) -> Iterator[Databases]:
+        """Open a view of the state on disk, without the memtables, for a background thread."""
+        with self.disk.environment.begin() as txn:
+            yield databases_of(txn, self.slots[read_slot(txn)])
+        self.disk.unmap_pages_if_due()
 
     def new_verifier(self) -> Verifier:
         """Start checking all stored rows for damage. Call `verify` repeatedly to continue."""
-        return Verifier(DATABASES, LAYOUT)
+        return Verifier(self.slots[0], LAYOUT)
 
     def verify(self, verifier: Verifier, size: int) -> None:
         """Check about `size` more bytes of the state on disk. This runs on a background thread.
@@ -266,7 +286,7 @@ class StateStore:
     def _switch_to(self, newer: "lmdb.Transaction[bytes]") -> None:
         self._read = newer
         self._saved = read_header(newer)
-        stats = [newer.stat(database) for database in self.slots[self._saved.slot]]
+        stats = [newer.stat(database) for database in self.slots[self._saved.slot].values()]
         self._leaf_pages = sum(stat["leaf_pages"] for stat in stats)
         self._data_pages = self._leaf_pages + sum(
             stat["branch_pages"] + stat["overflow_pages"] for stat in stats

@@ -1,16 +1,21 @@
 """Does the slow disk work on the regions' states, so that clients never wait for it.
 
 The writer flushes the memtables that the KVServer has frozen, reads snapshot chunks for followers,
-and stages and installs snapshots from leaders. In between, it verifies the stored states. It has no
+and stages and installs snapshots from leaders. It creates and deletes the states of peers. In
+between, it copies the keys of regions that are splitting, and verifies the stored states. It has no
 sockets, so simulations run it too.
 """
 
 from collections.abc import Callable, Mapping
 from typing import Generic, Protocol, TypeVar
 
+from ..messages.history import CorruptRecord
 from ..messages.local import (
     ChunkRead,
     ChunkStaged,
+    CopyState,
+    CreateState,
+    DeleteState,
     FlushFailed,
     FlushState,
     FromStateWriter,
@@ -19,13 +24,18 @@ from ..messages.local import (
     SnapshotUnavailable,
     StageChunk,
     StagingFailed,
+    StateCreated,
+    StateDamaged,
+    StateDeleted,
     StateFlushed,
     StateInstalled,
     ToStateWriter,
 )
-from ..messages.peer import InstallSnapshot, Snapshot, StateChunk, StateRequest
-from .errors import OutOfSpace
+from ..messages.peer import SYSTEM_REGION, InstallSnapshot, Snapshot, StateChunk, StateRequest
+from .errors import Damaged, OutOfSpace
+from .lmdb_env import ReadFailed
 from .snapshot import SnapshotCorrupt, UnknownOffset
+from .split import CopyableState, PeerStates, StateCopy, finish
 from .verification import Verifiable, Verification
 
 READER_IDLE_S_MAX = 10.0
@@ -39,11 +49,11 @@ INVALID_CHUNK = b"\0"
 """An invalid snapshot chunk, sent on purpose to make a follower restart the transfer."""
 
 
-class State(Verifiable, Protocol):
-    """The interface through which `StateWriter` flushes and verifies a key-value store."""
+DAMAGE_ERRORS = CorruptRecord, ReadFailed, Damaged
 
-    def flush(self) -> None:
-        """Write the frozen memtable, or raise `OutOfSpace`."""
+
+class State(Verifiable, CopyableState, Protocol):
+    """The interface through which `StateWriter` flushes and verifies a key-value store."""
 
 
 class Reader(Protocol):
@@ -73,6 +83,7 @@ class Stager(Protocol):
         """Switch to the snapshot that was received, or raise `OutOfSpace`."""
 
 
+T = TypeVar("T")
 StateT = TypeVar("StateT", bound=State)
 
 
@@ -86,6 +97,7 @@ class StateWriter(Generic[StateT]):
         clock: Returns monotonic time in seconds.
         log_event: Records an event, given its name, level and fields.
         verify_interval_s: The time between the end of one verification pass and the next.
+        peers: Creates and deletes the states of the peers in sharded spaces.
 
     Attributes:
         verification: The background verification. Advance it while no request is waiting.
@@ -99,9 +111,14 @@ class StateWriter(Generic[StateT]):
         clock: Callable[[], float],
         log_event: Callable[..., None],
         verify_interval_s: float,
+        peers: PeerStates[StateT],
     ) -> None:
-        self.verification = Verification(states, verify_interval_s, clock, log_event)
-        self._states = states
+        self._states = dict(states)
+        self.verification = Verification(self._states, verify_interval_s, clock, log_event)
+        self._peers = peers
+        self._copies: dict[int, StateCopy[StateT]] = {}  # by the parent's region
+        self._held_creations: dict[int, CreateState] = {}  # by peer; they wait for disk space
+        self._damaged: set[int] = set()  # regions that the KVServer has yet to stop
         self._open_reader = open_reader
         self._open_stager = open_stager
         self._clock = clock
@@ -118,6 +135,50 @@ class StateWriter(Generic[StateT]):
         response later. The list is also empty if a peer that is repairing its state requests a
         snapshot that this node does not have.
         """
+        if isinstance(request, DeleteState):
+            return self._delete(request)
+        if isinstance(request, CreateState):
+            return self._create(request)
+        return self._guarded(request[0], self._execute, request)
+
+    @property
+    def has_copies(self) -> bool:
+        """Whether `copy_step` has something to do."""
+        return any(copy.has_work for copy in self._copies.values())
+
+    def copy_step(self) -> list[FromStateWriter]:
+        """Copy a few more keys for a split. A region that is already sealed goes first."""
+        waiting = [item for item in self._copies.items() if item[1].has_work]
+        if not waiting:
+            return []
+        region, copy = max(waiting, key=lambda item: item[1].is_final)
+        return self._guarded(region, self._advance_copy, copy)
+
+    def verify_step(self) -> list[FromStateWriter]:
+        """Check a few more stored rows for damage, if a verification is due."""
+        region = self.verification.due_region()
+        return [] if region is None else self._guarded(region, self._verify, None)
+
+    def _verify(self, _: None) -> list[FromStateWriter]:
+        self.verification.step()
+        return []
+
+    def _guarded(
+        self, region: int, action: Callable[[T], list[FromStateWriter]], argument: T
+    ) -> list[FromStateWriter]:
+        """Run an action on a region's state. Damage stops the node only in the system region."""
+        if region in self._damaged:
+            return []
+        try:
+            return action(argument)
+        except DAMAGE_ERRORS as error:
+            if region == SYSTEM_REGION:
+                raise
+            self._damaged.add(region)
+            self._forget(region)
+            return [StateDamaged(region, str(error))]
+
+    def _execute(self, request: ToStateWriter) -> list[FromStateWriter]:
         match request:
             case FlushState():
                 return [self._flush(request.region)]
@@ -127,18 +188,80 @@ class StateWriter(Generic[StateT]):
                 return [self._stage_chunk(*request)]
             case StateRequest():
                 return self._read_for_repair(*request)
+            case CopyState():
+                return self._set_copy(request)
+        assert isinstance(request, InstallState)
         return self._install(request)
+
+    def _create(self, request: CreateState) -> list[FromStateWriter]:
+        region, peer, initial = request
+        try:
+            state = self._peers.create(region, peer)
+            if initial is not None:
+                finish(state, initial)
+        except OutOfSpace:
+            self._peers.delete(region, peer)
+            self._held_creations[peer] = request
+            return []
+        self._add(region, state)
+        return [StateCreated(region, peer)]
+
+    def _add(self, region: int, state: StateT) -> None:
+        self._states[region] = state
+        self.verification.restart(region, is_new=True)
+
+    def _delete(self, request: DeleteState) -> list[FromStateWriter]:
+        region, peer, is_damaged = request
+        self._held_creations.pop(peer, None)
+        if self._peers.is_open(peer):
+            self._forget(region)
+            self._states.pop(region, None)
+            self._damaged.discard(region)
+        (self._peers.set_aside if is_damaged else self._peers.delete)(region, peer)
+        return [StateDeleted(region, peer)]
+
+    def _forget(self, region: int) -> None:
+        """Abandon all work in progress on a region's state."""
+        for key in [key for key in self._readers if key[0] == region]:
+            self._close_reader(key)
+        self._stagers.pop(region, None)
+        self._held_installs.pop(region, None)
+        self.verification.forget(region)
+        if copy := self._copies.pop(region, None):
+            copy.abandon()
+
+    def _set_copy(self, request: CopyState) -> list[FromStateWriter]:
+        region, children = request
+        copy = self._copies.get(region)
+        if copy and copy.peers != tuple(child.peer for child in children):
+            self._copies.pop(region).abandon()
+        if children and region not in self._copies:
+            self._copies[region] = StateCopy(region, self._states[region], self._peers, children)
+        elif children:
+            self._copies[region].update(children)
+        return []
+
+    def _advance_copy(self, copy: StateCopy[StateT]) -> list[FromStateWriter]:
+        responses = copy.step()
+        if copy.is_done:
+            del self._copies[copy.region]
+            for region, state in copy.states.items():
+                self._add(region, state)
+        return responses
 
     def tick(self) -> list[FromStateWriter]:
         """Do the periodic work, and return the responses of any requests that have now finished.
 
-        This closes idle snapshot readers, and retries snapshot installs that found the disk full.
+        This closes idle snapshot readers, and retries the work that found the disk full.
         """
         for key, (_, used_at) in list(self._readers.items()):
             if used_at + READER_IDLE_S_MAX < self._clock():
                 self._close_reader(key)
-        held, self._held_installs = self._held_installs, {}
-        return [response for request in held.values() for response in self._install(request)]
+        for copy in self._copies.values():
+            copy.resume()
+        held: list[ToStateWriter] = [*self._held_installs.values(), *self._held_creations.values()]
+        self._held_installs, self._held_creations = {}, {}
+        return [response for request in held for response in self.handle(request)]
 
     def close_readers(self) -> None:
         """Close all snapshots that are being sent."""
@@ -147,6 +270,8 @@ class StateWriter(Generic[StateT]):
 
     def _flush(self, region: int) -> StateFlushed | FlushFailed:
         started = self._clock()
+        if copy := self._copies.get(region):
+            copy.before_flush()
         try:
             self._states[region].flush()
         except OutOfSpace:
@@ -234,5 +359,7 @@ class StateWriter(Generic[StateT]):
             return []
         del self._stagers[region]
         self.verification.restart(region)
+        if copy := self._copies.get(region):
+            copy.restart()
         self._log_event("snapshot_installed", index=snapshot.last_included_index, region=region)
         return [StateInstalled(region, snapshot.last_included_index)]

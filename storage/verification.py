@@ -54,15 +54,23 @@ class Verification:
     @property
     def has_work(self) -> bool:
         """Whether a verification of some region's state is due or in progress."""
-        return self._due_region() is not None
+        return self.due_region() is not None
 
     def counters(self) -> CounterList:
         """Return the metrics. Any thread may call this."""
         return ("verifications", self._completed), ("verified_bytes", self._checked_bytes)
 
-    def restart(self, region: int, delay_s: float = 0.0) -> None:
-        """Abandon a region's current verification, and schedule a new one in `delay_s` seconds."""
+    def restart(self, region: int, *, is_new: bool = False) -> None:
+        """Abandon a region's current verification, and start another.
+
+        With `is_new`, the state was just written or verified, so the next pass is not due yet.
+        """
+        delay_s = self._interval_s if is_new else 0.0
         self._passes[region] = _Pass(self._states[region].new_verifier(), self._clock() + delay_s)
+
+    def forget(self, region: int) -> None:
+        """Stop verifying a region, whose state is being deleted."""
+        self._passes.pop(region, None)
 
     def step(self) -> None:
         """Check the next few stored rows for damage, if a verification is due.
@@ -70,7 +78,7 @@ class Verification:
         Raises:
             CorruptRecord: Rows are missing, extra or altered.
         """
-        region = self._due_region()
+        region = self.due_region()
         if region is None:
             return
         verifier, starts_at = self._passes[region]
@@ -86,8 +94,9 @@ class Verification:
             self._log_event(
                 "state_verified", bytes=verifier.checked_bytes, verify_ms=verify_ms, region=region
             )
-            self.restart(region, self._interval_s)
+            self.restart(region, is_new=True)
 
-    def _due_region(self) -> int | None:
+    def due_region(self) -> int | None:
+        """Return the region that the next `step` checks, or None if no verification is due."""
         now = self._clock()
         return next((key for key, each in self._passes.items() if each.starts_at <= now), None)

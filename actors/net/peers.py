@@ -5,7 +5,7 @@ key it holds. A response never uses the connection on which its request arrived.
 """
 
 from collections import Counter
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from functools import partial
 from threading import Event
 
@@ -23,6 +23,7 @@ from ...messages.hello import MemberStage, PeerHello, incarnation_of, node_of, s
 from ...messages.meta import ENDPOINT
 from ...messages.peer import (
     NOBODY,
+    SYSTEM_REGION,
     AppendEntries,
     InstallSnapshot,
     PeerAddress,
@@ -140,17 +141,25 @@ class PeerTransport:
             self.refused[str(error)] += 1
             return [], NOBODY
 
-    def send(self, messages: Iterable[PeerMessage]) -> set[int]:
+    def send(
+        self, messages: Iterable[PeerMessage], servers: Callable[[], Mapping[int, int]] = dict
+    ) -> set[int]:
         """Send Raft messages, and return the IDs of servers whose send queue was full.
 
         Messages to a server with no known address are dropped, and its ID is not returned.
+        `servers` returns each node's server ID in the system region. The messages of other regions
+        travel in envelopes that are addressed to those IDs.
         """
         if self._partitioned.is_set():
             return set()
         by_connection: dict[tuple[bool, int], list[PeerMessage]] = {}
+        by_node: Mapping[int, int] = {}
         for message in messages:
-            is_bulk = type(message) in BULK_MESSAGES
-            by_connection.setdefault((is_bulk, message.target), []).append(message)
+            is_bulk, target = type(message) in BULK_MESSAGES, message.target
+            if message.group != SYSTEM_REGION:
+                by_node = by_node or servers()
+                target = by_node.get(node_of(target), NOBODY)
+            by_connection.setdefault((is_bulk, target), []).append(message)
         lost = set()
         for (is_bulk, peer), batch in by_connection.items():
             connections = self._bulk_connections if is_bulk else self._connections

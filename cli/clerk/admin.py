@@ -67,7 +67,7 @@ def list_spaces(session: Session, consistency: Consistency) -> None:
     if sys.stdout.isatty() and not session.as_json:
         rows = [
             (name, create_revision, "all" if history == INTEGER_MAX else history, value_bytes_max)
-            for name, create_revision, history, value_bytes_max in spaces
+            for name, create_revision, history, value_bytes_max, *_ in spaces
         ]
         write_line(format_table(("SPACE", "CREATED", "HISTORY", "MAX VALUE"), rows))
         return

@@ -19,8 +19,17 @@ from typing import TYPE_CHECKING, Any, Generic, Literal, NamedTuple, SupportsInd
 from ...messages.client import LEASE as LEASE_READ
 from ...messages.client import LINEARIZABLE, RENEW, STALE, VALUE_BYTES_LIMIT, WAIT
 from ...messages.codec import INTEGER_MAX
-from ...messages.history import Row
+from ...messages.history import KeyRange, Row
 from ...messages.meta import Alarm
+from ...messages.regions import (
+    REPLICAS_MAX,
+    SEPARATOR_BYTES_MAX,
+    RegionRecord,
+    ShardedSpace,
+    decode_record,
+    decode_space,
+    intersection,
+)
 from ..commands.alarms import ListAlarms, SetAlarm
 from ..commands.command import NAME_BYTES_MAX, Bound, Command, Key, Name, Signed, Value
 from ..commands.compact import Compact, RaiseRevision
@@ -30,7 +39,17 @@ from ..commands.increment import Increment
 from ..commands.leases import Grant, ListLeases, Renew, Revoke, TimeToLive
 from ..commands.members import MoveLeader, RemoveMember, SetLearner, SetMember
 from ..commands.put import KEEP_LEASE, KEEP_VALUE, MUST_EXIST, Append, Put, PutWithOptions
-from ..commands.scan import KEYS_ONLY, PAGE_KEYS, REVERSE, SORT_OPTIONS, Count, Scan, SortOrder
+from ..commands.regions import CreateShardedSpace, ListRegions
+from ..commands.scan import (
+    KEYS_ONLY,
+    PAGE_KEYS,
+    PINNED,
+    REVERSE,
+    SORT_OPTIONS,
+    Count,
+    Scan,
+    SortOrder,
+)
 from ..commands.spaces import CreateSpace, DropSpace, ListSpaces
 from ..commands.transaction import (
     CREATE_REVISION,
@@ -291,6 +310,12 @@ class Page(NamedTuple, Generic[V]):
     offset: int = 0
 
 
+class ScopedPage(Page[Any]):
+    """A page from one region of a sharded space. Its revision holds only for keys in `scope`."""
+
+    scope: KeyRange
+
+
 class TxnResult(NamedTuple):
     """The result of a transaction.
 
@@ -363,6 +388,12 @@ class WatchResponse(NamedTuple, Generic[V]):
     events: list[Event[V]]
 
 
+class ScopedWatchResponse(WatchResponse[Any]):
+    """A response from one region of a sharded space, which covers only the keys in `scope`."""
+
+    scope: KeyRange
+
+
 class ChangesPage(NamedTuple, Generic[V]):
     """A page of changes that may end in the middle of a revision.
 
@@ -405,6 +436,14 @@ class LeaseInfo(NamedTuple):
     keys: list[bytes]
 
 
+class CatalogPage(NamedTuple):
+    """The sharded spaces, and some of their regions in the order of their IDs."""
+
+    spaces: list[ShardedSpace]
+    regions: list[RegionRecord]
+    has_more: bool
+
+
 class SpaceInfo(NamedTuple):
     """The name and the limits of a keyspace; see `Clerk.create_space`."""
 
@@ -412,6 +451,14 @@ class SpaceInfo(NamedTuple):
     create_revision: int
     history: int
     value_bytes_max: int
+    shard_separator: bytes | None = None  # None if the space is not sharded
+    replicas: int = 0
+    splittable: bool = False
+
+    @property
+    def sharded(self) -> bool:
+        """Whether the space is divided into regions."""
+        return self.shard_separator is not None
 
 
 # The annotations of nested functions are quoted, because Python would evaluate them on every call.
@@ -484,10 +531,15 @@ def page(  # noqa: PLR0913
     low, high = Bound(to_bytes(start)), Bound(to_bytes(end))
 
     def parse(raw: "tuple[Any, ...]", codec: "Codec[Any]") -> "Page[Any]":
-        read_revision, next_key, rows, read_offset = raw
+        read_revision, next_key, rows, read_offset, *scope = raw
         rest = (low, next_key + b"\0") if reverse else (next_key, high)
         items = _items(rows, codec, keys_only=keys_only)
-        return Page(read_revision, items, rest if next_key else None, read_offset)
+        if not scope:
+            return Page(read_revision, items, rest if next_key else None, read_offset)
+        beyond = _beyond((low, high), scope[0], reverse=reverse)
+        scoped = ScopedPage(read_revision, items, rest if next_key else beyond, read_offset)
+        scoped.scope = scope[0]
+        return scoped
 
     options = REVERSE * reverse | KEYS_ONLY * keys_only
     filters = (min_create_revision, max_create_revision, min_mod_revision, max_mod_revision)
@@ -588,6 +640,13 @@ def decode_event(event: Event, codec: Codec[V]) -> Event[V]:
     return Event(key, new, revision, version, old, *metadata)
 
 
+def _beyond(keys: KeyRange, part: KeyRange, *, reverse: bool) -> KeyRange | None:
+    """Return what is left of a range after a scan has read its first part, or None."""
+    if reverse:
+        return (keys[0], part[0]) if part[0] != keys[0] else None
+    return (part[1], keys[1]) if part[1] != keys[1] else None
+
+
 def _item(key: bytes, record: tuple[Any, ...] | None, codec: Codec[Any]) -> Item[Any] | None:
     if record is None:
         return None
@@ -614,13 +673,17 @@ def _items(rows: Iterable[tuple[Any, ...]], codec: Codec[Any], *, keys_only: boo
 
 
 def _watch_response(raw: tuple[Any, ...], codec: Codec[Any]) -> WatchResponse[Any]:
-    revision, rows, previous, offset = raw
+    revision, rows, previous, offset, *scope = raw
     if offset:
         raise LargeRevision(revision)
     events = make_events(rows, previous)
     if codec is not BYTES:
         events = [decode_event(event, codec) for event in events]
-    return WatchResponse(revision, events)
+    if not scope:
+        return WatchResponse(revision, events)
+    response = ScopedWatchResponse(revision, events)
+    response.scope = scope[0]
+    return response
 
 
 def _changes_page(raw: tuple[Any, ...], codec: Codec[Any]) -> ChangesPage[Any]:
@@ -927,10 +990,27 @@ def create_space(
     *,
     history: int = INTEGER_MAX,
     value_bytes_max: int = VALUE_BYTES_LIMIT,
+    sharded: bool = False,
+    shard_separator: Text | None = None,
+    replicas: int | None = None,
+    splittable: bool | None = None,
     timeout: float | None = None,
 ) -> Request[bool]:
     """Create a keyspace. The result is False if it already exists."""
-    return Request(CreateSpace(space_name(name), history, value_bytes_max), timeout)
+    if not sharded:
+        if (shard_separator, replicas, splittable) != (None, None, None):
+            raise ValueError("shard_separator, replicas and splittable need sharded=True")
+        return Request(CreateSpace(space_name(name), history, value_bytes_max), timeout)
+    separator, replicas = (
+        Bound(to_bytes(shard_separator or b"")),
+        3 if replicas is None else replicas,
+    )
+    if len(separator) > SEPARATOR_BYTES_MAX:
+        raise ValueError(f"shard_separator must have at most {SEPARATOR_BYTES_MAX} bytes")
+    if not 1 <= index(replicas) <= REPLICAS_MAX:
+        raise ValueError(f"replicas must be from 1 to {REPLICAS_MAX}, not {replicas}")
+    options = history, value_bytes_max, separator, replicas, int(splittable is not False)
+    return Request(CreateShardedSpace(space_name(name), *options), timeout)
 
 
 def drop_space(name: Text, *, timeout: float | None = None) -> Request[bool]:
@@ -947,6 +1027,24 @@ def spaces(
         return [SpaceInfo(name.decode(errors="replace"), *fields) for name, *fields in rows]
 
     return Request(ListSpaces(), timeout, consistency_code(consistency), parse)
+
+
+def regions(
+    space: Text = b"",
+    after: int = 0,
+    *,
+    consistency: Consistency = "linearizable",
+    timeout: float | None = None,
+) -> Request[CatalogPage]:
+    """Read the catalog's regions with an ID above `after`. See `Admin.regions`."""
+
+    def parse(raw: "tuple[Any, ...]", _: "Codec[Any]") -> CatalogPage:
+        return CatalogPage(
+            list(map(decode_space, raw[0])), list(map(decode_record, raw[1])), raw[2]
+        )
+
+    command = ListRegions(Name(to_bytes(space)), after)
+    return Request(command, timeout, consistency_code(consistency), parse)
 
 
 def compact(revision: int, *, timeout: float | None = None) -> Request[bool]:
@@ -1211,6 +1309,8 @@ class Paginator:
         self._rest: tuple[bytes, bytes] | None = key_range(prefix, start, end)
         self._remaining = limit
         self._revision = revision
+        self._reverse = reverse
+        self._scope: KeyRange | None = None  # in a sharded space: where `_revision` holds
         self._page = partial(
             page,
             reverse=reverse,
@@ -1228,11 +1328,31 @@ class Paginator:
         if self._rest is None or self._remaining == 0:
             return None
         limit = PAGE_KEYS if self._remaining is None else min(self._remaining, PAGE_KEYS)
-        return self._page(*self._rest, revision=self._revision, limit=limit)
+        if self._scope is None:
+            return self._page(*self._rest, revision=self._revision, limit=limit)
+        request = self._page(*self._pinned_range(), revision=self._revision, limit=limit)
+        assert isinstance(request.command, Scan)
+        options = request.command.options | PINNED
+        return request._replace(command=request.command._replace(options=options))
+
+    def _pinned_range(self) -> KeyRange:
+        keys = self._rest and self._scope and intersection(self._rest, self._scope)
+        assert keys
+        return keys
 
     def take(self, response: Page[V]) -> list[Item[V]]:
         """Return the items of a received page, and move the scan on to the next page."""
-        self._revision, items, self._rest, _ = response
+        self._revision, items, rest, _ = response
+        scope = response.scope if isinstance(response, ScopedPage) else None
+        if self._scope is not None and self._rest is not None:
+            start, end = self._rest
+            if rest is None:
+                rest = _beyond(self._rest, self._pinned_range(), reverse=self._reverse)
+            else:
+                rest = (start, rest[1]) if self._reverse else (rest[0], end)
+        self._rest, self._scope = rest, self._scope or scope
+        if rest and self._scope and not intersection(rest, self._scope):
+            self._revision, self._scope = 0, None  # the next region has revisions of its own
         if self._remaining is not None:
             self._remaining -= len(items)
         return items

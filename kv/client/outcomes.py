@@ -23,6 +23,17 @@ REJECTED = {
     ErrorCode.SPACE_QUOTA_EXCEEDED,
     ErrorCode.LEASE_QUOTA_EXCEEDED,
     ErrorCode.WATCH_QUOTA_EXCEEDED,
+    ErrorCode.SHARDED,
+    ErrorCode.REGION_SEALED,
+    ErrorCode.REGION_GONE,
+    ErrorCode.WRONG_REGION,
+    ErrorCode.CROSS_SHARD,
+    ErrorCode.LEASE_UNSUPPORTED,
+    ErrorCode.REGION_BUSY,
+    ErrorCode.INVALID_MOVE,
+    ErrorCode.NOT_SPLITTABLE,
+    ErrorCode.TOO_MANY_PEERS,
+    ErrorCode.BAD_REQUEST,
 }
 """The codes with which a server can reject one operation."""
 

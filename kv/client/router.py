@@ -11,6 +11,7 @@ from ...messages.client import (
     ClientReply,
     ErrorResponse,
     Operation,
+    Sealed,
     Welcome,
     WriteResponse,
 )
@@ -26,6 +27,7 @@ from .login import Authenticator, Credentials
 from .outcomes import NEVER, Completion, Failed, Ok, Outcome, Token, Unknown
 from .reads import ReadCall
 from .session import WATCH_LOST_S, Observer, Outgoing, Session, SharedState
+from .shards import ROUTED_TOKENS, RoutedCall, ShardRouter, named_space
 
 ID_BITS = 41
 """Each session has its own range of 2**ID_BITS request IDs.
@@ -35,6 +37,9 @@ is for requests to a specific node.
 """
 
 NODE_CALLS_RANGE = 2**20
+
+_WRITE_REPLIES = WriteResponse, Sealed
+_OWN_TOKENS = frozenset({FollowedCall, *ROUTED_TOKENS})
 
 
 class Router:
@@ -46,6 +51,7 @@ class Router:
     Attributes:
         limits: The cluster's size limits. Until a server reports them, these are the largest
             values that the protocol allows.
+        shards: Routes the calls for named spaces.
     """
 
     def __init__(
@@ -68,7 +74,11 @@ class Router:
         )
         self._has_unsent_follow_ups = False
         self._sessions: dict[int, Session] = {}  # by region
-        self._id_ranges: list[Session] = []
+        self._id_ranges: dict[int, Session] = {}
+        self._next_id_range = 0
+        self._active: dict[int, Session] = {}  # by region: those with calls or timers
+        self._retired: set[int] = set()
+        self.shards = ShardRouter(self, self._completed)
         if self._initial_endpoints:
             self.session(SYSTEM_REGION)
         self._node_calls = NodeCalls(NODE_CALLS_RANGE << ID_BITS, self._completed)
@@ -78,15 +88,16 @@ class Router:
         session = self._sessions.get(region)
         if session is None:
             session = self._sessions[region] = self._new_session(region)
+        self._active[region] = session
         return session
 
     @property
     def has_work(self) -> bool:
         """Whether any call is pending."""
-        for session in self._id_ranges:
+        for session in self._active.values():
             if session.has_work:
                 return True
-        return bool(self._node_calls.pending)
+        return bool(self._node_calls.pending or self.shards.stalled)
 
     @property
     def has_completed(self) -> bool:
@@ -96,7 +107,7 @@ class Router:
     @property
     def revision(self) -> int:
         """The highest revision that this client has seen from the cluster's main Raft group."""
-        return self.session().revision
+        return (self._sessions.get(SYSTEM_REGION) or self.session()).revision
 
     @property
     def secret(self) -> bytes:
@@ -109,7 +120,7 @@ class Router:
     @property
     def endpoints(self) -> tuple[str, ...]:
         """The configured endpoints, plus those learned from the cluster."""
-        return self._id_ranges[0].endpoints if self._id_ranges else self._initial_endpoints
+        return self._id_ranges[0].endpoints if 0 in self._id_ranges else self._initial_endpoints
 
     def write(
         self,
@@ -123,22 +134,44 @@ class Router:
 
         If `idle_timeout_s` is set, each progress report from the server restarts that timeout.
         """
-        session = self._sessions.get(region) or self.session(region)
         if failure := _validate(self._write_validator, operation):
             self._completed.append((token, failure))
-            return
+        elif operation[-1] is not None and not region and (space := named_space(operation)):
+            self.shards.submit(RoutedCall(token, operation, None, deadline, idle_timeout_s, space))
+        else:
+            self.send_write(token, operation, deadline, region, idle_timeout_s)
+
+    def send_write(
+        self,
+        token: Token,
+        operation: Operation,
+        deadline: float,
+        region: int,
+        idle_timeout_s: float,
+    ) -> None:
+        """Submit a validated write to one region."""
+        session = self._active.get(region) or self.session(region)
         if operation[0] in PARTIAL_OPCODES:
             token = FollowedCall(token, operation, LINEARIZABLE, deadline, idle_timeout_s, region)
         session.write(token, operation, deadline, idle_timeout_s)
 
     def read(self, consistency: int, call: ReadCall, region: int = SYSTEM_REGION) -> None:
         """Submit a read. It may overtake writes that were submitted earlier."""
-        session = self._sessions.get(region) or self.session(region)
         validator = self._write_validator if consistency == RENEW else self._read_validator
-        if failure := _validate(validator, call.operation):
+        operation = call.operation
+        if failure := _validate(validator, operation):
             self._completed.append((call.token, failure))
             call.token = None
-            return
+        elif operation[-1] is not None and not region and (space := named_space(operation)):
+            timeouts = call.deadline, call.idle_timeout_s
+            call.token = RoutedCall(call.token, operation, consistency, *timeouts, space)
+            self.shards.submit(call.token)
+        else:
+            self.send_read(consistency, call, region)
+
+    def send_read(self, consistency: int, call: ReadCall, region: int) -> None:
+        """Submit a validated read to one region."""
+        session = self._active.get(region) or self.session(region)
         if call.operation[0] in PARTIAL_OPCODES:
             call.token = FollowedCall(
                 call.token,
@@ -153,7 +186,17 @@ class Router:
 
     def cancel(self, call: ReadCall, region: int = SYSTEM_REGION) -> None:
         """Cancel a long-poll read. It produces no result, and its server is told to drop it."""
-        self.session(region).cancel(call)
+        if type(call.token) is RoutedCall:
+            self.shards.cancel(call.token)
+            call.token = None
+        elif call.token is not None:
+            self.session(region).cancel(call)
+
+    def retire(self, region: int) -> None:
+        """Discard the session of a region that has been sealed, once it has no calls."""
+        if region != SYSTEM_REGION and region in self._sessions:
+            self._retired.add(region)
+            self.session(region)
 
     def request(self, token: Token, request: NodeRequest[Any], deadline: float) -> None:
         """Submit a request for one specific node."""
@@ -166,7 +209,9 @@ class Router:
     def on_reply(self, endpoint: str, reply: ClientReply, now: float) -> None:
         """Handle a message from a server."""
         self._now = now
-        if isinstance(reply, WriteResponse) or (isinstance(reply, ErrorResponse) and reply.session):
+        if isinstance(reply, _WRITE_REPLIES) or (
+            isinstance(reply, ErrorResponse) and reply.session
+        ):
             self._on_write_reply(endpoint, reply, now)
         elif type(reply) is Busy:
             if session := self._sessions.get(reply.region):
@@ -176,7 +221,7 @@ class Router:
             id_range = request_id >> ID_BITS
             if id_range == NODE_CALLS_RANGE:
                 self._node_calls.on_reply(request_id, reply)
-            elif 0 <= id_range < len(self._id_ranges):
+            elif id_range in self._id_ranges:
                 if isinstance(reply, Welcome):
                     self._on_welcome(reply)
                 self._id_ranges[id_range].on_reply(endpoint, reply, now)
@@ -185,13 +230,13 @@ class Router:
         """Handle a failed or lost connection. No response to earlier requests will arrive."""
         self._now = now
         self._node_calls.on_unreachable(endpoint, now)
-        for session in self._id_ranges:
+        for session in self._id_ranges.values():
             session.on_unreachable(endpoint, now)
 
     def on_no_descriptor(self, endpoint: str, now: float) -> None:
         """Handle a connection that failed because the process is out of file descriptors."""
         self._node_calls.fail(ErrorCode.NO_DESCRIPTOR, endpoint)
-        for session in self._id_ranges:
+        for session in self._id_ranges.values():
             if endpoint == session.endpoint:
                 session.fail_all(ErrorCode.NO_DESCRIPTOR)  # another server would not help
             else:
@@ -201,10 +246,14 @@ class Router:
         """Return the messages to send now, in order, and the calls that have completed."""
         self._now = now
         completed = self.take_completed() if self._completed else []  # may queue follow-up reads
+        if self.shards.stalled:
+            self.shards.turn(now)
         self._has_unsent_follow_ups = False
         messages: list[Outgoing] = []
-        for session in self._id_ranges:
+        for session in self._active.values():
             messages += session.turn(now)
+        if len(self._active) > 1:
+            self._deactivate_idle_sessions(now)
         if self._node_calls.pending:
             messages += self._node_calls.turn(now)
         return messages, completed + self.take_completed() if self._completed else completed
@@ -213,12 +262,38 @@ class Router:
         """Remove and return the calls that have completed."""
         completed: list[Completion] = []
         for completion in self._completed:  # a follow-up read that fails at once extends the list
-            if type(completion[0]) is not FollowedCall:
+            if type(completion[0]) not in _OWN_TOKENS:
                 completed.append(completion)
-            elif (outcome := self._follow_up(*completion)) is not None:
-                completed.append((completion[0].token, outcome))
+            elif finished := self._on_own_call(*completion):
+                completed.append(finished)
         self._completed.clear()
         return completed
+
+    def _on_own_call(self, token: Token, outcome: Outcome) -> Completion | None:
+        """Continue a call that takes several steps, and return its completion if it has ended."""
+        if type(token) is FollowedCall:
+            followed = self._follow_up(token, outcome)
+            if followed is None:
+                return None
+            token, outcome = token.token, followed
+        if type(token) not in ROUTED_TOKENS:
+            return token, outcome
+        self.shards.on_completed(token, outcome, self._now)
+        self._has_unsent_follow_ups |= not isinstance(outcome, Ok) or type(token) is not RoutedCall
+        return None
+
+    def _deactivate_idle_sessions(self, now: float) -> None:
+        for region, session in list(self._active.items()):
+            if region == SYSTEM_REGION or session.has_work:
+                continue
+            if region in self._retired:
+                self._retired.remove(region)
+                del self._active[region], self._sessions[region]
+                self._id_ranges = {
+                    n: each for n, each in self._id_ranges.items() if each is not session
+                }
+            elif session.due(now) == NEVER:
+                del self._active[region]
 
     def _follow_up(self, call: FollowedCall, outcome: Outcome) -> Outcome | None:
         """Return a call's complete outcome, or request its next missing part and return None."""
@@ -250,7 +325,7 @@ class Router:
         An endpoint is included if an admin request to it has timed out since this method last ran.
         Endpoints with pending reads or writes are left out.
         """
-        in_use = {session.endpoint for session in self._id_ranges if session.has_work}
+        in_use = {session.endpoint for session in self._active.values() if session.has_work}
         return self._node_calls.take_timed_out() - in_use
 
     def due(self, now: float) -> float:
@@ -258,7 +333,9 @@ class Router:
         if self._has_unsent_follow_ups:
             return now
         due = self._node_calls.due(now) if self._node_calls.pending else NEVER
-        for session in self._id_ranges:
+        if self.shards.stalled:
+            due = min(due, self.shards.due(now))
+        for session in self._active.values():
             due = min(due, session.due(now))
         return due
 
@@ -269,24 +346,30 @@ class Router:
         """
         completed = self.take_completed()  # may queue follow-up reads, which must fail too
         self._node_calls.fail(ErrorCode.CLOSED)
-        for session in self._id_ranges:
+        for session in self._id_ranges.values():
             session.fail_all(ErrorCode.CLOSED)
+        self.shards.fail_all(ErrorCode.CLOSED)
         return completed + self.take_completed()
 
     def _new_session(self, region: int) -> Session:
-        id_base = len(self._id_ranges) << ID_BITS
+        while self._next_id_range in self._id_ranges:
+            self._next_id_range = (self._next_id_range + 1) % NODE_CALLS_RANGE
+        id_base = self._next_id_range << ID_BITS
         session = Session(region, self.endpoints, self._shared, self._random, self._now, id_base)
-        self._id_ranges.append(session)
+        self._id_ranges[self._next_id_range] = session
+        self._next_id_range = (self._next_id_range + 1) % NODE_CALLS_RANGE
         return session
 
     def _on_write_reply(
-        self, endpoint: str, reply: WriteResponse | ErrorResponse, now: float
+        self, endpoint: str, reply: WriteResponse | Sealed | ErrorResponse, now: float
     ) -> None:
-        for session in self._id_ranges:
+        for session in self._active.values():
             if session.id == reply.session:
                 session.on_reply(endpoint, reply, now)
                 return
-        if self._id_ranges:  # a response for an expired session still shows that the server is up
+        if (
+            0 in self._id_ranges
+        ):  # a response for an expired session still shows that the server is up
             self._id_ranges[0].on_reply(endpoint, reply, now)
 
     def _on_welcome(self, reply: Welcome) -> None:
@@ -294,7 +377,7 @@ class Router:
         if limits != self.limits:
             self._set_limits(limits)
             # A server closes the connection of an oversized request instead of responding.
-            for session in self._id_ranges:
+            for session in self._id_ranges.values():
                 session.fail_oversized_writes(request_bytes_max(limits.value_bytes_max))
 
     def _set_limits(self, limits: SizeLimits) -> None:

@@ -27,6 +27,7 @@ from ...messages.client import (
     Operation,
     ReadRequest,
     ReadResponse,
+    Sealed,
     SessionOpened,
     Welcome,
     WriteRequest,
@@ -150,23 +151,34 @@ REDIRECTS = {
 FATAL = {ErrorCode.BAD_VERSION, ErrorCode.INVALID_CREDENTIALS}
 """Errors that fail all pending calls, because every server would give the same response."""
 
+PERMANENT = {
+    ErrorCode.TOO_LARGE,
+    ErrorCode.UNSUPPORTED,
+    ErrorCode.PERMISSION_DENIED,
+    ErrorCode.QUOTA_EXCEEDED,
+    ErrorCode.SPACE_QUOTA_EXCEEDED,
+    ErrorCode.WRONG_REGION,
+    ErrorCode.CROSS_SHARD,
+    ErrorCode.LEASE_UNSUPPORTED,
+}
+"""Errors for a single write that a retry would only repeat."""
+
 NOT_EXECUTED = {
+    *PERMANENT,
+    ErrorCode.REGION_GONE,
     ErrorCode.NOT_LEADER,
     ErrorCode.REGION_NOT_FOUND,
     ErrorCode.OVERLOADED,
     ErrorCode.DISK_FULL,
-    ErrorCode.TOO_LARGE,
     ErrorCode.SESSION_EXPIRED,
-    ErrorCode.UNSUPPORTED,
     ErrorCode.UNACKNOWLEDGED,
     ErrorCode.UNAUTHENTICATED,
-    ErrorCode.PERMISSION_DENIED,
 }
 """Errors that prove a request had no effect. LEADERSHIP_LOST does not: the next leader may still
 commit what the old one proposed."""
 
-PERMANENT = {ErrorCode.TOO_LARGE, ErrorCode.UNSUPPORTED, ErrorCode.PERMISSION_DENIED}
-"""Errors for a single write that a retry would only repeat."""
+_SEALED = ErrorCode.REGION_SEALED, 0
+"""A sealed region's result for a read. After a recovery, it can come with an older revision."""
 
 Outgoing = tuple[str, ClientRequest]
 """A message and the host:port to send it to."""
@@ -466,6 +478,24 @@ class Writer:
         self._acknowledge_at = now + ACKNOWLEDGE_S
         self._completed += self.queue.on_executed(reply.through, reply.batches)
         return True
+
+    def on_sealed(self, reply: Sealed) -> None:
+        """Complete all writes. Those that were not executed fail with REGION_SEALED."""
+        if reply.session == self.queue.session:
+            self._completed += self.queue.on_sealed(reply.through, reply.batches)
+            self._restart(0)
+
+    def on_region_gone(self, endpoint: str, reply: ErrorResponse) -> None:
+        """Fail all writes, once every request in flight has been refused.
+
+        A write whose only transmission was refused can be sent to another region. Giving up earlier
+        would leave its outcome unknown.
+        """
+        if reply.session and reply.session == self.queue.session:
+            self.queue.on_refused(endpoint, reply.number, is_certain=True)
+        if not self.queue.expects_refusal(endpoint):
+            self.fail_all(ErrorCode.REGION_GONE)
+            self._restart(0)
 
     def owns(self, reply: ErrorResponse) -> bool:
         """Return whether an error response is for a write or the pending OpenSession request."""
@@ -815,7 +845,7 @@ class Session:
             return
         if reply.revision >= self.revision:
             self.revision = reply.revision
-        elif self._reads.is_stale(reply, self.revision):
+        elif self._reads.is_stale(reply, self.revision) and _SEALED not in reply.values:
             # Accepting it would let this client see time go backwards.
             self.stale_responses += 1
             self._reads.resend(reply.request_id)
@@ -828,6 +858,9 @@ class Session:
             self._on_result(endpoint, self._read_flow_control)
         else:
             self._selector.on_result(self._now)  # a partial response must not widen the window
+
+    def _on_sealed(self, _: str, reply: Sealed) -> None:
+        self._writer.on_sealed(reply)
 
     def _on_busy(self, endpoint: str, reply: Busy) -> None:
         if endpoint != self.endpoint:
@@ -848,7 +881,9 @@ class Session:
         trigger another resend of all requests, causing a retry storm.
         """
         is_current = endpoint == self.endpoint
-        if self._on_session_error(reply, is_current=is_current):
+        if self._on_session_error(reply, is_current=is_current) or (
+            self._region and self._on_region_error(endpoint, reply)
+        ):
             return
         is_write = self._writer.owns(reply)
         if is_write and not reply.session and reply.code == ErrorCode.SESSION_EXPIRED:
@@ -888,6 +923,23 @@ class Session:
             self._switch("logins are rate limited")
             return True
         return False
+
+    def _on_region_error(self, endpoint: str, reply: ErrorResponse) -> bool:
+        """Handle an error that says that the region has ended or is elsewhere, and return True."""
+        if reply.code == ErrorCode.REGION_GONE:
+            self._completed += self._reads.fail_all(ErrorCode.REGION_GONE)
+            self._completed += self._watches.fail_all(ErrorCode.REGION_GONE)
+            self._writer.on_region_gone(endpoint, reply)
+        elif reply.code == ErrorCode.REGION_SEALED:  # it refuses to open a session
+            if not self._writes.session:
+                self._writer.fail_all(ErrorCode.REGION_SEALED)
+                self._writer.resend_all()
+        elif reply.code == ErrorCode.REGION_NOT_FOUND and not reply.session:
+            if endpoint == self.endpoint and reply.number >= self._first_id:
+                self._switch("the region is not on this node", reply.leader)
+        else:
+            return False
+        return True
 
     def _log_in(self, endpoint: str) -> None:
         if self._shared.authenticator.require():
@@ -933,6 +985,7 @@ class Session:
         SessionOpened: _on_session_opened,
         WriteResponse: _on_write_response,
         ReadResponse: _on_read_response,
+        Sealed: _on_sealed,
         Busy: _on_busy,
         MemberList: _on_members,
         ErrorResponse: _on_error,

@@ -8,7 +8,7 @@ from collections.abc import Generator
 from typing import Any, TypeVar
 
 from ...messages.client import VALUE_BYTES_LIMIT
-from ...messages.history import Record
+from ...messages.history import KeyRange, Record
 from ..commands.delete import Delete
 from ..commands.increment import Increment
 from ..commands.put import Append, Put, PutWithOptions
@@ -69,6 +69,7 @@ class TxnBuffer:
     Attributes:
         committed: The result of `commit`, or None while the transaction is open.
         is_open: Whether reads and writes are still allowed.
+        reads: The space and the range of each read that was requested.
     """
 
     def __init__(self, timeout: float | None = None) -> None:
@@ -78,6 +79,7 @@ class TxnBuffer:
         self._revision = 0  # set by the first read
         self._items: dict[SpaceKey, Item | None] = {}
         self._ranges: list[tuple[bytes, bytes, bytes]] = []
+        self.reads: list[tuple[bytes, KeyRange]] = []
         self._writes: list[tuple[bytes, Write]] = []
 
     def write(self, command: Write, space: bytes = b"") -> None:
@@ -140,6 +142,7 @@ class TxnBuffer:
 
     def _read_page(self, space: bytes, start: bytes, end: bytes) -> Steps[Page]:
         request = op.page(start, end, revision=self._revision, timeout=self._timeout)
+        self.reads.append((space, (start, end)))
         page: Page = yield _in_space(space, request)
         self._revision = page.revision
         return page

@@ -8,12 +8,17 @@ events, and the loop drops the duplicates.
 
 import math
 from collections import deque
+from collections.abc import Callable
 from functools import partial
+from typing import Any
 
 from ..commands.watch import NOW
 from .op import Event, Request, Text, WatchResponse, changes, key_range, to_bytes
 
 WatchRequest = Request[WatchResponse]
+
+Position = tuple[bytes, bytes, int]
+"""A key range, and the revision up to which its events have been delivered."""
 
 
 class WatchLoop:
@@ -26,6 +31,7 @@ class WatchLoop:
         events: The received events that the application has not consumed yet.
         after: All events up to this revision have been received.
         progress_at: When the next periodic progress notification is due.
+        progress_s: The interval between those notifications.
     """
 
     def __init__(  # noqa: PLR0913
@@ -52,15 +58,14 @@ class WatchLoop:
         self.events: deque[Event] = deque()
         self.after = NOW if after is None else after
         self.progress_at = math.inf
-        self._changes = partial(
-            changes,
-            *self.range,
-            previous=previous,
-            puts=puts,
-            deletes=deletes,
-            large_revisions=large_revisions,
-        )
-        self._progress_s = progress or math.inf
+        self._options: dict[str, Any] = {
+            "previous": previous,
+            "puts": puts,
+            "deletes": deletes,
+            "large_revisions": large_revisions,
+        }
+        self._changes: Callable[..., WatchRequest] = partial(changes, *self.range, **self._options)
+        self.progress_s = progress or math.inf
         self._waiting_request: WatchRequest | None = None
         self._progress_request: WatchRequest | None = None
         self._is_progress_requested = False
@@ -86,7 +91,7 @@ class WatchLoop:
             self._is_progress_requested or self._requested_revision or self._progress_revision
         )
         return (
-            self.after != NOW and not (in_flight or needs_progress) and self._progress_s == math.inf
+            self.after != NOW and not (in_flight or needs_progress) and self.progress_s == math.inf
         )
 
     @property
@@ -97,6 +102,17 @@ class WatchLoop:
         if self.events:
             return self.events[0].revision
         return self.after if self.has_started else 0
+
+    @property
+    def positions(self) -> list[Position]:
+        """The point up to which all events have been consumed."""
+        return [(*self.range, self.revision if self.has_started else NOW)]
+
+    checkpoint = positions
+
+    def for_range(self, start: bytes, end: bytes, after: int) -> "WatchLoop":
+        """Return a loop with the same filters for other keys, without periodic notifications."""
+        return WatchLoop(start=start, end=end, after=after, **self._options)
 
     def next(self) -> WatchRequest:
         """Return the watch's next request.
@@ -181,10 +197,10 @@ class WatchLoop:
         )
         self._waiting_request = self._progress_request = None
 
-    def rewind(self, revision: int) -> None:
-        """Drop the buffered events, and continue with the changes after `revision`."""
+    def rewind(self, positions: list[Position]) -> None:
+        """Drop the buffered events, and continue with the changes after `positions`."""
         self.events.clear()
-        self.after = revision
+        ((_, _, self.after),) = positions
 
     def _next_progress_request(self, now: float) -> WatchRequest | None:
         if self._requested_revision and not self._progress_revision:
@@ -196,7 +212,7 @@ class WatchLoop:
             self._is_progress_requested = False
             return self._changes(NOW, timeout=math.inf)
         if self.progress_at == math.inf:
-            self.progress_at = now + self._progress_s
+            self.progress_at = now + self.progress_s
         return None
 
     def _add_progress_if_reached(self) -> None:

@@ -208,6 +208,20 @@ class WriteQueue:
             self._transmissions.popleft()
         return completed
 
+    def on_sealed(self, through: int, executed: Sequence[BatchResult]) -> list[Completion]:
+        """Complete all writes, given the session's final state in a sealed region."""
+        completed = self.on_executed(through, executed)
+        for call in islice(self._calls, max(0, through + 1 - self._first), None):
+            call.unresolved_sends = 0
+        self._servers_keep_results = False
+        return completed + self.abandon_all(ErrorCode.REGION_SEALED)
+
+    def expects_refusal(self, endpoint: str) -> bool:
+        """Return whether a request to `endpoint` may still be refused."""
+        return any(
+            sent.endpoint == endpoint and sent.may_be_refused for sent in self._transmissions
+        )
+
     def on_refused(self, endpoint: str, sequence: int, *, is_certain: bool) -> RefusalOutcome:
         """Record that the server at `endpoint` refused the request containing write `sequence`.
 

@@ -19,6 +19,20 @@ from .increment import Increment
 from .leases import Grant, ListLeases, Renew, Revoke, TimeToLive
 from .members import MoveLeader, RemoveMember, SetLearner, SetMember
 from .put import Append, Put, PutWithOptions
+from .regions import (
+    AdvanceRegion,
+    CreateShardedSpace,
+    DropPeer,
+    DropRegion,
+    ListRegions,
+    MovePeer,
+    PlaceRegion,
+    RecoverRegion,
+    Seal,
+    SetRegionLeader,
+    SetSpaceFull,
+    SplitRegion,
+)
 from .scan import Count, Scan
 from .spaces import CreateSpace, DropSpace, ListSpaces
 from .transaction import UNCHANGED, Compare, Transaction
@@ -97,6 +111,18 @@ COMMANDS: dict[int, Spec] = {
     29: Spec(Expire, Kind.WRITE, single_key=True, adds_data=True),
     30: Spec(Ttl, Kind.READ, single_key=True, on_full_disk=True),
     31: Spec(Clock, Kind.READ, on_full_disk=True),
+    32: Spec(CreateShardedSpace, Kind.WRITE, needs_admin=True),
+    33: Spec(ListRegions, Kind.READ, Cost.HEAVY, on_full_disk=True),
+    34: Spec(SplitRegion, Kind.WRITE, needs_admin=True),
+    35: Spec(MovePeer, Kind.WRITE, on_full_disk=True, needs_admin=True),
+    36: Spec(SetRegionLeader, Kind.WRITE, on_full_disk=True, needs_admin=True),
+    37: Spec(RecoverRegion, Kind.WRITE, on_full_disk=True, needs_admin=True),
+    38: Spec(PlaceRegion, Kind.WRITE, on_full_disk=True, needs_admin=True),
+    39: Spec(AdvanceRegion, Kind.WRITE, on_full_disk=True, needs_admin=True),
+    40: Spec(DropPeer, Kind.WRITE, on_full_disk=True, needs_admin=True),
+    41: Spec(DropRegion, Kind.WRITE, on_full_disk=True, needs_admin=True),
+    42: Spec(SetSpaceFull, Kind.WRITE, on_full_disk=True, needs_admin=True),
+    43: Spec(Seal, Kind.WRITE, on_full_disk=True, needs_admin=True),
 }
 """All commands by opcode. Opcodes are part of the wire and log formats: never reuse one."""
 

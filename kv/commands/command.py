@@ -8,12 +8,17 @@ each chunk. The node can then do other work before it resumes the command (decis
 """
 
 from collections.abc import Generator, Iterator, Mapping
+from contextlib import AbstractContextManager
 from types import GeneratorType
-from typing import Any, NamedTuple, NewType, Protocol, TypeVar
+from typing import TYPE_CHECKING, Any, NamedTuple, NewType, Protocol, TypeVar
 
 from ...messages.errors import ErrorCode
 from ...messages.history import Chunk, EventChunk, KeyRange, Record, rows_bytes
 from ...messages.meta import Alarm, MemberAddress, Space
+from ...messages.regions import RegionCatalog, ShardedSpace
+
+if TYPE_CHECKING:
+    from ..state.regions import CatalogEditor
 
 T = TypeVar("T")
 
@@ -173,6 +178,15 @@ class Admin(Protocol):
     def create_space(self, name: bytes, history: int, value_bytes_max: int) -> bool:
         """Create a keyspace. Return False if it already exists."""
 
+    def create_sharded_space(self, space: ShardedSpace, revision_min: int) -> bool:
+        """Create a space that is divided into regions. Return False if the name is taken."""
+
+    def edit_regions(self) -> AbstractContextManager["CatalogEditor"]:
+        """Return a context manager in which the catalog of regions can be changed."""
+
+    def seal(self) -> None:
+        """Make this region's state final when the transaction commits."""
+
     def drop_space(self, name: bytes) -> bool:
         """Delete a keyspace and its keys. Return False if it does not exist."""
 
@@ -226,6 +240,13 @@ class View(Protocol):
     @property
     def alarms(self) -> tuple[Alarm, ...]:
         """The active alarms."""
+
+    @property
+    def regions(self) -> RegionCatalog:
+        """The catalog of regions."""
+
+    def sharded_spaces(self, name: bytes) -> Mapping[bytes, ShardedSpace]:
+        """Return the sharded spaces in which the user has a permission: all, or only `name`."""
 
     def keys(self, space: bytes | None) -> KeyReader:
         """Return the keys of a keyspace, or reject the command if the keyspace does not exist."""

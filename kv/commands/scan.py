@@ -30,6 +30,13 @@ SORT_OPTIONS: dict[SortOrder, int] = {
 }
 """Maps each field that a scan can sort by to its option bit. They are in `Row` field order."""
 
+PINNED = 128
+"""An option bit for Scan and Changes that only clients interpret.
+
+It says that the revision came from the region that holds the range, and so is meaningful even
+though the range covers several shard keys.
+"""
+
 SORT_BITS = sum(SORT_OPTIONS.values())
 
 

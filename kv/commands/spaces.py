@@ -1,6 +1,6 @@
 """Commands that manage spaces: named, independent sets of keys."""
 
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 from .command import Name, Txn, View
 
@@ -19,7 +19,8 @@ class CreateSpace(NamedTuple):
 class DropSpace(NamedTuple):
     """Delete a space and all of its keys. Returns False if it does not exist.
 
-    The default space cannot be dropped. Disk space is reclaimed by the next flush.
+    The default space cannot be dropped. Disk space is reclaimed by the next flush. A sharded space
+    stays listed until all of its regions are sealed.
     """
 
     name: Name
@@ -32,12 +33,20 @@ class ListSpaces(NamedTuple):
     """List all keyspaces except the default one.
 
     Each result is (name, create_revision, history, value_bytes_max), where `history` is the number
-    of revisions that stay readable.
+    of revisions that stay readable. For a sharded space, the create revision is 0, and (separator,
+    replicas, splittable) follow.
     """
 
-    def apply(self, view: View) -> tuple[tuple[bytes, int, int, int], ...]:
-        return tuple(
+    def apply(self, view: View) -> tuple[tuple[Any, ...], ...]:
+        unsharded = [
             (space.name, space.create_revision, space.history, space.value_bytes_max)
             for space in view.spaces.values()
             if space.name
-        )
+        ]
+        sharded = [
+            (name, 0, history, value_bytes_max, separator, replicas, splittable)
+            for name, history, value_bytes_max, (separator, splittable), replicas, _, _ in (
+                view.regions.spaces.values()
+            )
+        ]
+        return (*unsharded, *sharded)

@@ -164,7 +164,7 @@ class Validator:
             if size > maximum:
                 return False
             if exact_type is tuple and opcode != TRANSACTION and set(map(type, field)) - {int}:
-                raise CodecError("a lease ID is not an integer")
+                raise CodecError("a list of IDs contains something other than integers")
         return opcode != TRANSACTION or self._transaction_fits(operation, index, depth)
 
     def _check_is_unknown_read(self, opcode: int, index: int) -> None:

@@ -2,13 +2,18 @@
 
 from collections import Counter
 from collections.abc import Callable, Mapping
-from typing import NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 
 from ...messages.client import ClientReply, ErrorResponse
 from ...messages.errors import ErrorCode
 from ...messages.local import DiskSpace, ToRaft, ToStateWriter
 from ...messages.payload import NO_QUOTAS, LogRequest, Quotas, SessionOpen
+from ...messages.peer import SYSTEM_REGION
 from ..commands import specs_in
+
+if TYPE_CHECKING:
+    from ..state.machine import StateMachine
+    from .region import Region
 
 UNSENT_BYTES_MAX = 33_554_432
 """The limit for large responses that are queued for one client. Further reads are OVERLOADED."""
@@ -157,6 +162,24 @@ class DiskStatus:
         return self.has_space_for_deletions and all(spec.on_full_disk for spec in specs)
 
 
+class SystemReplica:
+    """The node's replica of the system region, where all regions look up users and the catalog.
+
+    Attributes:
+        knows_permissions: Whether the replica is recent enough to authorize users' requests to the
+            regions of sharded spaces.
+    """
+
+    def __init__(self, regions: Mapping[int, "Region"]) -> None:
+        self.knows_permissions = False
+        self._regions = regions
+
+    @property
+    def machine(self) -> "StateMachine":
+        """The replica's current state."""
+        return self._regions[SYSTEM_REGION].machine
+
+
 class Host(NamedTuple):
     """The node-wide limits, budgets and outgoing queues shared by all regions (Raft groups)."""
 
@@ -168,3 +191,4 @@ class Host(NamedTuple):
     endpoints: Mapping[int, str]  # the client address of each node, kept up to date by the server
     user_of: Callable[[bytes], bytes | None]  # the user that a connection has logged in as
     account_of: Callable[[bytes], bytes]  # whose share of the node a connection uses
+    system: SystemReplica

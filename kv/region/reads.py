@@ -10,14 +10,17 @@ from types import GeneratorType
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from ...messages.access import OPERATOR, USERS
-from ...messages.client import LEASE, RENEW, STALE, WAIT, ReadRequest, ReadResponse
+from ...messages.client import LEASE, RENEW, STALE, WAIT, Operation, ReadRequest, ReadResponse
 from ...messages.errors import ErrorCode
 from ...messages.local import ReadIndexRequest, ReadIndexResponse
 from ...messages.payload import UnsupportedFeatureLevel
+from ...messages.peer import SYSTEM_REGION
 from ..auth import Guard
-from ..commands import Cost, cost_of, decode, revision_of
+from ..commands import Cost, cost_of, decode, encode, revision_of
 from ..commands.command import Command, Rejected, Sliced, View, approximate_size
+from ..commands.spans import region_error
 from ..commands.watch import Changes
+from ..state.machine import StateMachine
 from ..state.txn import ReadView
 from .contention import Contention
 from .host import Host
@@ -141,7 +144,7 @@ class Reads:
             self._refuse(client, request.request_id, ErrorCode.NOT_LEADER)
         elif not self._queue.has_capacity(client, is_renewal=request.consistency == RENEW):
             self._refuse(client, request.request_id, ErrorCode.OVERLOADED)
-        elif request.consistency == STALE:
+        elif request.consistency == STALE or self._region.machine.is_sealed:
             self._queue.add_with_index(WaitingRead(client, request), self._startup_index)
         else:
             self._queue.add(WaitingRead(client, request), lease=request.consistency == LEASE)
@@ -182,9 +185,11 @@ class Reads:
             ):
                 cooldown.request()
             self._views.clear()
-        if self._region.is_leader or self._region.leader_endpoint:
+        region = self._region
+        if region.is_leader or region.leader_endpoint or region.machine.is_sealed:
             self._leader_seen_ms = now_ms
-        if now_ms - self._leader_seen_ms >= LEADERLESS_MS_MAX:
+        may_authorize = region.id == SYSTEM_REGION or self._host.system.knows_permissions
+        if now_ms - self._leader_seen_ms >= LEADERLESS_MS_MAX or not may_authorize:
             self._redirect_watches()
         elif self._region.machine.applied_index >= self._startup_index:
             self.watches.wake(self._region.machine, now_ms)
@@ -205,6 +210,15 @@ class Reads:
         for reads in paused.values():
             for read in reads:
                 self._refuse(read.client, read.request_id, ErrorCode.OVERLOADED)
+
+    def redirect_all(self) -> None:
+        """Send the clients of all pending reads and watches to other nodes."""
+        for client, request_id in self.paused_requests():
+            self._refuse(client, request_id, ErrorCode.NOT_LEADER)
+        for client, request in self._queue.all():
+            self._refuse(client, request.request_id, ErrorCode.NOT_LEADER)
+        for watch in self.watches.oldest(len(self.watches)):
+            self._redirect(watch)
 
     def _submit_watch(self, client: bytes, request: ReadRequest) -> None:
         quota = self._host.limits.watches_per_user
@@ -236,13 +250,15 @@ class Reads:
         region, user = self._region, self._host.user_of(client)
         view = self._views.get(user)
         if view is None:
-            view = self._views[user] = region.machine.read_view(user, region.unlogged_ms)
+            view = self._views[user] = region.read_view(user)
         view.reset_steps()
         values: list[Any] = []
-        size = 0
+        size, machine = 0, region.machine
         for operation in request.operations:
             try:
-                value = _execute(decode(operation), view)
+                value = (machine.shard and _refusal(operation, machine)) or _execute(
+                    decode(operation), view
+                )
             except UnsupportedFeatureLevel:
                 value = ErrorCode.UNSUPPORTED, 0
             if type(value) is GeneratorType:  # such a command is alone in its request
@@ -297,7 +313,7 @@ class Reads:
         """
         machine = self._region.machine
         results: dict[tuple[Guard | None, Changes], tuple[Any, int]] = {}  # with their sizes
-        steps = 0
+        steps, is_final = 0, machine.is_sealed
         cooldown = self.contention.watches
         throttled = self._throttled_watcher if cooldown.is_active else None
         for _ in range(WATCHES_PER_TURN):
@@ -309,17 +325,18 @@ class Reads:
             if (watch := self.watches.pop_due(skipped=throttled)) is None:
                 return
             user = self._host.user_of(watch.client)
-            cache_key = machine.auth.guard(user), watch.command
+            cache_key = self._host.system.machine.auth.guard(user), watch.command
             if cache_key not in results:
-                view = machine.read_view(user)
-                value = _execute(watch.command, view)
+                view = self._region.read_view(user)
+                refusal = machine.shard and _refusal(encode(watch.command), machine)
+                value = refusal or _execute(watch.command, view)
                 results[cache_key] = value, approximate_size(value)
                 steps += LOOKUP_STEPS + view.steps
             value, size = results[cache_key]
             revision = machine.users_revision if watch.space == USERS else machine.revision
             is_lagging = value[0] == ErrorCode.FUTURE_REVISION
             is_idle = value == (_OK, revision, (), (), 0) and not watch.command.offset
-            if watch.deadline_ms > self._now_ms and (is_lagging or is_idle):
+            if watch.deadline_ms > self._now_ms and (is_lagging or is_idle) and not is_final:
                 self.watches.suspend(watch, revision)
             elif is_lagging:  # this node is still behind the client after a whole timeout
                 self._redirect(watch)
@@ -440,6 +457,13 @@ class ReadQueue:
         """Return the connections whose reads have a read index but have not been served."""
         return {read.client for _, reads in self._indexed for read in reads}
 
+    def all(self) -> list[WaitingRead]:
+        """Return all waiting reads, before the queue is discarded."""
+        indexed = [reads for _, reads in (*self._indexed, *self._stale)]
+        batches = [*self._unbatched.values(), *self._batches.values(), *indexed]
+        postponed = [read for _, read in self._postponed.take(self._postponed.cost)]
+        return [read for reads in batches for read in reads] + postponed
+
     def on_refused(self, context: int) -> list[WaitingRead]:
         """Remove and return the reads of batch `context`, because Raft refused it a read index."""
         reads = self._batches.pop(context)
@@ -524,6 +548,22 @@ def split_values(values: tuple[Any, ...], size: int) -> Iterator[tuple[int, tupl
             offset, part_size = index, 0
         part_size += value_size
     yield offset, values[offset:], part_size
+
+
+def _refusal(operation: Operation, machine: StateMachine) -> tuple[ErrorCode, int] | None:
+    """Return the result with which a region of a sharded space refuses a read, if it does.
+
+    The seal is checked here, and not when the read arrives: if a child has accepted a write before
+    the read began, then the read index covers the seal. A sealed region still serves its history.
+    """
+    assert machine.shard is not None
+    if code := region_error(operation, machine.shard):
+        return code, 0
+    if not machine.is_sealed:
+        return None
+    command = decode(operation)
+    revision = command.after + 1 if isinstance(command, Changes) else revision_of(operation)
+    return None if 0 < revision <= machine.revision else (ErrorCode.REGION_SEALED, 0)
 
 
 def _execute(command: Command, view: View) -> Any:  # noqa: ANN401 - any command's result

@@ -1,10 +1,10 @@
 """One region on one node: proposes writes, applies committed entries and responds to clients."""
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, NamedTuple, Protocol
 
-from ...messages.client import Busy, ErrorResponse, SessionOpened, WriteResponse
+from ...messages.client import Busy, ErrorResponse, Operation, Sealed, SessionOpened, WriteResponse
 from ...messages.errors import ErrorCode
 from ...messages.hello import node_of
 from ...messages.local import (
@@ -19,10 +19,18 @@ from ...messages.local import (
     TransferLeadership,
 )
 from ...messages.payload import LogRequest, Payload, SessionWrite, encode_payload
-from ...messages.peer import Entry, Snapshot, StateHashReply, StateHashRequest, SupportedLevel
+from ...messages.peer import (
+    SYSTEM_REGION,
+    Entry,
+    Snapshot,
+    StateHashReply,
+    StateHashRequest,
+    SupportedLevel,
+)
 from ..commands import specs_in
 from ..state.machine import Response, StateMachine
 from ..state.stores import Keyspaces
+from ..state.txn import ReadView
 from .applier import Applier, LeaseGrace
 from .compaction import AutoCompaction
 from .feature_level import FeatureLevelNegotiation
@@ -200,6 +208,12 @@ class _FlushStatus:
     quota_index: int = 0  # if set, the quota cannot be checked until this index is flushed
 
 
+@dataclass(slots=True)
+class _OwnOperations:
+    queued: tuple[Operation, ...] = ()
+    proposal: int = 0  # the number of the proposal that carries the previous ones
+
+
 class Region:
     """The state machine of one region, and the requests in progress against it."""
 
@@ -219,10 +233,27 @@ class Region:
         self._feature_level = FeatureLevelNegotiation(setup.id, setup.server_id)
         self._compaction = AutoCompaction(host.limits.history_ms, host.limits.history_bytes)
         self._parked: list[_Parked] = []
+        self._own = _OwnOperations()
         self._times = _Times()
         self._clock = LeaderClock()
         self._lease_grace = LeaseGrace()
         self._flush = _FlushStatus(had_alarm=self.machine.catalog.is_out_of_space)
+
+    @property
+    def server_id(self) -> int:
+        """This node's Raft ID in the region."""
+        return self._setup.server_id
+
+    @property
+    def is_idle(self) -> bool:
+        """Whether `turn` has only timers to attend to until the next message arrives."""
+        has_requests = self._parked or self.reads.waiting or self.reads.has_work
+        return self.proposals.is_idle and self.applier.is_idle and not has_requests
+
+    @property
+    def has_own_operations(self) -> bool:
+        """Whether operations from `propose_own` are queued or in flight."""
+        return bool(self._own.queued) or self.proposals.last_applied < self._own.proposal
 
     @property
     def is_leader(self) -> bool:
@@ -282,6 +313,27 @@ class Region:
         else:
             self.proposals.add(pending, request)
 
+    def propose_own(self, operations: Sequence[Operation]) -> None:
+        """Append operations to the log on the node's own behalf, without a session or a response.
+
+        This does nothing on a follower, or while earlier ones are pending. Operations can be lost,
+        so the caller repeats them until it sees their effect.
+        """
+        if self.is_leader and not self.has_own_operations:
+            self._own.queued = tuple(operations)
+
+    def read_view(self, user: bytes | None) -> ReadView:
+        """Return a read-only view of the state, restricted to what `user` may read."""
+        machine, guard = self.machine, self._host.system.machine.auth.guard(user)
+        return ReadView(machine, guard, machine.sessions.clock_ms + self.unlogged_ms)
+
+    def stop(self) -> None:
+        """Send all waiting clients to other nodes, because this peer is being removed."""
+        self.on_role_changed(RoleChanged(self.id, "follower", 0, self.role.term))
+        for _, client, session, number in self._parked:
+            self.refuse(client, session, number, ErrorCode.NOT_LEADER)
+        self.reads.redirect_all()
+
     def refuse(self, client: bytes, session: int, number: int, code: int) -> None:
         """Send a client an error response, including the leader's address if it is known.
 
@@ -316,7 +368,8 @@ class Region:
         is_timer_due = now_ms >= self._times.timers_due_ms
         if is_timer_due:
             self._run_timers(now_ms)
-        if is_timer_due or not (self.proposals.is_idle and self.applier.is_idle):
+        has_writes = not (self.proposals.is_idle and self.applier.is_idle) or self._own.queued
+        if is_timer_due or has_writes:
             self._advance_writes(now_ms, may_propose=may_propose)
         self.reads.turn(now_ms)
         if self.renewals.is_unproposed and self.proposals.is_idle and not self.applier.has_work:
@@ -354,7 +407,8 @@ class Region:
         if now_ms >= self._times.busy_due_ms:
             self._report_progress(now_ms)
         to_raft += self.hash_check.turn(now_ms, machine)
-        to_raft += self._feature_level.turn(now_ms, machine, self.role.leader_id)
+        if self.id == SYSTEM_REGION:
+            to_raft += self._feature_level.turn(now_ms, machine, self.role.leader_id)
 
     def _report_progress(self, now_ms: int) -> None:
         self._times.busy_due_ms = now_ms + BUSY_INTERVAL_MS
@@ -383,8 +437,10 @@ class Region:
         when all members support a newer log format, or when a compaction can free a full disk.
         """
         machine, disk = self.machine, self._host.disk
-        if not (self.is_leader and self.proposals.is_idle):
+        if not (self.is_leader and self.proposals.is_idle) or machine.is_sealed:
             return False
+        if self._own.queued:
+            return True
         if not disk.has_space:
             return machine.has_history and disk.has_space_for_deletions
         if self.renewals.needs_entry:
@@ -392,7 +448,12 @@ class Region:
         timeout_ms = machine.next_timeout_ms(self._lease_grace.ms)
         if timeout_ms is not None and self._clock.unlogged_ms >= timeout_ms:
             return True
-        return self._feature_level.agreed_level(self._times.now_ms, machine) > machine.feature_level
+        return self._agreed_level() > machine.feature_level
+
+    def _agreed_level(self) -> int:
+        if self.id != SYSTEM_REGION:  # any store may get a peer later, so all must support it
+            return self._host.system.machine.feature_level
+        return self._feature_level.agreed_level(self._times.now_ms, self.machine)
 
     def _propose(self, batch: Batch) -> None:
         machine, disk, limits = self.machine, self._host.disk, self._host.limits
@@ -402,7 +463,7 @@ class Region:
         number = self.proposals.on_proposed(batch)
         renewed = self.renewals.for_entry(number, self._clock.unlogged_ms, self._lease_grace.ms)
         payload = Payload(
-            self._feature_level.agreed_level(self._times.now_ms, machine),
+            self._agreed_level(),
             self._clock.take(number),
             compact,
             requests,
@@ -411,7 +472,10 @@ class Region:
             lease_grace_ms=self._lease_grace.ms,
             quotas=limits.quotas,
             renewed=renewed,
+            operations=self._own.queued,
         )
+        if self._own.queued:
+            self._own = _OwnOperations(proposal=number)
         fits_reserve = not disk.has_space and all(map(disk.accepts, requests))
         proposal = Propose(self.id, number, encode_payload(payload), fits_reserve)
         self._host.outbox.to_raft.append(proposal)
@@ -437,6 +501,8 @@ class Region:
     def on_proposal_refused(self, message: ProposalRefused) -> None:
         self._clock.on_refused(message.number)
         self.renewals.on_refused(message.number)
+        if message.number == self._own.proposal:
+            self._own.proposal = 0
         self._refuse_all(self.proposals.on_refused(message.number), message.code)
 
     def on_committed(self, message: Committed) -> None:
@@ -473,6 +539,7 @@ class Region:
         if self.is_leader and not was_leader:
             self._clock = LeaderClock()
         if was_leader and not self.is_leader:
+            self._own = _OwnOperations()
             self.renewals.on_deposed()
             self._refuse_all(self.proposals.drop_queued(), ErrorCode.NOT_LEADER)
             self._refuse_all(self.proposals.drop_in_flight(), ErrorCode.LEADERSHIP_LOST)
@@ -487,9 +554,9 @@ class Region:
     def _respond(self, requests: tuple[Pending, ...], responses: list[Response]) -> None:
         replies = self._host.outbox.replies
         # A WriteResponse has all unacknowledged results, so each session needs only its last one.
-        latest: dict[tuple[bytes, int], WriteResponse] = {}
+        latest: dict[tuple[bytes, int], WriteResponse | Sealed] = {}
         for (client, session, number, _, _, _), response in zip(requests, responses, strict=False):
-            if type(response) is WriteResponse:
+            if type(response) is WriteResponse or type(response) is Sealed:
                 latest[client, session] = response
             elif isinstance(response, SessionOpened):  # the log omits OpenSession's request ID
                 replies.append((client, response._replace(request_id=number)))

@@ -207,8 +207,8 @@ class Watches:
 
         If the changed keys cannot be determined quickly, wake all of them.
         """
-        if space is None or space.create_revision > index.revision:  # it was dropped
-            self._resume(list(index.all()))
+        if space is None or space.create_revision > index.revision or machine.is_sealed:
+            self._resume(list(index.all()))  # the keys have been dropped, or have moved elsewhere
             return
         revision = machine.last_revision(Revisions.of(space))
         if revision != index.revision:

@@ -1,8 +1,8 @@
 """Answers requests about the node itself: handshakes, status, members and metrics."""
 
 from collections import deque
-from collections.abc import Mapping
-from typing import NamedTuple
+from collections.abc import Callable, Mapping
+from typing import Any, NamedTuple
 
 from ...messages.client import (
     VERSION,
@@ -16,6 +16,8 @@ from ...messages.client import (
     ListedMember,
     MemberList,
     MembersRequest,
+    PeerList,
+    PeersRequest,
     RaftView,
     RaftViewRequest,
     Samples,
@@ -29,6 +31,7 @@ from ...messages.hello import node_of
 from ...messages.local import DesiredMembers, LogStatus, LogStatusRequest
 from ...messages.meta import ENDPOINT, MemberAddress, Members
 from ...messages.peer import SYSTEM_REGION
+from ...messages.regions import NO_REGIONS, REPORT_NUMBERS, PeerReport, RegionCatalog
 from ..region.host import Host
 from ..region.region import Region
 from .metrics import HostProbe, SampleHistory, ServerMetrics
@@ -50,7 +53,7 @@ LISTINGS_PER_TURN, RAFT_VIEW_INTERVAL_MS = 4, 10
 Both kinds of request need no login and take up to 2 ms each.
 """
 
-ListingRequest = MembersRequest | SamplesRequest | ClientsRequest
+ListingRequest = MembersRequest | SamplesRequest | ClientsRequest | PeersRequest
 AdminRequest = Hello | StatusRequest | CountersRequest | RaftViewRequest | ListingRequest
 
 
@@ -78,6 +81,7 @@ class Admin:
         regions: The node's regions.
         metrics: The KVServer's timing counters.
         probe: Reports process metrics, such as memory and disk usage.
+        peer_reports: Returns the condition of the node's peers in sharded spaces.
     """
 
     def __init__(
@@ -88,6 +92,7 @@ class Admin:
         regions: Mapping[int, Region],
         metrics: ServerMetrics,
         probe: HostProbe,
+        peer_reports: Callable[[], list[PeerReport]],
     ) -> None:
         self._info = info
         self._host = host
@@ -96,8 +101,9 @@ class Admin:
         self._system = regions[SYSTEM_REGION]
         self._metrics = metrics
         self._probe = probe
+        self._peer_reports = peer_reports
         self._samples = SampleHistory()
-        self._announced_members: Members = {}
+        self._announced: tuple[Members, RegionCatalog] = {}, NO_REGIONS
         self._status_requests: dict[int, list[tuple[bytes, StatusRequest | CountersRequest]]] = {}
         self._listings: deque[tuple[bytes, ListingRequest]] = deque()
         self._raft_views: deque[tuple[bytes, RaftViewRequest]] = deque()
@@ -147,6 +153,11 @@ class Admin:
                 counters = counters or (*self._counters(), *message.counters)
                 self._reply(client, Counters(request.request_id, counters))
 
+    def on_region_stopped(self, region: int) -> None:
+        """Refuse the status requests for a region that has been removed from the node."""
+        for client, request in self._status_requests.pop(region, ()):
+            self._system.refuse(client, 0, request.request_id, ErrorCode.REGION_NOT_FOUND)
+
     def turn(self, now_ms: int) -> None:
         """Do the administrative work of one event loop iteration.
 
@@ -155,7 +166,8 @@ class Admin:
         """
         if now_ms >= self._samples.due_ms:
             self._take_sample(now_ms)
-        if self._system.machine.catalog.members != self._announced_members:
+        catalog = self._system.machine.catalog
+        if catalog.members != self._announced[0] or catalog.regions is not self._announced[1]:
             self._announce_members()
         if not (self._listings or self._raft_views):
             return
@@ -217,6 +229,8 @@ class Admin:
         machine, server_id = self._system.machine, self._info.server_id
         desired = machine.catalog.members.get(self._info.node, INITIAL_MEMBER)
         voters, outgoing, learners, *_ = machine.membership
+        if desired is None and self._info.node in machine.catalog.regions.nodes():
+            return ""  # it is being drained
         if desired is None:
             # A removed node keeps running, because the other nodes need it to commit the removal.
             return "" if voters == (server_id,) else REMOVED  # the last voter has the only copy
@@ -260,10 +274,13 @@ class Admin:
         )
 
     def _announce_members(self) -> None:
-        members = self._announced_members = self._system.machine.catalog.members
+        catalog = self._system.machine.catalog
+        members, regions = self._announced = catalog.members, catalog.regions
+        if not members:
+            return
         active = {node: member for node, member in members.items() if member}
         peers = tuple((node, _valid_endpoint(member.peer)) for node, member in active.items())
-        removed = tuple(members.keys() - active.keys())
+        removed = tuple(members.keys() - active.keys() - regions.nodes())  # drain a store first
         learners = tuple(node for node, member in active.items() if not member.votes)
         self._host.outbox.to_raft.append(DesiredMembers(SYSTEM_REGION, peers, removed, learners))
         for node, member in active.items():
@@ -273,6 +290,9 @@ class Admin:
     def _serve_listing(self, client: bytes, request: ListingRequest, now_ms: int) -> None:
         if isinstance(request, MembersRequest):
             self._reply(client, MemberList(request.request_id, self._list_members()))
+        elif isinstance(request, PeersRequest):
+            rows: Any = tuple(report[:REPORT_NUMBERS] for report in self._peer_reports())
+            self._reply(client, PeerList(request.request_id, rows))
         elif isinstance(request, SamplesRequest):
             self._reply(client, Samples(request.request_id, self._samples.rows(now_ms)))
         elif self._system.machine.auth.guard(self._host.user_of(client)) is None:

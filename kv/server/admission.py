@@ -18,11 +18,13 @@ from ...messages.codec import CodecError
 from ...messages.errors import ErrorCode
 from ...messages.payload import SessionOpen, SessionWrite
 from ...messages.peer import SYSTEM_REGION
+from ...messages.regions import RegionState
 from ..auth import Authorizer
 from ..commands import COMMANDS, OPCODES, decode, specs_in
 from ..commands.leases import Renew, Revoke
+from ..commands.spans import region_error
 from ..commands.validate import SizeLimits, UnknownOperation, Validator
-from ..region.host import Limits
+from ..region.host import Limits, Outbox, SystemReplica
 from ..region.proposals import OPERATION_COST, Pending
 from ..region.region import Region
 
@@ -37,7 +39,7 @@ cannot lock out the users who have such a key.
 """
 
 SESSION_OPENS_MAX = 20
-"""The maximum number of sessions that one connection may open per second.
+"""The maximum number of sessions that one connection may open per second in one region.
 
 Idle sessions expire after an hour. At this rate, one connection cannot fill the session table in
 that time, so it cannot evict other clients' sessions.
@@ -77,11 +79,17 @@ class Admission:
         regions: The node's regions. Users are looked up in the system region.
         limits: The size limits for keys and values.
         operator_digest: The digest of the operator's secret.
+        outbox: Receives the responses of sealed regions.
+
+    Attributes:
+        system: The node's replica of the system region.
     """
 
     def __init__(
-        self, regions: Mapping[int, Region], limits: Limits, operator_digest: bytes
+        self, regions: Mapping[int, Region], limits: Limits, operator_digest: bytes, outbox: Outbox
     ) -> None:
+        self.system = SystemReplica(regions)
+        self._outbox = outbox
         sizes = SizeLimits(limits.key_bytes_max, limits.value_bytes_max)
         self._regions = regions
         self._write_validator = Validator(sizes)
@@ -105,6 +113,10 @@ class Admission:
             CodecError: An operation is malformed.
         """
         session, first_sequence, acknowledged_below, operations, _ = request
+        if region.machine.is_sealed:
+            response = region.machine.sealed_response(session, first_sequence)
+            self._outbox.replies.append((client, response))
+            return False
         if not region.is_leader:  # validating a large request takes longer than decoding it
             region.redirect(client, session, first_sequence)
             return False
@@ -121,8 +133,8 @@ class Admission:
         region.submit(Pending(client, session, first_sequence, size, cost, account), write)
         return True
 
-    def admit_read(self, region: Region, client: bytes, request: ReadRequest) -> None:
-        """Submit a read request to its region, or refuse it.
+    def admit_read(self, region: Region, client: bytes, request: ReadRequest) -> bool:
+        """Submit a read request to its region. Return False if it is refused.
 
         Raises:
             CodecError: An operation is malformed.
@@ -130,26 +142,36 @@ class Admission:
         operations, validator = request.operations, self._read_validator
         if request.consistency == RENEW:
             validator = self._write_validator
+            if region.id != SYSTEM_REGION:
+                raise CodecError("leases can be renewed only in the system region")
             if any(operation[0] != OPCODES[Renew] for operation in operations):
                 raise CodecError("a renewal request may contain only Renew operations")
         if self._auth.is_enabled and self.user_of(client) is None:
             region.refuse(client, 0, request.request_id, ErrorCode.UNAUTHENTICATED)
         elif validator.first_too_large(operations) is not None:
             region.refuse(client, 0, request.request_id, ErrorCode.TOO_LARGE)
+        elif region.id != SYSTEM_REGION and region.machine.shard is None:  # it awaits a snapshot
+            region.refuse(client, 0, request.request_id, ErrorCode.NOT_LEADER)
+        elif region.id != SYSTEM_REGION and not self._may_serve(region, self.user_of(client)):
+            region.refuse(client, 0, request.request_id, ErrorCode.OVERLOADED)
         else:
             region.reads.submit(client, request)
+            return True
+        return False
 
     def admit_open(
         self, region: Region, client: bytes, request: OpenSession, size: int, now_ms: int
     ) -> None:
         """Submit an OpenSession of `size` bytes to its region, or refuse it."""
-        user = self.user_of(client)
+        user, opener = self.user_of(client), b"%d %b" % (region.id, client)
         if user is None and self._auth.is_enabled:
             region.refuse(client, 0, request.request_id, ErrorCode.UNAUTHENTICATED)
-        elif self._session_opens.is_exhausted(client, now_ms):
+        elif region.machine.is_sealed:
+            region.refuse(client, 0, request.request_id, ErrorCode.REGION_SEALED)
+        elif self._session_opens.is_exhausted(opener, now_ms):
             region.refuse(client, 0, request.request_id, ErrorCode.OVERLOADED)
         else:
-            self._session_opens.add(client)
+            self._session_opens.add(opener)
             size += len(user or b"")
             account = b"" if user is None else self._user_account(user)
             pending = Pending(client, 0, request.request_id, size, size + OPERATION_COST, account)
@@ -227,8 +249,40 @@ class Admission:
         for index, operation in enumerate(operations) if level < self._highest_level else ():
             if any(spec.feature_level > level for spec in specs_in(operation)):
                 return index, ErrorCode.UNSUPPORTED
+        if region.id != SYSTEM_REGION:
+            return self._check_sharded_write(region, user, operations)
         if user and (denied := self._first_denied(region, user, operations)) is not None:
             return denied, ErrorCode.PERMISSION_DENIED
+        return None
+
+    def _may_serve(self, region: Region, user: bytes | None) -> bool:
+        """Return whether a region of a sharded space may accept a user's requests right now."""
+        record = self.system.machine.catalog.regions.regions.get(region.id)
+        if record and record.is_recovering and record.state is not RegionState.SEALED:
+            return False  # it would reuse the revisions of the writes that were lost
+        return self.system.knows_permissions or user == OPERATOR
+
+    def _check_sharded_write(
+        self, region: Region, user: bytes | None, operations: tuple[Operation, ...]
+    ) -> tuple[int, ErrorCode] | None:
+        """Like `_check_write`, for the checks that only a region of a sharded space needs.
+
+        Permissions and quotas are final here. The region cannot look them up while it applies the
+        write, because its peers' replicas of the system region are at different indexes.
+        """
+        shard, catalog = region.machine.shard, self.system.machine.catalog
+        if shard is None or not self._may_serve(region, user):
+            return 0, ErrorCode.OVERLOADED
+        guard, space = self._auth.guard(user), catalog.regions.spaces.get(shard.space)
+        quota_error = ErrorCode.SPACE_QUOTA_EXCEEDED if space and space.is_full else None
+        quota_error = ErrorCode.QUOTA_EXCEEDED if catalog.is_out_of_space else quota_error
+        for index, operation in enumerate(operations):
+            if code := region_error(operation, shard):
+                return index, code
+            if guard is not None and not guard.allows_command(decode(operation)):
+                return index, ErrorCode.PERMISSION_DENIED
+            if quota_error and any(spec.adds_data for spec in specs_in(operation)):
+                return index, quota_error
         return None
 
     def _first_denied(

@@ -7,6 +7,7 @@ thread, while new changes go into a fresh memtable.
 from collections.abc import Mapping
 from typing import NamedTuple
 
+from ...messages.peer import SYSTEM_REGION
 from ..region.host import DiskStatus
 from ..region.region import Region
 
@@ -42,6 +43,7 @@ class FlushPolicy:
         self._limits = limits
         self._started_s = now_s
         self._flushed_at_s: dict[int, float] = {}
+        self._unflushed = list(regions.values())  # as of the last tick
         self._failed: set[int] = set()  # the regions whose last flush found the disk full
 
     def is_behind(self) -> bool:
@@ -49,7 +51,7 @@ class FlushPolicy:
         if self._failed:  # no flush may succeed until deletions get through
             return False
         total = 0
-        for region in self._regions.values():
+        for region in self._unflushed:
             total += region.machine.keyspaces.memtable_bytes
         return total > UNFLUSHED_BYTES_MAX and total > 2 * self._limits.bytes_max
 
@@ -60,9 +62,15 @@ class FlushPolicy:
         else:
             self._failed.discard(region.id)
 
+    def forget(self, region: int) -> None:
+        """Stop flushing a region that has been removed from the node."""
+        self._failed.discard(region)
+        self._flushed_at_s.pop(region, None)
+        self._unflushed = [each for each in self._unflushed if each.id != region]
+
     def tick(self, now_s: float) -> None:
         """Update the disk status and start the flushes that are due."""
-        regions = self._regions.values()
+        regions = self._unflushed = list(filter(_may_need_flush, self._regions.values()))
         has_space = not self._failed and all(region.state.has_space() for region in regions)
         self._disk.on_state_status(has_space=has_space)
         age_s_max = self._limits.age_s_max
@@ -79,12 +87,17 @@ class FlushPolicy:
 
     def _largest_if_over_budget(self) -> Region | None:
         # A failed flush is retried only by age, or it would be retried on every tick.
-        regions = [region for region in self._regions.values() if region.id not in self._failed]
+        regions = [region for region in self._unflushed if region.id not in self._failed]
         if sum(map(_unflushed_bytes, regions)) >= self._limits.bytes_max:
             return max(regions, key=_unflushed_bytes, default=None)
         if sum(region.state.memtable_keys for region in regions) >= self._limits.keys_max:
             return max(regions, key=lambda region: region.state.memtable_keys, default=None)
         return None
+
+
+def _may_need_flush(region: Region) -> bool:
+    is_changed = region.machine.applied_index > region.state.applied_index
+    return region.id == SYSTEM_REGION or is_changed or region.state.has_garbage
 
 
 def _unflushed_bytes(region: Region) -> int:

@@ -5,7 +5,7 @@ returns everything to send.
 """
 
 from collections.abc import Iterable
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 from ...messages.client import (
     CancelRead,
@@ -23,21 +23,29 @@ from ...messages.codec import CodecError
 from ...messages.errors import ErrorCode
 from ...messages.local import (
     Committed,
+    CopyPrepared,
     DiskSpace,
     FlushFailed,
     FromStateWriter,
     InstallState,
     LogStatus,
+    PeerStopped,
     Proposed,
     ReadChunk,
     ReadIndexResponse,
+    RoleChanged,
     StageChunk,
+    StateCreated,
+    StateDamaged,
+    StateDeleted,
     StateFlushed,
     StateInstalled,
     ToServer,
     TransferLeadership,
 )
-from ...messages.peer import SYSTEM_REGION, ServerMessage, StateChunk, StateRequest
+from ...messages.peer import SYSTEM_REGION, StateChunk, StateRequest, StoreReport
+from ..placement.placement import CONFIRMATION, Placement
+from ..placement.replicas import StoreSetup
 from ..region.host import DiskStatus, Host, Limits, Outbox, Outgoing, ResponseBudget, WriteBudget
 from ..region.region import Region, RegionSetup
 from .admin import Admin, NodeInfo
@@ -46,6 +54,13 @@ from .flush import FlushLimits, FlushPolicy
 from .metrics import HostProbe, ServerMetrics
 
 _REGION_REQUESTS = (WriteRequest, ReadRequest, OpenSession, CancelRead, Hello, StatusRequest)
+_RegionRequest = WriteRequest | ReadRequest | OpenSession | CancelRead | Hello | StatusRequest
+
+IDLE_TURN_MS = 200
+"""How often a region without requests gets a turn, in which it expires keys and watches."""
+
+REGION_HISTORY_BYTES_MAX = 33_554_432
+"""The limit on `history_bytes` for each region of a sharded space."""
 
 
 class Backlog(NamedTuple):
@@ -67,6 +82,7 @@ class Server:
         regions: The regions to host. They must include the system region.
         now_s: The current time on the clock that is passed to `tick`.
         probe: Reports process metrics, such as memory and disk usage.
+        store: The storage for the regions of sharded spaces.
     """
 
     def __init__(
@@ -77,6 +93,7 @@ class Server:
         regions: Iterable[RegionSetup],
         now_s: float,
         probe: HostProbe | None = None,
+        store: StoreSetup | None = None,
     ) -> None:
         self.regions: dict[int, Region] = {}
         self.limits = limits
@@ -85,10 +102,11 @@ class Server:
         self.bad_frames = self.admitted_writes = 0
         self._outbox = Outbox()
         self._write_budget = WriteBudget(limits.pending_bytes_max)
-        self._admission = Admission(self.regions, limits, info.operator_digest)
+        self._admission = Admission(self.regions, limits, info.operator_digest, self._outbox)
         self.response_budget = ResponseBudget(self._admission.account_of)
-        self._flush_policy = FlushPolicy(self.regions, self.disk, flush_limits, now_s)
-        self._now_ms = 0
+        self._now_ms = self._idle_turn_ms = 0
+        store = store or StoreSetup()
+        self._damage_errors = store.damage_errors
         endpoints = dict(info.endpoints)
         host = Host(
             limits,
@@ -99,9 +117,19 @@ class Server:
             endpoints,
             self._admission.user_of,
             self._admission.account_of,
+            self._admission.system,
         )
-        self.regions.update({setup.id: Region(setup, host) for setup in regions})
-        self._admin = Admin(info, host, endpoints, self.regions, self.metrics, probe or HostProbe())
+        system, *others = sorted(regions, key=lambda setup: setup.id)
+        self.regions[SYSTEM_REGION] = Region(system, host)
+        history_bytes = min(limits.history_bytes, REGION_HISTORY_BYTES_MAX)
+        sharded = host._replace(limits=limits._replace(quota_bytes=0, history_bytes=history_bytes))
+        self.placement = Placement(self.regions, sharded, store, self._on_region_stopped)
+        for setup in others:
+            self.placement.replicas.run(setup)
+        self._active = dict(self.regions)  # the system region, and the others that have work
+        self._flush_policy = FlushPolicy(self.regions, self.disk, flush_limits, now_s)
+        probe, reports = probe or HostProbe(), self.placement.reports
+        self._admin = Admin(info, host, endpoints, self.regions, self.metrics, probe, reports)
 
     @property
     def system(self) -> Region:
@@ -118,7 +146,7 @@ class Server:
     @property
     def needs_turn(self) -> bool:
         """Whether work is pending, so the event loop must run again within a millisecond."""
-        for region in self.regions.values():
+        for region in self._active.values():
             if region.proposals.is_delayed or region.reads.has_work or region.applier.has_work:
                 return True
         return self._admin.has_work
@@ -143,24 +171,34 @@ class Server:
             if region is None:
                 self._refuse_unknown_region(client, request)
                 return True
-            region.proposals.on_request(client)
-            if isinstance(request, WriteRequest):
-                region.reads.contention.on_request(self._admission.account_of(client))
-                is_admitted = self._admission.admit_write(region, client, request, len(frame))
-                self.admitted_writes += is_admitted
-            elif isinstance(request, ReadRequest):
-                self._admission.admit_read(region, client, request)
-            elif isinstance(request, OpenSession):
-                self._admission.admit_open(region, client, request, len(frame), self._now_ms)
-            elif isinstance(request, CancelRead):
-                region.reads.watches.cancel(client, request.request_id)
-            else:
-                self._admin.on_request(client, request)
+            self._on_region_request(region, client, request, len(frame))
         except CodecError:
             self.bad_frames += 1
             self.system.refuse(client, 0, 0, ErrorCode.BAD_REQUEST)
             return False
         return True
+
+    def _on_region_request(
+        self, region: Region, client: bytes, request: _RegionRequest, size: int
+    ) -> None:
+        region.proposals.on_request(client)
+        self._active[region.id] = region
+        if isinstance(request, WriteRequest):
+            region.reads.contention.on_request(self._admission.account_of(client))
+            is_admitted = self._admission.admit_write(region, client, request, size)
+            self.admitted_writes += is_admitted
+        elif isinstance(request, ReadRequest):
+            is_admitted = self._admission.admit_read(region, client, request)
+        else:
+            if isinstance(request, OpenSession):
+                self._admission.admit_open(region, client, request, size, self._now_ms)
+            elif isinstance(request, CancelRead):
+                region.reads.watches.cancel(client, request.request_id)
+            else:
+                self._admin.on_request(client, request)
+            return
+        if region.id != SYSTEM_REGION and is_admitted and request.operations:
+            self.placement.replicas.meters[region.id].sample(request.operations)
 
     def on_disconnected(self) -> None:
         """Forget all logins after the listener was reset, because connection IDs may be reused."""
@@ -168,25 +206,52 @@ class Server:
 
     def on_raft(self, message: ToServer) -> None:
         """Handle a message from the Raft actor."""
-        if isinstance(message, (Proposed, Committed, ReadIndexResponse)):
-            self.regions[message.region].on_raft(message)
+        if isinstance(message, ReadIndexResponse) and message.context == CONFIRMATION:
+            self.placement.on_read_index(message)
+        elif isinstance(message, (Proposed, Committed, ReadIndexResponse)):
+            self._deliver(message)
         elif isinstance(message, (ReadChunk, StageChunk, InstallState, StateRequest)):
             # Relaying these keeps them in order with the flushes that this actor starts.
-            self._outbox.to_state_writer.append(message)
+            if message[0] in self.regions:
+                self._outbox.to_state_writer.append(message)
         elif isinstance(message, DiskSpace):
             self.disk.on_log_status(message)
         elif isinstance(message, (LogStatus, RaftView)):
             self._admin.on_raft(message)
+        elif isinstance(message, StoreReport):
+            self.placement.on_report(message)
+        elif isinstance(message, PeerStopped):
+            self.placement.replicas.on_message(message)
         elif not isinstance(message, StateChunk):  # a chunk can arrive late, after a repair
-            region_id = message.group if isinstance(message, ServerMessage) else message.region
-            self.regions[region_id].on_raft(message)
+            self.placement.replicas.has_news |= isinstance(message, RoleChanged)
+            self._deliver(message)
+
+    def _deliver(self, message: Any) -> None:  # noqa: ANN401 - any message for a `Region`
+        region = self.regions.get(message[0])  # every message starts with its region
+        if region is not None:
+            self._active[region.id] = region
+            try:
+                region.on_raft(message)
+            except self._damage_errors as error:
+                self._on_damage(region, error)
 
     def on_state_writer(self, message: FromStateWriter) -> None:
         """Handle a response from the thread that writes the state to disk.
 
         The result of a flush is handled here. The result of a snapshot operation goes to Raft.
         """
-        region = self.regions[message[0]]  # every message starts with its region
+        if isinstance(message, (StateCreated, CopyPrepared, StateDeleted)):
+            self.placement.replicas.on_message(message)
+        elif isinstance(message, StateDamaged):
+            self.placement.replicas.quarantine(*message)
+        elif region := self.regions.get(message[0]):  # every message starts with its region
+            self._active[region.id] = region
+            try:
+                self._on_state_result(region, message)
+            except self._damage_errors as error:
+                self._on_damage(region, error)
+
+    def _on_state_result(self, region: Region, message: Any) -> None:  # noqa: ANN401
         if isinstance(message, FlushFailed):
             self._flush_policy.on_result(region, has_failed=True)
             region.on_flush_failed()
@@ -208,9 +273,11 @@ class Server:
         self._now_ms = now_ms
         may_propose = not (self._write_budget.used_bytes and self._flush_policy.is_behind())
         queued = 0
-        for region in self.regions.values():
-            region.turn(now_ms, may_propose=may_propose)
-            queued += region.proposals.queued
+        if self.placement.is_needed:
+            queued = self._turn_sharded(now_ms, may_propose=may_propose)
+        system = self.regions[SYSTEM_REGION]
+        system.turn(now_ms, may_propose=may_propose)
+        queued += system.proposals.queued
         self._admin.turn(now_ms)
         self.metrics.on_requests_queued(queued)
         return self._outbox.take()
@@ -224,15 +291,40 @@ class Server:
             self._outbox.to_raft.append(TransferLeadership(region.id, 0, "the node is stopping"))
             region.flush()
 
-    def _refuse_unknown_region(
-        self,
-        client: bytes,
-        request: WriteRequest | ReadRequest | OpenSession | CancelRead | Hello | StatusRequest,
-    ) -> None:
+    def _turn_sharded(self, now_ms: int, *, may_propose: bool) -> int:
+        """Give a turn to the regions of sharded spaces, and return their queued requests."""
+        active, queued = self._active, 0
+        for region in self.placement.turn(now_ms):
+            active[region.id] = region
+        if now_ms >= self._idle_turn_ms:
+            self._idle_turn_ms = now_ms + IDLE_TURN_MS
+            active.update(self.regions)
+        for region in list(active.values())[1:]:  # the first is the system region
+            try:
+                region.turn(now_ms, may_propose=may_propose)
+            except self._damage_errors as error:
+                self._on_damage(region, error)
+                continue
+            queued += region.proposals.queued
+            if region.is_idle:
+                del active[region.id]
+        return queued
+
+    def _on_damage(self, region: Region, error: Exception) -> None:
+        if region.id == SYSTEM_REGION:
+            raise error
+        self.placement.replicas.quarantine(region.id, str(error))
+
+    def _on_region_stopped(self, region: int) -> None:
+        self._active.pop(region, None)
+        self._flush_policy.forget(region)
+        self._admin.on_region_stopped(region)
+
+    def _refuse_unknown_region(self, client: bytes, request: _RegionRequest) -> None:
         if isinstance(request, WriteRequest):
             session, number = request.session, request.first_sequence
         else:
             session, number = 0, request.request_id
         if not isinstance(request, CancelRead):
-            response = ErrorResponse(session, number, ErrorCode.REGION_NOT_FOUND, "")
+            response = ErrorResponse(session, number, *self.placement.locate(request.region))
             self._outbox.refuse(client, response)

@@ -12,13 +12,13 @@ from collections.abc import Callable
 from struct import Struct
 
 from ...messages.history import LATEST, KeyRange, Position, Row
+from ...messages.meta import EXPIRY_KEY
 from ..commands.command import Attachment, Sliced
 from .stores import Keyspace
 
 LEASES: KeyRange = b"l", b"m"
 
 _NUMBER = Struct(">cQ")
-_ENTRY = Struct(">cQQ")
 
 
 class DeadlineBounds:
@@ -59,14 +59,9 @@ def lease_key(lease: int) -> bytes:
     return _NUMBER.pack(b"l", lease)
 
 
-def expiry_key(expiry: int, space_id: int, key: bytes) -> bytes:
-    """Return the index key that records a key's lease (`expiry` > 0) or deadline (`expiry` < 0)."""
-    return _ENTRY.pack(b"a" if expiry > 0 else b"t", abs(expiry), space_id) + key
-
-
 def attachments(lease: int, start: Attachment = (0, b"")) -> KeyRange:
     """Return the range of index keys that lists a lease's attached keys, from `start` on."""
-    return _ENTRY.pack(b"a", lease, start[0]) + start[1], _NUMBER.pack(b"a", lease + 1)
+    return EXPIRY_KEY.pack(b"a", lease, start[0]) + start[1], _NUMBER.pack(b"a", lease + 1)
 
 
 def number_in(row_key: bytes) -> int:
@@ -77,7 +72,7 @@ def number_in(row_key: bytes) -> int:
 
 def attachment_in(row_key: bytes) -> Attachment:
     """Return the (space ID, key) that is encoded in the index key of a leased or expiring key."""
-    return _ENTRY.unpack_from(row_key)[2], row_key[_ENTRY.size :]
+    return EXPIRY_KEY.unpack_from(row_key)[2], row_key[EXPIRY_KEY.size :]
 
 
 def first_keys(

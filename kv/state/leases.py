@@ -43,6 +43,10 @@ def encode_lease(lease: Lease) -> bytes:
     return value
 
 
+NO_LEASES = ()
+"""The stored form of a lease table that has never been used."""
+
+
 class LeaseTable:
     """All committed leases by ID. Times are on the replicated clock.
 

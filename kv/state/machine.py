@@ -17,6 +17,7 @@ from ...messages.client import (
     ErrorResponse,
     Operation,
     Result,
+    Sealed,
     SessionOpened,
     WriteResponse,
 )
@@ -26,11 +27,13 @@ from ...messages.history import CorruptRecord, position_of
 from ...messages.meta import (
     DEFAULT_SPACE,
     INDEX_DATABASE,
+    INITIAL_REVISION,
     QUOTA_ALARM,
     Meta,
     Space,
     decode_meta,
     encode_meta,
+    expiry_key,
 )
 from ...messages.payload import (
     NO_QUOTAS,
@@ -41,9 +44,10 @@ from ...messages.payload import (
     decode_payload,
 )
 from ...messages.peer import COMMAND, MEMBERSHIP, NOOP, Entry, Membership, Snapshot
+from ...messages.regions import Shard
 from ..auth import Authorizer
 from ..commands import FEATURE_LEVEL, PUT, Cost, cost_of, decode
-from ..commands.command import NAME_BYTES_MAX, Rejected, Sliced, complete
+from ..commands.command import NAME_BYTES_MAX, Rejected, Sliced, complete, execute
 from . import index
 from .hash import SCRUB_INTERVAL_MS, HashChain
 from .leases import LeaseTable, encode_lease
@@ -52,13 +56,10 @@ from .stores import Keyspaces
 from .system import Catalog, Revisions
 from .txn import ReadView, WriteTxn
 
-Response = SessionOpened | WriteResponse | ErrorResponse
+Response = SessionOpened | WriteResponse | Sealed | ErrorResponse
 
 INITIAL_FEATURE_LEVEL = 1
 """The feature level of a new cluster, whichever versions its nodes run."""
-
-INITIAL_REVISION = 1
-"""The revision of an empty store, as in etcd."""
 
 SESSION_STEPS_MAX = 20_000
 """The most work that one session may do in one log entry, roughly in keys visited.
@@ -127,6 +128,8 @@ class StateMachine:
         index_revision: The same for the index database.
         compacted: Reads before this revision fail with COMPACTED.
         settings: The limits in the entry that is being applied.
+        shard: The region's place in its sharded space. It is None in the system region, and in a
+            new peer that has yet to receive a snapshot.
 
     Raises:
         UnsupportedFeatureLevel: The state was written by a newer version.
@@ -152,6 +155,7 @@ class StateMachine:
         self.compacted = self._history_start = 0
         self.settings = LeaderSettings()
         self.catalog = Catalog()
+        self.shard: Shard | None = None
         self.deadlines = index.DeadlineBounds()
         self.sessions = Sessions(session_idle_ms)
         self.hashes = HashChain(scrub_interval_ms, self.applied_index)
@@ -172,8 +176,10 @@ class StateMachine:
         self.feature_level = meta.feature_level
         self.revision, self.users_revision, self.index_revision = meta.revisions
         self.compacted, self._history_start = meta.compacted, meta.history_start
-        spaces = {space.name: space for space in (DEFAULT_SPACE, *meta.spaces)}
-        self.catalog = Catalog(spaces, meta.last_space_id, meta.members, meta.alarms)
+        self.shard = meta.shard
+        default = () if meta.shard else (DEFAULT_SPACE,)
+        spaces = {space.name: space for space in (*default, *meta.spaces)}
+        self.catalog = Catalog(spaces, meta.last_space_id, meta.members, meta.alarms, meta.regions)
         if self._last_positions() != meta.last_positions:
             raise CorruptRecord(
                 "the stored keys and the state's metadata are at different revisions"
@@ -187,7 +193,7 @@ class StateMachine:
 
     def meta(self) -> bytes:
         """Serialize everything except the keys. A flush stores both in one transaction."""
-        spaces, last_space_id, members, alarms = self.catalog
+        spaces, last_space_id, members, alarms, regions = self.catalog
         return encode_meta(
             Meta(
                 feature_level=self.feature_level,
@@ -204,6 +210,8 @@ class StateMachine:
                 leases=self.leases.dump(),
                 earliest_deadline_ms=self.deadlines.earliest_ms,
                 sessions=self.sessions.dump(),
+                regions=regions,
+                shard=self.shard,
             )
         )
 
@@ -215,6 +223,19 @@ class StateMachine:
     def membership(self) -> Membership:
         """The latest applied Raft membership."""
         return self.applied.membership
+
+    @property
+    def is_sealed(self) -> bool:
+        """Whether the region has been split or dropped, so that its state is final."""
+        return self.shard is not None and self.shard.sealed_index > 0
+
+    def sealed_response(self, session_id: int, number: int) -> Sealed | ErrorResponse:
+        """Return a sealed region's response to a write request, or to OpenSession (session 0)."""
+        session = self.sessions.get(session_id)
+        if session is None:
+            code = ErrorCode.SESSION_EXPIRED if session_id else ErrorCode.REGION_SEALED
+            return ErrorResponse(session_id, number, code, "")
+        return Sealed(session_id, session.last_sequence, self.revision, tuple(session.results))
 
     def next_timeout_ms(self, lease_grace_ms: int = 0) -> int | None:
         """Return the milliseconds until the leader must append an entry to advance the clock.
@@ -329,6 +350,11 @@ class StateMachine:
     def _apply_commands(self, encoded: bytes) -> Sliced[list[Response]]:
         revisions_before = self.revision, self.users_revision, self.index_revision
         payload = decode_payload(encoded, self.supported_level)
+        if self.shard is not None and self.shard.sealed_index:
+            return [
+                self.sealed_response(*(each[:2] if type(each) is SessionWrite else (0, 0)))
+                for each in payload.requests
+            ]
         self.feature_level = max(self.feature_level, payload.feature_level)
         self.settings = LeaderSettings(payload.value_bytes_max, payload.quotas)
         yield from self.advance_clock(payload.elapsed_ms, payload.lease_grace_ms, payload.renewed)
@@ -350,8 +376,21 @@ class StateMachine:
             yield from self._expire_keys(added)
         if budget.total or payload.renewed:  # only then can the entry have renewed a lease
             yield from self._save_renewals()
+        if payload.operations:
+            yield from self._execute_for_leader(payload.operations)
         yield from self._update_hash(revisions_before, payload.elapsed_ms, budget.total)
         return responses
+
+    def _execute_for_leader(self, operations: tuple[Operation, ...]) -> Sliced[None]:
+        """Run the leader's own commands. Those that an earlier entry has outdated do nothing."""
+        for operation in operations:
+            txn = WriteTxn(self, None, self.sessions.clock_ms)
+            try:
+                yield from execute(decode(operation), txn)
+            except Rejected:
+                yield from txn.rollback()
+            else:
+                txn.commit()
 
     def advance_clock(
         self, elapsed_ms: int, lease_grace_ms: int = 0, renewed: Sequence[int] = ()
@@ -422,6 +461,11 @@ class StateMachine:
         """Skip ahead to `revision` and discard all history."""
         self.revision = max(self.revision, revision)
         self.compact(self.revision, keep_events=False)
+
+    def seal(self) -> None:
+        """Make the state final at the end of the entry that is being applied."""
+        assert self.shard is not None
+        self.shard = self.shard._replace(sealed_index=self.applied_index + 1)
 
     def request_leader_transfer(self, node: int) -> None:
         """Record that an applied command asked to make `node` the leader.
@@ -536,7 +580,7 @@ class StateMachine:
                 return count
             if old_expiry := put(self.revision + 1, key, value):
                 txn = WriteTxn(self, None, self.sessions.clock_ms)
-                txn.write_index(index.expiry_key(old_expiry, space.id, key), None)
+                txn.write_index(expiry_key(old_expiry, space.id, key), None)
                 txn.commit()
             self.revision += 1
         return len(operations)
@@ -558,6 +602,8 @@ class StateMachine:
         hashes.add_counters(
             (*counters, len(self.catalog.alarms), len(sessions), sessions.result_bytes)
         )
+        if self.catalog.regions.version:
+            hashes.add_counters((self.catalog.regions.version,))
         if hashes.is_scrub_due(sessions.clock_ms, elapsed_ms, changes):
             spaces = self.catalog.spaces.items()
             keyspaces = {name: self.keyspaces[space.database] for name, space in spaces}

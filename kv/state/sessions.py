@@ -128,6 +128,10 @@ class Sessions:
         self._add(Session(session_id, self.clock_ms, user=user))
         return True
 
+    def get(self, session_id: int) -> Session | None:
+        """Return a session without resetting its idle time, or None if it does not exist."""
+        return self._sessions.get(session_id)
+
     def use(self, session_id: int) -> Session | None:
         """Return a session and reset its idle time, or return None if it does not exist."""
         session = self._sessions.pop(session_id, None)
@@ -235,6 +239,13 @@ class Sessions:
 
     def _remove_oldest(self) -> None:
         self._remove(next(iter(self._sessions.values())))
+
+
+def empty_sessions(clock_ms: int) -> tuple[Any, ...]:
+    """Return the stored form of a table without sessions whose replicated clock is `clock_ms`."""
+    table = Sessions()
+    table.advance(clock_ms)
+    return table.dump()
 
 
 def _size(batch: BatchResult) -> int:

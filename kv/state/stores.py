@@ -17,6 +17,13 @@ class Keyspace(Protocol):
     """The total size of the current keys and values."""
 
     @property
+    def live_keys(self) -> int:
+        """The number of current keys."""
+
+    def middle_key(self) -> bytes:
+        """Return a key that has about half of the flushed keys before it, or b"" if none exist."""
+
+    @property
     def last(self) -> Position:
         """The `Position` (revision and index) of the latest change, or b"" if there is none."""
 

@@ -20,6 +20,7 @@ from ...messages.meta import (
     Members,
     Space,
 )
+from ...messages.regions import NO_REGIONS, RegionCatalog
 from ..commands.command import Rejected
 
 ALARMS_MAX = 1_024
@@ -43,7 +44,7 @@ class Revisions(Enum):
 
 
 class Catalog(NamedTuple):
-    """An immutable snapshot of the keyspaces, the desired membership and the alarms.
+    """An immutable snapshot of the keyspaces, the desired membership, alarms and regions.
 
     A transaction derives new catalogs as it goes and publishes the last one when it commits, so a
     rejected transaction has nothing to undo here.
@@ -53,6 +54,7 @@ class Catalog(NamedTuple):
     last_space_id: int = DEFAULT_SPACE.id
     members: Members = {}  # noqa: RUF012 - never mutated
     alarms: tuple[Alarm, ...] = ()
+    regions: RegionCatalog = NO_REGIONS
 
     @property
     def is_out_of_space(self) -> bool:

@@ -5,7 +5,8 @@ revision in place, and a view reads the last committed one. A view therefore nev
 transaction, even while that transaction is paused.
 """
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import contextmanager
 from functools import partial
 from typing import TYPE_CHECKING
 
@@ -21,7 +22,8 @@ from ...messages.history import (
     Record,
     position_of,
 )
-from ...messages.meta import INDEX_DATABASE, Alarm, MemberAddress, Space
+from ...messages.meta import DEFAULT_SPACE, INDEX_DATABASE, Alarm, MemberAddress, Space, expiry_key
+from ...messages.regions import RegionCatalog, ShardedSpace
 from ..auth import Guard
 from ..commands.command import (
     HISTORY_STEPS,
@@ -35,6 +37,7 @@ from ..commands.command import (
 from ..commands.compact import REVISION_MAX
 from . import index
 from .leases import ALLOCATED_ID_MAX, Lease, encode_lease
+from .regions import CatalogEditor
 from .stores import Keyspace
 from .system import Catalog, Revisions
 
@@ -76,6 +79,20 @@ class ReadView:
     @property
     def alarms(self) -> tuple[Alarm, ...]:
         return self.catalog.alarms
+
+    @property
+    def regions(self) -> RegionCatalog:
+        return self.catalog.regions
+
+    def sharded_spaces(self, name: bytes) -> Mapping[bytes, ShardedSpace]:
+        guard = self.guard
+        if name and guard is not None and not guard.has_access_to(name):
+            raise Rejected(ErrorCode.PERMISSION_DENIED)
+        return {
+            space.name: space
+            for space in self.regions.spaces.values()
+            if name in (b"", space.name) and (guard is None or guard.has_access_to(space.name))
+        }
 
     def reset_steps(self) -> None:
         """Reset the work counter to 0, so that this view can be reused for another request."""
@@ -141,7 +158,9 @@ class ReadView:
             raise Rejected(ErrorCode.PERMISSION_DENIED)
         space = self.catalog.spaces.get(name or b"")
         if space is None:
-            raise Rejected(ErrorCode.SPACE_NOT_FOUND)
+            sharded = self.regions.spaces.get(name or b"")
+            exists = sharded is not None and not sharded.is_dropping
+            raise Rejected(ErrorCode.SHARDED if exists else ErrorCode.SPACE_NOT_FOUND)
         return space
 
 
@@ -425,9 +444,9 @@ class SpaceWriter(SpaceReader):
         """
         txn = self._view
         if old_expiry:
-            txn.write_index(index.expiry_key(old_expiry, self._space.id, key), None)
+            txn.write_index(expiry_key(old_expiry, self._space.id, key), None)
         if expiry:
-            txn.write_index(index.expiry_key(expiry, self._space.id, key), b"")
+            txn.write_index(expiry_key(expiry, self._space.id, key), b"")
         if expiry < 0:
             txn.machine.deadlines.on_added(-expiry)
 
@@ -507,7 +526,7 @@ class LeaseWriter:
                 if space_id in spaces:
                     count += spaces[space_id].delete_unchecked(key)
                 else:  # the space was dropped, and only the index row is left
-                    txn.write_index(index.expiry_key(lease, space_id, key), None)
+                    txn.write_index(expiry_key(lease, space_id, key), None)
             yield work + 8 * len(rows)
         if not count and state[2] is not None and not self._controls(state):
             raise Rejected(ErrorCode.PERMISSION_DENIED)
@@ -550,7 +569,7 @@ class AdminWriter:
 
     def create_space(self, name: bytes, history: int, value_bytes_max: int) -> bool:
         txn = self._txn
-        if name in txn.catalog.spaces:
+        if name in txn.catalog.spaces or name in txn.regions.spaces:
             return False
         revision = (txn.users_revision if name == USERS else txn.revision) + 1
         reserved = txn.dropped_databases  # these still hold keys until the transaction commits
@@ -560,10 +579,32 @@ class AdminWriter:
         txn.on_space_changed(txn.catalog.spaces[name])
         return True
 
+    def create_sharded_space(self, space: ShardedSpace, revision_min: int) -> bool:
+        if space.name == USERS:
+            raise Rejected(ErrorCode.PERMISSION_DENIED)
+        if space.name in self._txn.catalog.spaces or space.name in self._txn.regions.spaces:
+            return False
+        value_bytes_max = min(space.value_bytes_max, DEFAULT_SPACE.value_bytes_max)
+        with self.edit_regions() as catalog:
+            catalog.create_space(space._replace(value_bytes_max=value_bytes_max), revision_min)
+        return True
+
+    @contextmanager
+    def edit_regions(self) -> Iterator[CatalogEditor]:
+        editor = CatalogEditor(self._txn.regions, self._machine.membership)
+        yield editor
+        self._txn.update_catalog(self._txn.catalog._replace(regions=editor.catalog))
+
+    def seal(self) -> None:
+        if self._machine.shard is None:
+            raise Rejected(ErrorCode.WRONG_REGION)
+        self._txn.defer(self._machine.seal)
+
     def drop_space(self, name: bytes) -> bool:
         space = self._txn.catalog.spaces.get(name)
         if space is None:
-            return False
+            with self.edit_regions() as catalog:
+                return catalog.drop_space(name)
         self._txn.update_catalog(self._txn.catalog.without_space(name))
         self._txn.on_space_changed(space)
         self._txn.clear_on_commit(space.database)

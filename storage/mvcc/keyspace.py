@@ -95,6 +95,15 @@ class Keyspace:
         return self._disk.status.last
 
     @property
+    def live_keys(self) -> int:
+        """The number of current keys."""
+        return self._disk.status.live_keys + sum(each.key_growth for each in self._memtables)
+
+    def middle_key(self) -> bytes:
+        """Return a key that has about half of the flushed keys before it, or b"" if none exist."""
+        return self._disk.live.key_at(self._disk.status.live_keys // 2)
+
+    @property
     def _memtables(self) -> list[Memtable]:
         """The memtables, oldest first."""
         return [self.frozen, self.memtable] if self.frozen is not None else [self.memtable]
@@ -155,6 +164,28 @@ class Keyspace:
         heads, rest, work = self._heads(start, end, LATEST, reverse=False)
         self._delete_all(revision, heads)
         return Chunk(_without_values(heads), rest, work + 2 * len(heads))
+
+    def restore(self, key: bytes, record: Record | None) -> int:
+        """Copy a key's value and metadata from another keyspace, and return its previous expiry.
+
+        A `record` of None deletes the key. The change is stored as part of revision 0, before all
+        history, so this must not be mixed with other writes. Call `skip_to` after the last one.
+        """
+        head = self._head(key, LATEST)
+        if head is not None:
+            self._delete_all(0, [head])
+        if record is not None:
+            size = len(key) + len(record.value)
+            self.live_bytes += size
+            self.memtable.add((key, *record, self._next_position(0), 1, b"", 1, False), size)
+        expiry: int = head[EXPIRY] if head else 0
+        return expiry
+
+    def skip_to(self, revision: int) -> None:
+        """Make `revision` the latest one without changing a key. The next flush must compact it."""
+        self.memtable.add(
+            (b"", 0, revision, 0, b"", 0, position_of(revision, 0), 1, b"", 0, True), 0
+        )
 
     def changes_in(self, revision: int) -> int:
         """Return how many changes were made at `revision`, which must be the latest revision."""

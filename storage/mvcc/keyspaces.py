@@ -1,6 +1,6 @@
 """The keyspaces of one region, indexed by database number (`Space.database`)."""
 
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from typing import NamedTuple
 
 from ...messages.history import position_of
@@ -18,6 +18,10 @@ class Unflushed(NamedTuple):
 
     emptied: frozenset[int]  # databases to truncate first, because their space was dropped
     memtables: dict[int, tuple[Memtable, int]]  # each with the keyspace's `live_bytes`
+
+    def keys_of(self, database: int) -> Iterable[bytes]:
+        """Return the changed keys of one database."""
+        return self.memtables[database][0].newest if database in self.memtables else ()
 
 
 class Keyspaces:
@@ -125,7 +129,7 @@ class Verifier:
     reusing freed pages.
 
     Args:
-        count: The number of databases.
+        numbers: The numbers of the databases to check.
         layout: The storage engine's size limits and batch sizes.
 
     Attributes:
@@ -133,12 +137,12 @@ class Verifier:
         checked_bytes: The size of the rows checked so far.
     """
 
-    def __init__(self, count: int, layout: Layout) -> None:
+    def __init__(self, numbers: Iterable[int], layout: Layout) -> None:
         self.is_done = False
         self.checked_bytes = 0
         self._layout = layout
-        self._remaining: Iterator[int] = iter(range(1, count))
-        self._database, self._cursor = 0, VerificationCursor()
+        self._remaining = iter(numbers)
+        self._database, self._cursor = next(self._remaining), VerificationCursor()
 
     def step(self, databases: Databases, size: int) -> None:
         """Check about `size` more bytes of stored rows for damage.

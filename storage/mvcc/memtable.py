@@ -84,6 +84,7 @@ class Memtable:
         newest: A dict from key to its latest version.
         checkpoints: A dict from key to the positions of its checkpoints, oldest first.
         keys: The keys of `newest`. After a rollback it may contain others, and duplicates.
+        key_growth: How many keys the versions create, minus those they delete.
         data_bytes: The size of the keys and values that a flush will write.
     """
 
@@ -92,7 +93,7 @@ class Memtable:
         self.newest: dict[bytes, Version] = {}
         self.checkpoints: dict[bytes, list[Position]] = {}
         self.keys = SortedKeys()
-        self.data_bytes = 0
+        self.data_bytes = self.key_growth = 0
         self._created, self._deleted = SortedKeys(), SortedKeys()
 
     @property
@@ -109,6 +110,7 @@ class Memtable:
         self.versions.append(version)
         self.data_bytes += size
         if version[DELTA]:
+            self.key_growth += version[DELTA]
             (self._created if version[DELTA] > 0 else self._deleted).add(key)
         if not version[DEPTH]:
             self.checkpoints.setdefault(key, []).append(version[POSITION])
@@ -122,6 +124,7 @@ class Memtable:
         else:
             self.newest[key] = previous
         if version[DELTA]:  # cancels the entry that `add` made
+            self.key_growth -= version[DELTA]
             (self._deleted if version[DELTA] > 0 else self._created).add(key)
         if not version[DEPTH]:
             self.checkpoints[key].pop()

@@ -166,6 +166,14 @@ class Table:
                 break
         return count, low[1:]
 
+    def key_at(self, index: int) -> bytes:
+        """Return the key of the row that has `index` rows before it, or b"" if there is none."""
+        for segment in self._segments(self._prefix + b"\0"):
+            if index < segment.totals.rows:
+                return self._cached_rows(segment)[0][index]
+            index -= segment.totals.rows
+        return b""
+
     def value_bytes(self) -> int:
         """Return the total size of the stored values, without reading the rows."""
         return sum(segment.totals.size for segment in self._segments(self._prefix + b"\0"))

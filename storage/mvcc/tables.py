@@ -66,6 +66,7 @@ class Status(NamedTuple):
     last: Position = b""  # of the latest version
     compacted: Position = b""  # the garbage left by versions before this one has been deleted
     live_bytes: int = 0  # of the current keys and values
+    live_keys: int = 0
 
 
 class VerificationCursor(NamedTuple):
@@ -200,7 +201,7 @@ class Tables:
             self._write_heads(list(map(memtable.newest.__getitem__, keys)), garbage)
             yield
         last = memtable.versions[-1][POSITION] if memtable.versions else self.status.last
-        status = Status(last, reached, live_bytes)
+        status = Status(last, reached, live_bytes, self.status.live_keys + memtable.key_growth)
         if status != self.status:
             self._database.put_many([_STATUS_KEY], [seal(_STATUS_KEY, msgpack.packb(status))])
             self.status, self._is_new = status, False

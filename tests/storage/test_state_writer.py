@@ -18,6 +18,7 @@ from kvorum.messages.local import (
 from kvorum.messages.peer import InstallSnapshot
 from kvorum.storage.errors import OutOfSpace
 from kvorum.storage.lmdb_env import open_environment
+from kvorum.storage.peers import PeerDirectory
 from kvorum.storage.snapshot import SnapshotReader, SnapshotWriter
 from kvorum.storage.state import StateStore
 from kvorum.storage.state_writer import READER_IDLE_S_MAX, StateWriter
@@ -44,6 +45,7 @@ class Node:
             lambda: self.now,
             lambda *_, **__: None,
             VERIFY_INTERVAL_S,
+            PeerDirectory(directory, IDENTITY, 0),
         )
 
     def read(self, region, offset=0):

@@ -142,7 +142,7 @@ class Model:
                 lambda _: disk, self.layout, changes, {0: compacted}, lambda: None
             )
             self.durable, self.is_written = (revision, compacted), True
-            Verifier(1, self.layout).step(self.database, sys.maxsize)
+            Verifier([0], self.layout).step(self.database, sys.maxsize)
 
     def interleave(self) -> None:
         self.advance_flush()

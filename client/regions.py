@@ -1,0 +1,126 @@
+"""Describes the regions of sharded spaces, from the catalog and the reports of the nodes."""
+
+from collections.abc import Mapping
+from typing import Literal, NamedTuple
+
+from ..messages.regions import (
+    DAMAGED,
+    HOT,
+    INDIVISIBLE,
+    LEADS,
+    VOTES,
+    PeerReport,
+    RegionPeer,
+    RegionRecord,
+    ShardedSpace,
+)
+
+PeerState = Literal["voter", "joining", "leaving", "damaged", "down"]
+
+
+class PeerInfo(NamedTuple):
+    """One replica of a region.
+
+    Attributes:
+        node: The ID of the node that hosts it.
+        state: "down" if that node did not respond, or does not run the peer.
+        term: Its Raft term.
+        applied_index: The last log entry that it has applied.
+        votes: Whether it is running and counts toward a quorum. A leaving peer may still do so.
+    """
+
+    node: int
+    state: PeerState
+    term: int = 0
+    applied_index: int = 0
+    votes: bool = False
+
+
+class RegionInfo(NamedTuple):
+    """A region: the Raft group that holds the keys in `[start, end)` of a sharded space.
+
+    Attributes:
+        id: Region IDs are never reused.
+        space: The name of its space.
+        start: Its first key.
+        end: The key after its last one, or b"" if it is the last region of its space.
+        state: "pending", "active", "splitting", "sealing" or "sealed". A sealed region has been
+            replaced by its children, and serves only its history.
+        leader: The ID of the node that leads it, or 0 if no responding node does.
+        preferred_leader: The ID of the node that should lead it.
+        peers: Its replicas.
+        replicas: How many peers it should have, if the cluster has that many nodes.
+        size: The bytes of its current keys and values.
+        keys: The number of its keys.
+        load: The operations per second that it serves.
+        is_hot: Whether its load has exceeded `region_load_max` for a while.
+        is_indivisible: Whether it exceeds `region_bytes_max`, but holds only one shard key.
+        parent: The region from which it was split, or 0.
+        children: The regions that replace it.
+    """
+
+    id: int
+    space: str
+    start: bytes
+    end: bytes
+    state: str
+    leader: int
+    preferred_leader: int
+    peers: tuple[PeerInfo, ...]
+    replicas: int
+    size: int
+    keys: int
+    load: int
+    is_hot: bool
+    is_indivisible: bool
+    parent: int
+    children: tuple[int, ...]
+
+    @property
+    def is_serving(self) -> bool:
+        """Whether it is the current region for its keys, and not a past or future one."""
+        return self.state not in ("pending", "sealed")
+
+    @property
+    def is_settled(self) -> bool:
+        """Whether it is active, has a leader, and all of its peers are running voters."""
+        are_voters = all(peer.state == "voter" for peer in self.peers)
+        return self.state == "active" and self.leader != 0 and are_voters
+
+
+def describe_region(
+    record: RegionRecord, space: ShardedSpace, reports: Mapping[int, PeerReport]
+) -> RegionInfo:
+    """Combine a region's record with the reports of its peers. `reports` is keyed by peer ID."""
+    own = [reports[peer.id] for peer in record.peers if peer.id in reports]
+    term = max((report.term for report in own), default=0)
+    leader = next((each for each in own if each.flags & LEADS and each.term == term), None)
+    best = leader or max(own, key=lambda each: each.applied_index, default=PeerReport(0, 0, 0))
+    return RegionInfo(
+        record.id,
+        record.space.decode(errors="replace"),
+        record.start,
+        record.end,
+        record.state.name.lower(),
+        leader.leader if leader else 0,
+        record.leader,
+        tuple(_describe_peer(peer, reports.get(peer.id)) for peer in record.peers),
+        space.replicas,
+        best.size,
+        best.keys,
+        best.load,
+        bool(best.flags & HOT),
+        bool(best.flags & INDIVISIBLE),
+        record.parent,
+        record.children,
+    )
+
+
+def _describe_peer(peer: RegionPeer, report: PeerReport | None) -> PeerInfo:
+    if report is None:
+        return PeerInfo(peer.node, "down")
+    if report.flags & DAMAGED:
+        return PeerInfo(peer.node, "damaged")
+    votes = bool(report.flags & VOTES)
+    state: PeerState = "leaving" if peer.is_leaving else "voter" if votes else "joining"
+    return PeerInfo(peer.node, state, report.term, report.applied_index, votes)

@@ -1,0 +1,135 @@
+"""A client's map from the keys of one named space to the regions that hold them."""
+
+from bisect import bisect_right
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass, field
+from typing import TYPE_CHECKING
+
+from ...messages.errors import ErrorCode
+from ...messages.history import KeyRange
+from ...messages.peer import SYSTEM_REGION
+from ...messages.regions import RegionRecord, RegionState, ShardedSpace, Sharding, contains
+
+if TYPE_CHECKING:
+    from .shards import RoutedCall
+
+ALL_KEYS = b"", b""
+
+
+@dataclass(slots=True, eq=False)
+class Route:
+    """Where the calls for one range of keys go.
+
+    A route is *closed* once its region has refused a call for good. New calls are then held, until
+    the earlier writes have returned and the regions that replace it are known.
+    """
+
+    region: int
+    keys: KeyRange
+    is_closed: bool = False
+    writes: int = 0  # in flight
+    held: list["RoutedCall"] = field(default_factory=list)
+
+
+class Routes:
+    """The routes of one space. Until the space is known to be sharded, it has one, to region 0.
+
+    Attributes:
+        sharding: How the space's keys are grouped, or None if it is not known to be sharded.
+        all: The routes, in key order. They cover every key exactly once.
+        refused: The calls that fail with this code, unless the next listing shows that the space
+            has been replaced by one that can run them.
+        list_at: The earliest time at which to list the space's regions again.
+        is_listing: Whether a listing is in progress.
+    """
+
+    def __init__(self) -> None:
+        self.sharding: Sharding | None = None
+        self.all = [Route(SYSTEM_REGION, ALL_KEYS)]
+        self.refused: list[tuple[RoutedCall, ErrorCode]] = []
+        self.list_at = 0.0
+        self.is_listing = False
+        self._starts = [b""]
+        self._records: Mapping[int, RegionRecord] = {}
+
+    def of_key(self, key: bytes) -> Route:
+        """Return the route that covers a key."""
+        return self.all[bisect_right(self._starts, key) - 1]
+
+    def of_range(self, keys: KeyRange) -> list[Route]:
+        """Return the routes that cover a range, in key order. There is at least one."""
+        first = bisect_right(self._starts, keys[0]) - 1
+        later = (each for each in self.all[first + 1 :] if not keys[1] or each.keys[0] < keys[1])
+        return [self.all[first], *later]
+
+    def parent_of(self, region: int) -> int:
+        """Return the region that holds this region's earlier history, or 0 if there is none."""
+        record = self._records.get(region)
+        return record.parent if record and record.parent in self._records else 0
+
+    def update(
+        self, space: ShardedSpace | None, records: Mapping[int, RegionRecord]
+    ) -> list[Route]:
+        """Replace the closed routes whose successors are in a new listing, and return the old ones.
+
+        A route with writes in flight stays, because those writes may have to be resubmitted first.
+        """
+        if space is None or space.is_dropping:
+            return self._replace_all(None, [Route(SYSTEM_REGION, ALL_KEYS)])
+        self._records = records
+        sealed = {route.region for route in self.all if route.is_closed}
+        sealed |= {records[each.region].parent for each in self.all if each.region in records}
+        roots = [each for each in records.values() if each.parent not in records]
+        leaves = {leaf.id: leaf for root in roots for leaf in _leaves(root, records, sealed)}
+        current = sorted(
+            (Route(each.id, (each.start, each.end)) for each in leaves.values() if each.peers),
+            key=lambda route: route.keys,
+        )
+        if not _covers_all_keys(current):
+            return []  # the space has no peers yet, or it changed between two pages
+        if space.sharding != self.sharding or not all(map(self._is_inside_a_route, current)):
+            return self._replace_all(space.sharding, current)
+        replaced, routes = [], []
+        for route in self.all:
+            successors = [each for each in current if contains(route.keys, each.keys)]
+            is_ready = route.is_closed and not route.writes
+            if is_ready and all(each.region > route.region for each in successors):
+                replaced.append(route)
+                routes += successors
+            else:
+                routes.append(route)
+        self._set(routes)
+        return replaced
+
+    def _is_inside_a_route(self, new: Route) -> bool:
+        return contains(self.of_key(new.keys[0]).keys, new.keys)
+
+    def _replace_all(self, sharding: Sharding | None, routes: list[Route]) -> list[Route]:
+        """Start afresh, because the space has been created or dropped."""
+        for route in self.all:
+            route.is_closed = True
+        if any(route.writes for route in self.all):
+            return []
+        replaced, self.sharding = self.all, sharding
+        self._set(routes)
+        return replaced
+
+    def _set(self, routes: list[Route]) -> None:
+        self.all, self._starts = routes, [route.keys[0] for route in routes]
+
+
+def _leaves(
+    record: RegionRecord, records: Mapping[int, RegionRecord], sealed: set[int]
+) -> Iterator[RegionRecord]:
+    """Yield the regions that now serve a region's range. `sealed` lists those that have said so."""
+    is_sealing = record.state is RegionState.SEALING
+    if record.state is RegionState.SEALED or (is_sealing and record.id in sealed):
+        for child in filter(None, map(records.get, record.children)):
+            yield from _leaves(child, records, sealed)
+    else:
+        yield record
+
+
+def _covers_all_keys(routes: list[Route]) -> bool:
+    starts, ends = [each.keys[0] for each in routes], [each.keys[1] for each in routes]
+    return bool(routes) and [*starts, b""] == [b"", *ends]

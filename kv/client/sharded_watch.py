@@ -1,0 +1,158 @@
+"""The watch loop for a range of several shard keys, which may be in different regions.
+
+The range is divided into segments, each with a `WatchLoop` and a revision of its own. When a
+response covers only a part of its segment, because the region has split, the segment is divided.
+A child region continues its parent's revisions, so both parts resume from the same one.
+"""
+
+import math
+from base64 import urlsafe_b64decode, urlsafe_b64encode
+from collections import deque
+from collections.abc import Iterable
+
+import msgpack
+
+from ...messages.history import KeyRange
+from ..commands.scan import PINNED
+from ..commands.watch import NOW, Changes
+from .op import Event, ScopedWatchResponse, WatchResponse
+from .watch import Position, WatchLoop, WatchRequest
+
+
+def encode_cursor(positions: Iterable[Position]) -> str:
+    """Encode the positions of a watch as text."""
+    return urlsafe_b64encode(msgpack.packb(list(positions))).decode()
+
+
+def decode_cursor(cursor: str, keys: KeyRange) -> list[Position]:
+    """Decode the cursor of a watch on `keys`, or raise ValueError."""
+    try:
+        rows = msgpack.unpackb(urlsafe_b64decode(cursor))
+        positions = [(start, end, after) for start, end, after in rows]
+    except (ValueError, TypeError) as error:
+        raise ValueError(f"{cursor!r} is not the cursor of a watch") from error
+    starts, ends = [each[0] for each in positions], [each[1] for each in positions]
+    is_valid = all(list(map(type, each)) == [bytes, bytes, int] for each in positions)
+    if not (positions and is_valid) or [*starts, keys[1]] != [keys[0], *ends]:
+        raise ValueError("the cursor belongs to a watch on other keys")
+    return positions
+
+
+class ShardedWatchLoop:
+    """Like `WatchLoop`, but events are ordered only within each shard key.
+
+    Args:
+        template: A loop with the watch's range and options.
+        positions: Where to resume. By default, the watch starts with the next change.
+    """
+
+    def __init__(self, template: WatchLoop, positions: list[Position] | None = None) -> None:
+        self.range = template.range
+        self.events: deque[Event] = template.events
+        self.progress_at = math.inf
+        self._template = template
+        self._owners: dict[int, tuple[WatchLoop, WatchRequest, WatchRequest]] = {}  # by request
+        self._lagging: list[WatchLoop] | None = None  # the segments that a notification waits for
+        self._is_progress_requested = False
+        self.rewind(positions or [(*template.range, NOW)])
+
+    @property
+    def has_started(self) -> bool:
+        """Whether the starting revision of every segment is known."""
+        return all(segment.has_started for segment in self._segments)
+
+    @property
+    def after(self) -> int:
+        """Always 0, because the segments have no common revision."""
+        return 0
+
+    revision = after
+
+    @property
+    def positions(self) -> list[Position]:
+        """The point up to which all events have been consumed."""
+        positions = []
+        for segment in self._segments:
+            start, end = segment.range
+            waiting = (each for each in self.events if each.key and start <= each.key)
+            event = next((each for each in waiting if not end or each.key < end), None)
+            positions.append((start, end, event.revision - 1 if event else segment.after))
+        return positions
+
+    def request_progress(self, revision: int = 0) -> None:
+        """Request a notification after the events of all writes that have completed so far."""
+        if revision:
+            raise ValueError("a watch on several shard keys has no common revision to wait for")
+        self._is_progress_requested = True
+
+    def requests(self, now: float) -> list[WatchRequest]:
+        """Return the requests that should be sent now. Call this only when `events` is empty."""
+        self.checkpoint = self.positions
+        if self._lagging is None and (self._is_progress_requested or now >= self.progress_at):
+            self._lagging, self._is_progress_requested = list(self._segments), False
+            self.progress_at = math.inf
+            for segment in self._segments:
+                segment.request_progress()
+        elif self._lagging is None and self.progress_at == math.inf:
+            self.progress_at = now + self._template.progress_s
+        requests = []
+        has_started = self.has_started
+        for segment in self._segments:
+            # Events that arrived before the last segment has started would delay that start.
+            for request in segment.requests(now) if has_started or not segment.has_started else ():
+                assert isinstance(request.command, Changes)
+                command = request.command._replace(options=request.command.options | PINNED)
+                requests.append(pinned := request._replace(command=command))
+                self._owners[id(pinned)] = segment, request, pinned
+        return requests
+
+    def on_response(self, request: WatchRequest, response: WatchResponse) -> None:
+        """Buffer the response's events, followed by a progress notification if one is now due."""
+        segment, original, _ = self._owners.pop(id(request), (None, request, request))
+        if segment is None or segment not in self._segments:
+            return
+        if isinstance(response, ScopedWatchResponse) and response.scope != segment.range:
+            self._divide(segment, response.scope[1])
+            return
+        segment.on_response(original, response)
+        for event in segment.events:
+            if not event.is_progress:
+                self.events.append(event)
+                self.progress_at = math.inf
+            elif self._lagging and segment in self._lagging:
+                self._lagging.remove(segment)
+        segment.events.clear()
+        if self._lagging == []:
+            self._lagging = None
+            self.events.append(Event(b"", None, 0, 0))
+
+    def on_compacted(self, request: WatchRequest, first_available: int) -> bool:
+        """Handle a COMPACTED error for `request`, and return whether the watch can continue."""
+        segment, original, _ = self._owners.pop(id(request), (None, request, request))
+        is_current = segment is not None and segment in self._segments
+        return not (segment and is_current) or segment.on_compacted(original, first_available)
+
+    def forget_requests(self) -> None:
+        """Treat the requests in flight as lost, so that `requests` returns new ones."""
+        self._owners.clear()
+        for segment in self._segments:
+            segment.forget_requests()
+
+    def rewind(self, positions: list[Position]) -> None:
+        """Drop the buffered events, and continue with the changes after `positions`."""
+        self.events.clear()
+        self.checkpoint = positions
+        self._segments = [self._template.for_range(*position) for position in positions]
+        self._is_progress_requested |= self._lagging is not None
+        self._lagging = None
+
+    def _divide(self, segment: WatchLoop, key: bytes) -> None:
+        (start, end), after = segment.range, segment.after
+        halves = [self._template.for_range(*keys, after) for keys in ((start, key), (key, end))]
+        index = self._segments.index(segment)
+        self._segments[index : index + 1] = halves
+        if self._lagging and segment in self._lagging:
+            self._lagging.remove(segment)
+            self._lagging += halves
+            for half in halves:
+                half.request_progress()

@@ -1,0 +1,383 @@
+"""Routes the calls for named spaces, which may be sharded, to the regions that hold their keys.
+
+A call first goes to the system region. If that answers SHARDED, the client lists the regions
+and sends the call to the right one. It does the same when a region answers that it has been sealed.
+Both answers prove that the call was not executed, so it is still applied exactly once.
+
+A call for a range of several shard keys is divided among the regions:
+
+- A count, a sort or a deletion runs in every region, and the results are combined.
+- A scan or a watch reads one region. Its result ends with the range that it covers, its *scope*.
+"""
+
+from collections.abc import Iterable
+from dataclasses import dataclass, field, replace
+from operator import attrgetter
+from typing import Any, Protocol
+
+from ...messages.client import LINEARIZABLE, Operation
+from ...messages.errors import ErrorCode
+from ...messages.history import KeyRange
+from ...messages.peer import SYSTEM_REGION
+from ...messages.regions import (
+    RegionRecord,
+    ShardedSpace,
+    decode_record,
+    decode_space,
+    intersection,
+)
+from ..commands import TRANSACTION, decode, encode
+from ..commands.command import Name
+from ..commands.delete import DeleteRange
+from ..commands.regions import ListRegions
+from ..commands.scan import (
+    KEYS_ONLY,
+    PINNED,
+    REVERSE,
+    SORT_BITS,
+    SORT_OPTIONS,
+    Count,
+    Scan,
+    without_values,
+)
+from ..commands.spans import RANGE_OPCODES, SINGLE_KEY_OPCODES, sharding_error, spans_of
+from ..commands.watch import Changes
+from .outcomes import NEVER, Completion, Failed, Ok, Outcome, Token, Unknown
+from .reads import ReadCall
+from .routes import Route, Routes
+
+LIST_INTERVAL_S, LIST_TIMEOUT_S = 0.02, 5.0
+"""The pause before a space's regions are listed again, and the timeout of one listing."""
+
+CHECK_S_MAX = 1.0
+"""How long a call that seems to cross shard keys waits for a listing to confirm that it does."""
+
+_REROUTED = {ErrorCode.SHARDED, ErrorCode.REGION_SEALED, ErrorCode.REGION_GONE}
+_TRANSIENT = {ErrorCode.UNAVAILABLE, ErrorCode.OVERLOADED, ErrorCode.QUEUE_FULL}
+_KEYED_OPCODES = RANGE_OPCODES | SINGLE_KEY_OPCODES
+_REVISION_SORTS = SORT_OPTIONS["create_revision"] | SORT_OPTIONS["mod_revision"]
+
+
+def named_space(operation: Operation) -> bytes | None:
+    """Return the first space other than the default one that a validated operation uses."""
+    if operation[0] in _KEYED_OPCODES:
+        space: bytes | None = operation[-1]
+        return space
+    if operation[0] == TRANSACTION:
+        return next((span.space for span in spans_of(operation) if span.space), None)
+    return None
+
+
+@dataclass(slots=True, eq=False)
+class RoutedCall:
+    """A call for a named space. It is the token of the call that is sent to a region."""
+
+    token: Token | None  # None once it has been cancelled
+    operation: Operation
+    consistency: int | None  # None for a write
+    deadline: float
+    idle_timeout_s: float
+    space: bytes
+    number: int = 0  # the order of submission
+    route: Route | None = None
+    region: int = 0  # the route's region, or an ancestor that is asked for its history
+    read: ReadCall | None = None  # the read in flight
+    scope: KeyRange | None = None  # the part of its range that was sent, if that must be reported
+    compacted: Failed | None = None  # the result if no ancestor has the history either
+
+
+@dataclass(slots=True, eq=False)
+class _Gathering:
+    """A call that has been divided among regions. It is the token of each part."""
+
+    call: RoutedCall
+    parts: int
+    outcomes: list[Outcome] = field(default_factory=list)
+
+
+@dataclass(slots=True)
+class _Listing:
+    """A listing of a space's regions. It is the token of each page."""
+
+    space: bytes
+    records: dict[int, RegionRecord] = field(default_factory=dict)
+
+
+ROUTED_TOKENS = RoutedCall, _Gathering, _Listing
+
+
+class Sessions(Protocol):
+    """How the `ShardRouter` sends calls to regions."""
+
+    def send_write(
+        self, token: Token, operation: Operation, deadline: float, region: int, idle_s: float, /
+    ) -> None:
+        """Submit a validated write to a region."""
+
+    def send_read(self, consistency: int, call: ReadCall, region: int, /) -> None:
+        """Submit a validated read to a region."""
+
+    def cancel(self, call: ReadCall, region: int, /) -> None:
+        """Cancel a long poll."""
+
+    def retire(self, region: int, /) -> None:
+        """Discard a region's session once it has no calls."""
+
+
+class ShardRouter:
+    """Routes a client's calls for named spaces.
+
+    Args:
+        sessions: Sends calls to regions.
+        completed: Receives the outcomes. The caller passes those whose token is one of
+            `ROUTED_TOKENS` back to `on_completed`.
+
+    Attributes:
+        stalled: The spaces that have closed routes, by name.
+    """
+
+    def __init__(self, sessions: Sessions, completed: list[Completion]) -> None:
+        self.stalled: dict[bytes, Routes] = {}
+        self._sessions = sessions
+        self._completed = completed
+        self._spaces: dict[bytes, Routes] = {}
+        self._submitted = 0
+
+    def is_cross_shard(self, reads: Iterable[tuple[bytes, KeyRange]]) -> bool:
+        """Return whether reads of these spaces and ranges lack a common revision.
+
+        The result is reliable once a call for each of the spaces has returned.
+        """
+        shards: set[tuple[bytes, bytes] | None] = set()
+        for space, keys in reads:
+            routes = self._spaces.get(space)
+            sharding = routes and routes.sharding
+            if sharding and not sharding.is_one_shard(keys):
+                return True
+            shards.add((space, sharding.shard_key(keys[0])) if sharding else None)
+        return len(shards) > 1
+
+    def submit(self, call: RoutedCall) -> None:
+        """Send a validated call. Writes to one shard key are applied in the order of submission."""
+        self._submitted += 1
+        call.number = self._submitted
+        self._dispatch(call)
+
+    def cancel(self, call: RoutedCall) -> None:
+        """Cancel a long poll."""
+        call.token = None
+        if call.read is not None:
+            self._sessions.cancel(call.read, call.region)
+
+    def on_completed(self, token: Token, outcome: Outcome, now: float) -> None:
+        """Handle the outcome of a call that this object has sent."""
+        if type(token) is RoutedCall:
+            self._on_result(token, outcome)
+        elif type(token) is _Listing:
+            self._on_page(token, outcome, now)
+        else:
+            token.outcomes.append(outcome)
+            if len(token.outcomes) == token.parts:
+                self._finish(token.call, _combine(token.call.operation, token.outcomes))
+
+    def turn(self, now: float) -> None:
+        """Fail the held calls that have timed out, and list the regions that others wait for."""
+        for space, routes in list(self.stalled.items()):
+            self._fail_held(routes, ErrorCode.UNAVAILABLE, now)
+            if not (routes.refused or any(route.held for route in routes.all)):
+                del self.stalled[space]
+            elif not routes.is_listing and now >= routes.list_at:
+                routes.is_listing, routes.list_at = True, now
+                self._list(_Listing(space), now)
+
+    def due(self, now: float) -> float:
+        """Return the time at which `turn` must run next."""
+        times = [
+            now + LIST_INTERVAL_S if routes.is_listing else routes.list_at
+            for routes in self.stalled.values()
+        ]
+        return min(times, default=NEVER)
+
+    def fail_all(self, code: ErrorCode) -> None:
+        """Fail the calls that are being held."""
+        for routes in self.stalled.values():
+            self._fail_held(routes, code)
+
+    def _dispatch(self, call: RoutedCall) -> None:
+        routes = self._spaces.get(call.space)
+        if routes is None:
+            routes = self._spaces[call.space] = Routes()
+        operation, sharding = call.operation, routes.sharding
+        call.scope = call.compacted = None
+        if sharding is None:
+            self._send(call, routes.all[0])
+        elif code := sharding_error(operation, call.space, sharding):
+            self._refuse(call, routes, code)
+        elif operation[0] in RANGE_OPCODES and not sharding.is_one_shard(operation[1:3]):
+            self._dispatch_range(call, routes)
+        else:
+            key = next(spans_of(operation)).keys[0] if operation[0] == TRANSACTION else operation[1]
+            self._send(call, routes.of_key(key))
+
+    def _refuse(self, call: RoutedCall, routes: Routes, code: ErrorCode) -> None:
+        if call.route is None:  # the routes have not been checked since the call was submitted
+            call.route = routes.all[0]
+            routes.refused.append((call, code))
+            self.stalled[call.space] = routes
+        else:
+            self._finish(call, Failed(code))
+
+    def _dispatch_range(self, call: RoutedCall, routes: Routes) -> None:
+        command: Any = decode(call.operation)
+        keys: KeyRange = command.start, command.end
+        covering = routes.of_range(keys)
+        if _needs_common_revision(command):
+            self._refuse(call, routes, ErrorCode.CROSS_SHARD)
+        elif isinstance(command, Changes) and len(covering) > 1:
+            # Waiting here would hide the other regions' events, so the watch must divide its range.
+            scope = intersection(keys, covering[0].keys)
+            self._finish(call, Ok((command.after, (), (), 0, scope), 0))
+        elif isinstance(command, Changes | Scan) and not _is_sort(command):
+            is_reverse = isinstance(command, Scan) and command.options & REVERSE
+            route = covering[-1 if is_reverse else 0]
+            call.scope = intersection(keys, route.keys) or keys
+            self._send(call, route)
+        elif len(covering) == 1:
+            self._send(call, covering[0])
+        else:
+            gathering = _Gathering(call, len(covering))
+            if _is_sort(command) and command.options & SORT_OPTIONS["value"]:
+                command = command._replace(options=command.options & ~KEYS_ONLY)
+            for route in covering:
+                part = _with_range(encode(command), intersection(keys, route.keys) or keys)
+                self._send(replace(call, token=gathering, operation=part), route)
+
+    def _send(self, call: RoutedCall, route: Route) -> None:
+        call.route = route
+        if route.is_closed:
+            route.held.append(call)
+            self.stalled[call.space] = self._spaces[call.space]
+        elif call.consistency is None:
+            route.writes += 1
+            call.region = route.region
+            self._sessions.send_write(
+                call, call.operation, call.deadline, route.region, call.idle_timeout_s
+            )
+        else:
+            self._read(call, route.region)
+
+    def _read(self, call: RoutedCall, region: int) -> None:
+        assert call.consistency is not None
+        operation = _with_range(call.operation, call.scope) if call.scope else call.operation
+        call.region, call.read = (
+            region,
+            ReadCall(call, operation, call.deadline, call.idle_timeout_s),
+        )
+        self._sessions.send_read(call.consistency, call.read, region)
+
+    def _on_result(self, call: RoutedCall, outcome: Outcome) -> None:
+        route, routes = call.route, self._spaces[call.space]
+        assert route is not None
+        call.read = None
+        route.writes -= call.consistency is None
+        if call.region != route.region:
+            self._sessions.retire(call.region)
+        if isinstance(outcome, Ok):
+            value = (*outcome.value, call.scope) if call.scope else outcome.value
+            self._finish(call, Ok(value, outcome.revision) if call.scope else outcome)
+            return
+        parent = routes.parent_of(call.region) if call.consistency is not None else 0
+        if outcome.code is ErrorCode.COMPACTED and parent and isinstance(outcome, Failed):
+            call.compacted = outcome
+            self._read(call, parent)
+        elif outcome.code not in _REROUTED:
+            self._finish(call, outcome)
+        elif call.compacted is not None:
+            self._finish(call, call.compacted)
+        else:
+            route.is_closed = True
+            if isinstance(outcome, Failed) and call.token is not None:
+                self._dispatch(call)
+            else:
+                self._finish(call, outcome)
+
+    def _finish(self, call: RoutedCall, outcome: Outcome) -> None:
+        if call.token is not None:
+            self._completed.append((call.token, outcome))
+            call.token = None
+
+    def _list(self, listing: _Listing, now: float) -> None:
+        command = ListRegions(Name(listing.space), max(listing.records, default=0))
+        read = ReadCall(listing, encode(command), now + LIST_TIMEOUT_S)
+        self._sessions.send_read(LINEARIZABLE, read, SYSTEM_REGION)
+
+    def _on_page(self, listing: _Listing, outcome: Outcome, now: float) -> None:
+        routes = self._spaces[listing.space]
+        routes.is_listing, routes.list_at = False, now + LIST_INTERVAL_S
+        if not isinstance(outcome, Ok):
+            if outcome.code not in _TRANSIENT:
+                self._fail_held(routes, outcome.code)
+            return
+        spaces, rows, has_more = outcome.value
+        listing.records |= {record.id: record for record in map(decode_record, rows)}
+        if has_more:
+            routes.is_listing = True
+            self._list(listing, now)
+            return
+        space: ShardedSpace | None = decode_space(spaces[0]) if spaces else None
+        replaced = routes.update(space, listing.records)
+        for route in replaced:
+            self._sessions.retire(route.region)
+        held = [call for route in replaced for call in route.held]
+        held += [call for call, _ in routes.refused]
+        routes.refused = []
+        for call in sorted(held, key=attrgetter("number")):
+            if call.token is not None:
+                self._dispatch(call)
+
+    def _fail_held(self, routes: Routes, code: ErrorCode, now: float = NEVER) -> None:
+        for call, refusal in routes.refused:
+            if call.deadline <= now or (routes.is_listing and now > routes.list_at + CHECK_S_MAX):
+                self._finish(call, Failed(refusal))
+        routes.refused = [each for each in routes.refused if each[0].token is not None]
+        for route in routes.all:
+            for call in route.held:
+                if call.deadline <= now:
+                    self._finish(call, Failed(code))
+            route.held = [call for call in route.held if call.token is not None]
+
+
+def _with_range(operation: Operation, keys: KeyRange) -> Operation:
+    return operation[0], *keys, *operation[3:]
+
+
+def _is_sort(command: Any) -> bool:  # noqa: ANN401 - any command for a range
+    return isinstance(command, Scan) and bool(command.options & SORT_BITS)
+
+
+def _needs_common_revision(command: Scan | Count | Changes | DeleteRange) -> bool:
+    """Return whether a command uses revisions that have no meaning across shard keys."""
+    if isinstance(command, Scan):
+        has_filter = any(command[5:9]) or command.options & _REVISION_SORTS
+        return bool(has_filter or (command.revision and not command.options & PINNED))
+    if isinstance(command, Changes):
+        return not command.options & PINNED
+    return isinstance(command, Count) and command.revision > 0
+
+
+def _combine(operation: Operation, outcomes: list[Outcome]) -> Outcome:
+    """Combine the outcomes of a count, a sort or a deletion in several regions."""
+    command = decode(operation)
+    results = [outcome for outcome in outcomes if isinstance(outcome, Ok)]
+    if failures := [outcome for outcome in outcomes if not isinstance(outcome, Ok)]:
+        has_effect = results or any(isinstance(outcome, Unknown) for outcome in failures)
+        is_partial = isinstance(command, DeleteRange) and has_effect
+        return Unknown(failures[0].code) if is_partial else failures[0]
+    revision = max(result.revision for result in results)
+    if isinstance(command, Count):
+        return Ok((revision, sum(result.value[1] for result in results)), revision)
+    if isinstance(command, Scan):
+        rows = command.first_in_order([row for result in results for row in result.value[2]])
+        rows = without_values(rows) if command.options & KEYS_ONLY else rows
+        return Ok((revision, b"", tuple(rows), 0), revision)
+    return Ok(sum(result.value for result in results), revision)

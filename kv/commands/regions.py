@@ -1,0 +1,183 @@
+"""Commands that read and change the catalog of regions.
+
+Operators send some of them, and the controller (kv/placement/controller.py) proposes the rest. They
+only record a decision, which each store then carries out for its own peers.
+
+A `generation` makes a command conditional: it fails with REGION_BUSY if the region's record has
+changed since. Operators pass 0.
+"""
+
+from typing import Any, NamedTuple
+
+from ...messages.errors import ErrorCode
+from ...messages.regions import (
+    REPLICAS_MAX,
+    SEPARATOR_BYTES_MAX,
+    RegionRecord,
+    ShardedSpace,
+    Sharding,
+)
+from .command import Bound, Key, Name, Rejected, Txn, View
+
+PAGE_REGIONS, PAGE_BYTES = 1_000, 524_288
+"""A page of ListRegions ends at this many regions, or once their bounds reach this size."""
+
+NodeIds = tuple[int, ...]
+
+
+class CreateShardedSpace(NamedTuple):
+    """Create a space that is divided into regions. Returns False if the name is taken."""
+
+    name: Name
+    history: int
+    value_bytes_max: int
+    separator: Bound
+    replicas: int
+    splittable: int  # 0 keeps the space in one region
+    revision: int = 0  # the space starts at this revision or a higher one
+
+    def apply(self, txn: Txn) -> bool:
+        name, history, value_bytes_max, separator, replicas, splittable, revision = self
+        if len(separator) > SEPARATOR_BYTES_MAX or not 1 <= replicas <= REPLICAS_MAX:
+            raise Rejected(ErrorCode.BAD_REQUEST)
+        sharding = Sharding(separator, bool(splittable))
+        space = ShardedSpace(name, history, value_bytes_max, sharding, replicas)
+        return txn.admin().create_sharded_space(space, revision)
+
+
+class ListRegions(NamedTuple):
+    """Return (spaces, regions, has more) for one sharded space, or for all if `name` is empty.
+
+    The regions are those with an ID above `after`, in ascending order. Their bounds reveal keys, so
+    a space is listed only if the user has some permission in it.
+    """
+
+    name: Name
+    after: int = 0
+
+    def apply(self, view: View) -> tuple[Any, ...]:
+        spaces = view.sharded_spaces(self.name)
+        records: list[RegionRecord] = []
+        size = 0
+        for record in view.regions.regions.values():
+            if record.id > self.after and record.space in spaces:
+                if len(records) == PAGE_REGIONS or size >= PAGE_BYTES:
+                    return tuple(spaces.values()), tuple(records), True
+                records.append(record)
+                size += len(record.start) + len(record.end)
+        return tuple(spaces.values()), tuple(records), False
+
+
+class SplitRegion(NamedTuple):
+    """Start splitting a space before a key's shard key. Returns False if it is split there."""
+
+    name: Name
+    key: Key
+    generation: int = 0
+
+    def apply(self, txn: Txn) -> bool:
+        with txn.admin().edit_regions() as catalog:
+            return catalog.split(*self)
+
+
+class MovePeer(NamedTuple):
+    """Start moving a region's peer between two nodes. Returns False if it has been moved.
+
+    With a `source` of 0, this only adds a peer, and with a `target` of 0, it only removes one.
+    """
+
+    region: int
+    generation: int
+    source: int
+    target: int
+
+    def apply(self, txn: Txn) -> bool:
+        with txn.admin().edit_regions() as catalog:
+            return catalog.move(*self)
+
+
+class SetRegionLeader(NamedTuple):
+    """Choose the node that should lead a region."""
+
+    region: int
+    generation: int
+    node: int
+
+    def apply(self, txn: Txn) -> bool:
+        with txn.admin().edit_regions() as catalog:
+            catalog.set_leader(*self)
+        return True
+
+
+class RecoverRegion(NamedTuple):
+    """Replace a region that has lost its quorum, using the data on one node. Returns the new ID."""
+
+    region: int
+    node: int
+    is_empty: int = 0  # 1 gives up the region's keys
+
+    def apply(self, txn: Txn) -> int:
+        with txn.admin().edit_regions() as catalog:
+            return catalog.recover(self.region, self.node, is_empty=bool(self.is_empty))
+
+
+class PlaceRegion(NamedTuple):
+    """Give a new space's first region a peer on each of these nodes."""
+
+    region: int
+    nodes: NodeIds
+
+    def apply(self, txn: Txn) -> None:
+        with txn.admin().edit_regions() as catalog:
+            catalog.place(*self)
+
+
+class AdvanceRegion(NamedTuple):
+    """Move a region to the next `RegionState`."""
+
+    region: int
+    generation: int
+    state: int
+
+    def apply(self, txn: Txn) -> None:
+        with txn.admin().edit_regions() as catalog:
+            catalog.advance(*self)
+
+
+class DropPeer(NamedTuple):
+    """Remove a peer from the catalog, which makes its store delete it."""
+
+    region: int
+    peer: int
+
+    def apply(self, txn: Txn) -> None:
+        with txn.admin().edit_regions() as catalog:
+            catalog.drop_peer(*self)
+
+
+class DropRegion(NamedTuple):
+    """Remove a sealed region from the catalog, which makes its stores delete it."""
+
+    region: int
+
+    def apply(self, txn: Txn) -> None:
+        with txn.admin().edit_regions() as catalog:
+            catalog.drop_region(self.region)
+
+
+class SetSpaceFull(NamedTuple):
+    """Record whether a sharded space exceeds its quota."""
+
+    name: Name
+    is_full: int
+
+    def apply(self, txn: Txn) -> None:
+        with txn.admin().edit_regions() as catalog:
+            catalog.set_full(self.name, is_full=bool(self.is_full))
+
+
+class Seal(NamedTuple):
+    """Make a region's state final. Its leader appends this to the region's own log."""
+
+    def apply(self, txn: Txn) -> None:
+        txn.admin().seal()

@@ -1,0 +1,78 @@
+"""Finds the keys that an operation touches. Clients route by them, and servers check them."""
+
+from collections.abc import Iterator
+from typing import NamedTuple
+
+from ...messages.client import Operation
+from ...messages.errors import ErrorCode
+from ...messages.history import KeyRange
+from ...messages.regions import Shard, Sharding, contains
+from . import COMMANDS, OPCODES, TRANSACTION
+from .command import Noop
+from .delete import DeleteRange
+from .put import PutWithOptions
+from .scan import Count, Scan
+from .ttl import Clock
+from .watch import Changes
+
+RANGE_OPCODES = frozenset(OPCODES[command] for command in (DeleteRange, Scan, Count, Changes))
+SINGLE_KEY_OPCODES = frozenset(opcode for opcode, spec in COMMANDS.items() if spec.single_key)
+
+_KEYLESS_OPCODES = OPCODES[Noop], OPCODES[Clock]
+_PUT_WITH_OPTIONS = OPCODES[PutWithOptions]
+_LEASE_FIELD = 1 + PutWithOptions._fields.index("lease")
+
+
+class Span(NamedTuple):
+    """The keys that one command or compare touches."""
+
+    space: bytes | None  # None for a command about the cluster, such as granting a lease
+    keys: KeyRange
+    has_lease: bool = False  # it attaches the key to a lease
+
+
+def spans_of(operation: Operation) -> Iterator[Span]:
+    """Yield the span of a validated operation, or those of all parts of a transaction."""
+    opcode = operation[0]
+    if opcode in SINGLE_KEY_OPCODES:
+        has_lease = opcode == _PUT_WITH_OPTIONS and operation[_LEASE_FIELD] != 0
+        yield Span(operation[-1] or b"", (operation[1], operation[1] + b"\0"), has_lease)
+    elif opcode in RANGE_OPCODES:
+        yield Span(operation[-1] or b"", (operation[1], operation[2]))
+    elif opcode == TRANSACTION:
+        _, compares, then, otherwise = operation
+        for _, _, start, end, _, space in compares:
+            yield Span(space or b"", (start, end))
+        for nested in (*then, *otherwise):
+            yield from spans_of(nested)
+    elif opcode not in _KEYLESS_OPCODES:
+        yield Span(None, (b"", b""))
+
+
+def sharding_error(operation: Operation, space: bytes, sharding: Sharding) -> ErrorCode | None:
+    """Return why an operation cannot run in a sharded space, or None if it can.
+
+    A transaction must stay within one shard key even if more keys share its region today, so that a
+    later split cannot break a working program.
+    """
+    shard: KeyRange | None = None
+    for span in spans_of(operation):
+        if span.has_lease:
+            return ErrorCode.LEASE_UNSUPPORTED
+        shard = shard or sharding.shard_range(span.keys[0])
+        if span.space != space or (operation[0] == TRANSACTION and not contains(shard, span.keys)):
+            return ErrorCode.CROSS_SHARD
+    return None
+
+
+def region_error(operation: Operation, shard: Shard) -> ErrorCode | None:
+    """Return why a region must refuse a validated operation, or None if it may run there."""
+    space, start, end, sharding, _ = shard
+    if operation[0] in SINGLE_KEY_OPCODES and operation[0] != _PUT_WITH_OPTIONS:  # the common case
+        key = operation[1]
+        is_inside = operation[-1] == space and start <= key and (not end or key < end)
+        return None if is_inside else ErrorCode.WRONG_REGION
+    is_inside = all(contains((start, end), span.keys) for span in spans_of(operation))
+    return sharding_error(operation, space, sharding) or (
+        None if is_inside else ErrorCode.WRONG_REGION
+    )

@@ -1,0 +1,97 @@
+"""Chooses stores for peers and leaders. These functions depend only on their arguments."""
+
+from collections import Counter, deque
+from collections.abc import Collection, Iterable, Mapping, Sequence
+from typing import NamedTuple
+
+GAIN_MIN = 1.5
+"""A peer moves only between stores that differ by more than this many times its size.
+
+Above 1, every move reduces the imbalance, so peers never move back and forth.
+"""
+
+TOLERANCE = 0.05
+"""Stores that differ by less than this share of the larger one count as balanced."""
+
+
+class Store(NamedTuple):
+    """A store that could take another peer."""
+
+    node: int
+    host: str
+    size: int  # of its peers
+    peers: int
+    free_bytes: int
+
+
+class Placed(NamedTuple):
+    """A region that may be moved."""
+
+    id: int
+    size: int
+    nodes: tuple[int, ...]
+    leader: int
+
+
+class Move(NamedTuple):
+    """A region's peer or leadership, and the nodes between which it should move."""
+
+    region: int
+    source: int
+    target: int
+
+
+def best_store(stores: Iterable[Store], hosts: Collection[str]) -> Store | None:
+    """Choose the store for a new peer of a region whose other peers are on `hosts`."""
+    used = Counter(hosts)
+    return min(stores, key=lambda one: (used[one.host], one.size, one.peers), default=None)
+
+
+def peer_move(stores: Mapping[int, Store], regions: Sequence[Placed]) -> Move | None:
+    """Return a move that spreads a region over more hosts, or else one that evens out the sizes.
+
+    All peers of `regions` must be on `stores`.
+    """
+    ascending = sorted(stores.values(), key=lambda store: (store.size, store.node))
+    best: tuple[tuple[int, int], Move] | None = None
+    for region in regions:
+        hosts = Counter(stores[node].host for node in region.nodes)
+        for source in map(stores.__getitem__, region.nodes):
+            for target in ascending:
+                if target.node in region.nodes or target.free_bytes < 2 * region.size:
+                    continue
+                crowding = hosts[target.host] - (target.host == source.host)
+                spread = hosts[source.host] - 1 - crowding
+                gap = source.size - target.size
+                is_worthwhile = gap > max(GAIN_MIN * region.size, TOLERANCE * source.size)
+                # The second number is how much the move reduces the sum of the squared sizes.
+                benefit = spread, region.size * (gap - region.size)
+                if (spread > 0 or (spread == 0 and is_worthwhile)) and (
+                    best is None or benefit > best[0]
+                ):
+                    best = benefit, Move(region.id, source.node, target.node)
+    return best[1] if best else None
+
+
+def leader_moves(counts: Mapping[int, int], regions: Sequence[Placed]) -> list[Move]:
+    """Return transfers that shift one leadership from a busy node to one that has two fewer.
+
+    The two nodes may share no region, so the leadership can pass through other nodes.
+
+    Args:
+        counts: The number of leaders on each node that can take one.
+        regions: The regions whose leader may change.
+    """
+    for start in sorted(counts, key=lambda node: (-counts[node], node)):
+        paths: dict[int, list[Move]] = {start: []}
+        queue = deque([start])
+        while queue:
+            source = queue.popleft()
+            if counts[source] <= counts[start] - 2:
+                return paths[source]
+            for region in regions:
+                for target in region.nodes if region.leader == source else ():
+                    if target in counts and target not in paths:
+                        paths[target] = [*paths[source], Move(region.id, source, target)]
+                        queue.append(target)
+    return []

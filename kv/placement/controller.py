@@ -1,0 +1,389 @@
+"""Decides which regions to place, repair, split, move and drop.
+
+The controller runs on the system region's leader. It reads the catalog and the stores' reports, and
+returns commands that change the catalog. Reports are not replicated: a new leader starts without
+any and restarts all timers, so it acts late, never early. Each command names the generation of the
+record that it was based on, so an outdated decision has no effect.
+"""
+
+from collections import Counter, defaultdict
+from collections.abc import Collection, Iterator, Mapping
+from typing import NamedTuple
+
+from ...messages.hello import node_of
+from ...messages.regions import (
+    DAMAGED,
+    LEADS,
+    PREPARED,
+    SEALED,
+    STORE_PEERS_MAX,
+    VOTES,
+    PeerReport,
+    RegionCatalog,
+    RegionPeer,
+    RegionRecord,
+    RegionState,
+    StoreStatus,
+)
+from ..commands.command import Command, Key, Name
+from ..commands.regions import (
+    AdvanceRegion,
+    DropPeer,
+    DropRegion,
+    MovePeer,
+    PlaceRegion,
+    SetRegionLeader,
+    SetSpaceFull,
+    SplitRegion,
+)
+from . import balance
+from .settings import PlacementSettings
+
+DOWN_REPORTS = 4
+"""A store is down once it has missed this many reports. It then gets no new peers or leaders."""
+
+SPLIT_PEERS_MAX = STORE_PEERS_MAX * 3 // 4
+"""Automatic splits stop at this many peers on a store, which leaves room for repairs."""
+
+CHANGES_PER_STORE_MAX = 2
+"""The most splits and incoming peers that the controller gives one store at a time."""
+
+PREPARE_REPORTS = 60
+"""Once a majority has prepared a split, it waits for the other peers for this many reports."""
+
+FULL_DISK_HISTORY_MS = 60_000
+"""How long a sealed region is kept at most if one of its stores is short of disk space."""
+
+
+class Cluster(NamedTuple):
+    """The replicated state on which the controller bases its decisions."""
+
+    catalog: RegionCatalog
+    servers: Collection[int]  # the members of the system region
+    draining: Collection[int] = ()  # the nodes that are being removed
+    hosts: Mapping[int, str] = {}  # by node; a node that is missing has a host of its own
+    history_ms: int = 0  # how long sealed regions stay readable
+    space_bytes_max: int = 0  # 0 for no quota
+
+
+class Controller:
+    """Keeps every region replicated, small enough and evenly spread."""
+
+    def __init__(self, settings: PlacementSettings) -> None:
+        self.settings = settings
+        self.statuses: dict[int, tuple[StoreStatus, int]] = {}  # by store, with the arrival time
+        self._since_ms: dict[tuple[object, ...], int] = {}
+
+    def on_report(self, store: int, status: StoreStatus, now_ms: int) -> bool:
+        """Record a store's latest status, and return whether it may call for a prompt decision."""
+        earlier = self.statuses.get(store)
+        self.statuses[store] = status, now_ms
+        return earlier is None or _milestones(earlier[0]) != _milestones(status)
+
+    def decide(self, cluster: Cluster, now_ms: int) -> list[Command]:
+        """Return the changes to make now. Call this again once they have been applied."""
+        self.statuses = {key: each for key, each in self.statuses.items() if key in cluster.servers}
+        decision = _Decision(self, cluster, self._since_ms, now_ms)
+        commands = list(decision.commands())
+        self._since_ms = decision.since_ms
+        return commands
+
+
+def _milestones(status: StoreStatus) -> list[tuple[object, ...]]:
+    return [(each.peer, each.flags, each.generation, each.removed) for each in status.peers]
+
+
+class _Decision:
+    """One pass over the catalog."""
+
+    def __init__(
+        self,
+        controller: Controller,
+        cluster: Cluster,
+        since_ms: Mapping[tuple[object, ...], int],
+        now_ms: int,
+    ) -> None:
+        self.since_ms: dict[tuple[object, ...], int] = {}  # when each current condition began
+        self._earlier_since_ms = since_ms
+        self._settings = settings = controller.settings
+        self._cluster = cluster
+        self._records = cluster.catalog.regions
+        self._now_ms = now_ms
+        self._free_bytes: dict[int, int] = {}  # by store, for those that are up
+        self._reports: dict[int, PeerReport] = {}  # by peer, from those stores
+        for store, (status, at_ms) in controller.statuses.items():
+            if now_ms - at_ms < DOWN_REPORTS * settings.report_ms:
+                self._free_bytes[store] = status.free_bytes
+                own = (each for each in status.peers if node_of(each.peer) == node_of(store))
+                self._reports |= {report.peer: report for report in own}
+        silent = [store for store in cluster.servers if store not in self._free_bytes]
+        self._silent_ms = {store: self._duration_ms("silent", store) for store in silent}
+        self._unheard = [store for store in silent if store not in controller.statuses]
+        self._sizes = {record.id: self._size(record) for record in self._records.values()}
+        self._changes: Counter[int] = Counter()  # by node
+        self._stores = self._usable_stores()
+        self._held = {record.id for record in self._records.values() if self._is_held(record)}
+
+    def commands(self) -> Iterator[Command]:
+        settled: list[RegionRecord] = []
+        is_quiet = True
+        for record in self._records.values():
+            commands = list(self._required(record))
+            is_quiet = is_quiet and not commands
+            yield from commands
+            if not commands and self._is_settled(record):
+                settled.append(record)
+        yield from self._check_quotas()
+        splits = [command for record in settled for command in self._split(record)]
+        yield from splits
+        if self._settings.balance and is_quiet and not splits and not self._awaits_reports():
+            yield from self._balance(settled)
+
+    # What the stores report
+
+    def _duration_ms(self, *condition: object) -> int:
+        """Return for how long `condition` has been named in every pass."""
+        self.since_ms[condition] = self._earlier_since_ms.get(condition, self._now_ms)
+        return self._now_ms - self.since_ms[condition]
+
+    def _awaits_reports(self) -> bool:
+        """Return whether a store may be up, although it has not reported to this leader yet."""
+        return any(self._silent_ms[store] < 2 * self._settings.report_ms for store in self._unheard)
+
+    def _reports_of(self, record: RegionRecord) -> list[PeerReport]:
+        return [self._reports[peer.id] for peer in record.peers if peer.id in self._reports]
+
+    def _has_flag(self, peer: RegionPeer, flag: int) -> bool:
+        return peer.id in self._reports and bool(self._reports[peer.id].flags & flag)
+
+    def _leader(self, record: RegionRecord) -> PeerReport | None:
+        """Return the report of the region's leader, unless a later term has begun."""
+        reports = self._reports_of(record)
+        term = max((report.term for report in reports), default=0)
+        return next((each for each in reports if each.flags & LEADS and each.term == term), None)
+
+    def _size(self, record: RegionRecord) -> int:
+        reports = self._reports_of(record)
+        return max(reports, key=lambda report: report.applied_index).size if reports else 0
+
+    def _is_gone(self, peer: RegionPeer) -> bool:
+        """Return whether a peer's data no longer exists."""
+        return peer.store not in self._cluster.servers or self._has_flag(peer, DAMAGED)
+
+    def _must_leave(self, peer: RegionPeer) -> bool:
+        is_dead = self._silent_ms.get(peer.store, -1) >= self._settings.store_timeout_ms
+        return is_dead or self._is_gone(peer) or peer.node in self._cluster.draining
+
+    def _is_settled(self, record: RegionRecord) -> bool:
+        """Return whether a region is healthy, and no change is in progress."""
+        leader = self._leader(record)
+        is_current = leader is not None and leader.generation == record.generation
+        return (
+            is_current
+            and record.state is RegionState.ACTIVE
+            and all(
+                self._has_flag(peer, VOTES) and not peer.is_leaving and peer.node in self._stores
+                for peer in record.peers
+            )
+        )
+
+    def _host(self, node: int) -> str:
+        return self._cluster.hosts.get(node) or str(node)
+
+    def _usable_stores(self) -> dict[int, balance.Store]:
+        """Return the stores that are up and staying, and count the changes in progress on each."""
+        sizes, peers = Counter[int](), Counter[int]()
+        for record in self._records.values():
+            peers.update(peer.node for peer in record.peers)
+            is_splitting = record.state in (RegionState.SPLITTING, RegionState.SEALING)
+            if is_splitting or record.state is RegionState.ACTIVE:
+                for peer in record.desired_peers:
+                    sizes[peer.node] += self._weight(record)
+                    is_new = peer.id not in record.initial_peers and not self._has_flag(peer, VOTES)
+                    self._changes[peer.node] += is_splitting or is_new
+        ids = Counter(map(node_of, self._cluster.servers))
+        return {
+            node: balance.Store(node, self._host(node), sizes[node], peers[node], free_bytes)
+            for store, free_bytes in sorted(self._free_bytes.items())
+            if ids[node := node_of(store)] == 1 and node not in self._cluster.draining
+        }
+
+    def _weight(self, record: RegionRecord) -> int:
+        return self._sizes[record.id] + self._settings.peer_overhead_bytes
+
+    # Changes that a region needs
+
+    def _required(self, record: RegionRecord) -> Iterator[Command]:
+        is_dropping = self._cluster.catalog.spaces[record.space].is_dropping
+        region, generation = record.id, record.generation
+        removed = {peer for report in self._reports_of(record) for peer in report.removed}
+        if departed := [peer for peer in record.peers if peer.is_leaving and peer.id in removed]:
+            yield from (DropPeer(region, peer.id) for peer in departed)
+        elif record.state is RegionState.PENDING:
+            if not record.peers:
+                yield from [DropRegion(region)] if is_dropping else self._place(record)
+        elif record.state is RegionState.ACTIVE:
+            seal = AdvanceRegion(region, generation, RegionState.SEALING)
+            yield from [seal] if is_dropping else self._repair(record)
+        elif record.state is RegionState.SPLITTING:
+            if state := RegionState.ACTIVE if is_dropping else self._after_preparing(record):
+                yield AdvanceRegion(region, generation, state)
+        elif record.state is RegionState.SEALED:
+            yield from self._retire(record, is_dropping=is_dropping)
+        elif any(self._has_flag(peer, SEALED) for peer in record.peers):
+            yield AdvanceRegion(region, generation, RegionState.SEALED)
+
+    def _place(self, record: RegionRecord) -> Iterator[Command]:
+        if self._awaits_reports():
+            return
+        nodes: list[int] = []
+        while len(nodes) < self._replicas(record) and (node := self._take_store(record, nodes)):
+            nodes.append(node)
+        if nodes:
+            leaders = self._leader_counts()
+            yield PlaceRegion(record.id, tuple(sorted(nodes, key=leaders.__getitem__)))
+
+    def _replicas(self, record: RegionRecord) -> int:
+        nodes = set(map(node_of, self._cluster.servers)).difference(self._cluster.draining)
+        return min(self._cluster.catalog.spaces[record.space].replicas, len(nodes))
+
+    def _take_store(
+        self, record: RegionRecord, others: Collection[int], excluded: Collection[int] = ()
+    ) -> int:
+        """Choose a node for a new peer and count the peer against it. Return 0 if none has room."""
+        candidates = [
+            store
+            for node, store in self._stores.items()
+            if node not in others and node not in excluded
+            if store.peers < STORE_PEERS_MAX and store.free_bytes > self._sizes[record.id]
+        ]
+        store = balance.best_store(candidates, [self._host(node) for node in others])
+        if store is None or (record.peers and self._changes[store.node] >= CHANGES_PER_STORE_MAX):
+            return 0
+        size = store.size + self._weight(record)
+        self._stores[store.node] = store._replace(size=size, peers=store.peers + 1)
+        self._changes[store.node] += 1
+        return store.node
+
+    def _repair(self, record: RegionRecord) -> Iterator[Command]:
+        """Replace one failed or draining peer, add a missing one, or choose a leader that is up."""
+        leader, desired = self._leader(record), record.desired_peers
+        if leader is None or self._awaits_reports():
+            return
+        region, generation, replicas = record.id, record.generation, self._replicas(record)
+        # A store runs one peer per region, so a node can replace only a peer whose data is gone.
+        occupied = {peer.node for peer in record.peers if not self._is_gone(peer)}
+        failed = sorted(filter(self._must_leave, desired), key=lambda peer: not self._is_gone(peer))
+        source = failed[0].node if failed else 0
+        others = [peer.node for peer in desired if peer.node != source]
+        if len(others) >= replicas:
+            if failed and others:
+                yield MovePeer(region, generation, source, 0)
+                return
+        elif target := self._take_store(record, others, occupied):
+            yield MovePeer(region, generation, source, target)
+            return
+        node = node_of(leader.peer)
+        is_up = any(
+            peer.node == record.leader and peer.store in self._free_bytes for peer in desired
+        )
+        if not is_up and node in others:
+            yield SetRegionLeader(region, generation, node)
+
+    def _after_preparing(self, record: RegionRecord) -> RegionState | None:
+        """Return the next state of a region that is being copied, or None if it must wait."""
+        if any(map(self._must_leave, record.peers)):
+            return RegionState.ACTIVE  # its peers cannot change during a split
+        waiting = [peer for peer in record.peers if not self._has_flag(peer, PREPARED)]
+        if 2 * len(waiting) >= len(record.peers):
+            return None
+        waited_ms = self._duration_ms("prepared", record.id, record.generation)
+        is_overdue = waited_ms >= PREPARE_REPORTS * self._settings.report_ms
+        is_ready = is_overdue or all(not self._free_bytes.get(peer.store) for peer in waiting)
+        return RegionState.SEALING if is_ready else None
+
+    def _retire(self, record: RegionRecord, *, is_dropping: bool) -> Iterator[Command]:
+        """Drop a sealed region once its children no longer need it, and its history has expired."""
+        age_ms, history_ms = self._duration_ms("sealed", record.id), self._cluster.history_ms
+        if any(self._is_short_of_room(record, peer) for peer in record.peers):
+            history_ms = min(history_ms, FULL_DISK_HISTORY_MS)
+        children = filter(None, map(self._records.get, record.children))
+        is_needed = not all(map(self._is_established, children))
+        is_expired = is_dropping or age_ms >= history_ms
+        if is_expired and not is_needed and record.parent not in self._records:
+            yield DropRegion(record.id)
+            return
+        is_leaderless = self._leader(record) is None
+        for peer in record.peers:
+            # Such a peer may never learn of the seal, and its store's children wait for that.
+            is_stranded = (
+                is_leaderless and peer.id in self._reports and not self._has_flag(peer, SEALED)
+            )
+            if self._is_gone(peer) or (not is_needed and (is_stranded or self._must_leave(peer))):
+                yield DropPeer(record.id, peer.id)
+
+    def _is_short_of_room(self, record: RegionRecord, peer: RegionPeer) -> bool:
+        store = self._stores.get(peer.node)
+        return store is not None and (
+            store.free_bytes <= 2 * self._sizes[record.id] or store.peers + 2 > SPLIT_PEERS_MAX
+        )
+
+    def _is_established(self, record: RegionRecord) -> bool:
+        """Return whether a region has committed an entry, so that a majority has its state."""
+        has_committed = any(report.applied_index > 1 for report in self._reports_of(record))
+        return has_committed or record.state is RegionState.SEALED
+
+    def _check_quotas(self) -> Iterator[Command]:
+        sizes: defaultdict[bytes, int] = defaultdict(int)
+        for record in self._records.values():
+            if record.state not in (RegionState.PENDING, RegionState.SEALED):
+                sizes[record.space] += self._sizes[record.id]
+        for name, space in self._cluster.catalog.spaces.items():
+            is_full = 0 < self._cluster.space_bytes_max < sizes[name]
+            if is_full != space.is_full and (is_full or not self._awaits_reports()):
+                yield SetSpaceFull(Name(name), int(is_full))
+
+    # Optional changes
+
+    def _split(self, record: RegionRecord) -> Iterator[Command]:
+        leader = self._leader(record)
+        if leader is None or not leader.split_key:
+            return
+        nodes = [peer.node for peer in record.peers]
+        is_busy = any(self._changes[node] >= CHANGES_PER_STORE_MAX for node in nodes)
+        if not is_busy and not any(self._is_short_of_room(record, peer) for peer in record.peers):
+            self._changes.update(nodes)
+            yield SplitRegion(Name(record.space), Key(leader.split_key), record.generation)
+
+    def _leader_counts(self) -> dict[int, int]:
+        serving = (RegionState.ACTIVE, RegionState.SPLITTING, RegionState.SEALING)
+        counts = Counter(each.leader for each in self._records.values() if each.state in serving)
+        return {node: counts[node] for node in self._stores}
+
+    def _is_held(self, record: RegionRecord) -> bool:
+        generation, hold_ms = record.operator_generation, self._settings.operator_hold_ms
+        return generation > 0 and self._duration_ms("operator", record.id, generation) < hold_ms
+
+    def _balance(self, settled: list[RegionRecord]) -> Iterator[Command]:
+        regions = [
+            balance.Placed(
+                each.id, self._weight(each), tuple(peer.node for peer in each.peers), each.leader
+            )
+            for each in settled
+            if each.id not in self._held
+        ]
+        # A store that is busy or has many peers takes no more, like one whose disk is full.
+        stores = {
+            node: store._replace(free_bytes=0)
+            if self._changes[node] or store.peers >= SPLIT_PEERS_MAX
+            else store
+            for node, store in self._stores.items()
+        }
+        if move := balance.peer_move(stores, regions):
+            region, source, target = move
+            yield MovePeer(region, self._records[region].generation, source, target)
+            return
+        counts = self._leader_counts()
+        writable = {node: count for node, count in counts.items() if self._stores[node].free_bytes}
+        for region, _, target in balance.leader_moves(writable, regions):
+            yield SetRegionLeader(region, self._records[region].generation, target)

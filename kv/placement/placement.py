@@ -1,0 +1,182 @@
+"""Connects a store's peers and the controller to the node's replica of the system region."""
+
+from collections.abc import Callable
+
+from ...messages.codec import CodecError
+from ...messages.errors import ErrorCode
+from ...messages.hello import node_of
+from ...messages.local import ReadIndexRequest, ReadIndexResponse
+from ...messages.peer import SYSTEM_REGION, StoreReport
+from ...messages.regions import PeerReport, RegionCatalog, StoreStatus, decode_status, encode_status
+from ..commands import encode
+from ..region.host import Host
+from ..region.region import Region
+from .controller import Cluster, Controller
+from .replicas import Replicas, StoreSetup
+
+CONFIRMATION = 0
+"""The context of the ReadIndex requests that confirm the system replica. Reads start at 1."""
+
+CONFIRM_REPORTS, FRESH_REPORTS = 2, 10
+"""How often a node confirms that its system replica is current, and how long that holds.
+
+Both are in report intervals. The second bounds how long a node that is cut off from the system
+region can honor a revoked permission.
+"""
+
+URGENT_SHARE, CHANGING_SHARE = 50, 8
+"""The report interval is divided by the first after an event, and by the second during a move.
+
+The same divisors limit how often the controller runs.
+"""
+
+
+class Placement:
+    """Everything that a server does about the regions of sharded spaces, other than serving them.
+
+    Args:
+        regions: The server's regions, to which peers are added.
+        host: The services for the regions of sharded spaces.
+        setup: Their storage and settings.
+        on_stopped: Called with the ID of each region that is removed from `regions`.
+    """
+
+    def __init__(
+        self,
+        regions: dict[int, Region],
+        host: Host,
+        setup: StoreSetup,
+        on_stopped: Callable[[int], None],
+    ) -> None:
+        self._system = regions[SYSTEM_REGION]
+        self.replicas = Replicas(self._system.server_id, regions, host, setup, on_stopped)
+        self._host = host
+        self._setup = setup
+        self._interval_ms = setup.settings.report_ms
+        self._controller: Controller | None = None
+        self._is_decision_due = False
+        self._decided_ms = self._reported_ms = self._confirm_at_ms = -self._interval_ms
+        self._reported_to = 0
+        self._reports: list[PeerReport] = []
+        self._is_changing = False  # a local peer's region is being moved or split
+        self._requested_ms: int | None = None  # of the confirmation in progress
+        self._read_index: int | None = None  # of the same
+        self._confirmed_ms: int | None = None
+        self._now_ms = 0
+
+    @property
+    def catalog(self) -> RegionCatalog:
+        """The catalog in this node's replica of the system region."""
+        return self._system.machine.catalog.regions
+
+    @property
+    def is_needed(self) -> bool:
+        """Whether `turn` has anything to do. It has not in a cluster without sharded spaces."""
+        return bool(self._system.machine.catalog.regions.spaces or self.replicas)
+
+    def reports(self) -> list[PeerReport]:
+        """Return the condition of this store's peers, as of the last report."""
+        return self._reports if self.replicas else []
+
+    def locate(self, region: int) -> tuple[ErrorCode, str]:
+        """Return the error code and the address to try for a region that has no peer here."""
+        catalog, node = self.catalog, node_of(self._system.server_id)
+        record = catalog.regions.get(region)
+        if region <= catalog.last_region and not (record and (record.peers or not record.children)):
+            return ErrorCode.REGION_GONE, ""
+        nodes = [peer.node for peer in record.peers if peer.node != node] if record else []
+        # The preferred leader may be down, so the hints rotate. Any peer knows the real leader.
+        hint = nodes[self._now_ms % len(nodes)] if nodes else 0
+        return ErrorCode.REGION_NOT_FOUND, self._host.endpoints.get(hint, "")
+
+    def on_read_index(self, message: ReadIndexResponse) -> None:
+        """Handle Raft's response to a request with the context `CONFIRMATION`."""
+        self._read_index = message.read_index
+        if message.read_index is None:
+            self._requested_ms = None
+            self._confirm_at_ms = self._now_ms + self._interval_ms // CHANGING_SHARE
+
+    def on_report(self, message: StoreReport) -> None:
+        """Pass another store's report to the controller, if it runs on this node."""
+        try:
+            self._on_status(message.source, decode_status(message.status))
+        except CodecError as error:
+            self._setup.log_event(
+                "bad_report", "warning", node=node_of(message.source), reason=error
+            )
+
+    def turn(self, now_ms: int) -> list[Region]:
+        """Do the work that is due, and return the regions that need a turn as a result."""
+        self._now_ms = now_ms
+        self._confirm(now_ms)
+        if self._confirmed_ms is None:
+            return []
+        changed = self.replicas.turn(self.catalog, now_ms)
+        if not self._system.is_caught_up_leader:
+            self._controller = None
+        elif self._controller is None:
+            self._controller, self._reported_to = Controller(self._setup.settings), 0
+        is_urgent = self.replicas.has_news or self._reported_to != self._system.role.leader_id
+        share = URGENT_SHARE if is_urgent else CHANGING_SHARE if self._is_changing else 1
+        if now_ms - self._reported_ms >= self._interval_ms // share:
+            self._report()
+        share = URGENT_SHARE if self._is_decision_due else 2
+        if self._controller and now_ms - self._decided_ms >= self._interval_ms // share:
+            self._decide(self._controller)
+        return changed
+
+    def _confirm(self, now_ms: int) -> None:
+        """Periodically check, like a linearizable read, that the system replica is current."""
+        system = self._system
+        if self._read_index is not None and self._read_index <= system.machine.applied_index:
+            self._confirmed_ms, self._requested_ms, self._read_index = (
+                self._requested_ms,
+                None,
+                None,
+            )
+        if self._requested_ms is None and now_ms >= self._confirm_at_ms:
+            self._requested_ms = now_ms
+            self._confirm_at_ms = now_ms + CONFIRM_REPORTS * self._interval_ms
+            request = ReadIndexRequest(SYSTEM_REGION, CONFIRMATION, lease=False)
+            self._host.outbox.to_raft.append(request)
+        if self._confirmed_ms is not None:
+            is_fresh = now_ms - self._confirmed_ms < FRESH_REPORTS * self._interval_ms
+            self._host.system.knows_permissions = is_fresh or not system.machine.auth.is_enabled
+
+    def _report(self) -> None:
+        catalog, system = self.catalog, self._system
+        self._reports = self.replicas.reports(catalog)
+        self.replicas.has_news = False
+        self._reported_ms, self._reported_to = self._now_ms, system.role.leader_id
+        records = filter(None, (catalog.regions.get(report.region) for report in self._reports))
+        self._is_changing = any(record.is_changing for record in records)
+        free_bytes = self._setup.free_bytes() if self._host.disk.has_space else 0
+        status = StoreStatus(free_bytes, tuple(self._reports))
+        if system.is_leader:
+            self._on_status(system.server_id, status)
+        elif leader := system.role.leader_id:
+            report = StoreReport(SYSTEM_REGION, system.server_id, leader, encode_status(status))
+            self._host.outbox.to_raft.append(report)
+
+    def _on_status(self, store: int, status: StoreStatus) -> None:
+        if self._controller is not None:
+            self._is_decision_due |= self._controller.on_report(store, status, self._now_ms)
+
+    def _decide(self, controller: Controller) -> None:
+        system, host = self._system, self._host
+        if system.has_own_operations:
+            return
+        self._decided_ms, self._is_decision_due = self._now_ms, False
+        members = system.machine.catalog.members
+        cluster = Cluster(
+            self.catalog,
+            system.machine.membership.servers(),
+            {node for node, member in members.items() if member is None},
+            {node: endpoint.rpartition(":")[0] for node, endpoint in host.endpoints.items()},
+            host.limits.history_ms,
+            host.limits.quotas.bytes_per_space,
+        )
+        commands = controller.decide(cluster, self._now_ms)
+        for command in commands:
+            self._setup.log_event("region_change", "debug", change=command)
+        system.propose_own([encode(command) for command in commands])

@@ -1,0 +1,322 @@
+"""Creates, splits and deletes the peers on one store, so that they match the catalog.
+
+A peer passes through these phases, and a region has at most one peer in the first four:
+
+    CREATING   the StateWriter is creating its state, either empty or from its sealed parent
+    RUNNING    it has a `Region` in the KVServer and a Raft group
+    STOPPING   Raft is stopping it, and deleting its log unless it is damaged
+    DELETING   the StateWriter is deleting its state, or setting it aside
+    DAMAGED    it must never run again, and waits for the controller to replace it
+"""
+
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass
+from enum import Enum, auto
+from typing import NamedTuple
+
+from ...messages.hello import node_of
+from ...messages.local import (
+    ChildCopy,
+    CopyPrepared,
+    CopyState,
+    CreateState,
+    DeleteState,
+    DesiredPeers,
+    PeerStopped,
+    StartPeer,
+    StateCreated,
+    StateDeleted,
+    StopPeer,
+)
+from ...messages.peer import SYSTEM_REGION
+from ...messages.regions import (
+    DAMAGED,
+    PREPARED,
+    PeerReport,
+    RegionCatalog,
+    RegionRecord,
+    RegionState,
+)
+from ..commands import encode
+from ..commands.regions import Seal
+from ..region.hash_check import CHECK_INTERVAL_MS, StateMismatch
+from ..region.host import Host
+from ..region.region import DurableState, MachineFactory, Region, RegionSetup
+from ..state.machine import StateMachine
+from ..state.regions import initial_state
+from .reports import PeerMeter
+from .settings import PlacementSettings
+
+SPLIT_FLUSH_MS = 50
+"""A splitting region is flushed this often, so that little is left to do once it is sealed."""
+
+_SEAL = encode(Seal())
+
+
+def _no_state(peer: int) -> DurableState:
+    raise LookupError(f"this server has no storage for peer {peer}")
+
+
+class StoreSetup(NamedTuple):
+    """What a server needs to host the regions of sharded spaces."""
+
+    open_state: Callable[[int], DurableState] = _no_state  # by peer, after StateCreated
+    free_bytes: Callable[[], int] = int
+    log_event: Callable[..., None] = lambda *_, **__: None
+    settings: PlacementSettings = PlacementSettings()
+    damaged: Mapping[int, int] = {}  # the peers that could not be loaded, with their regions or 0
+    damage_errors: tuple[type[Exception], ...] = (StateMismatch,)
+    machine_factory: Callable[[int], MachineFactory] = lambda _: StateMachine  # by region
+    hash_check_ms: int = CHECK_INTERVAL_MS
+
+
+class Phase(Enum):
+    """Where a peer is in its life on this store."""
+
+    CREATING = auto()
+    RUNNING = auto()
+    STOPPING = auto()
+    DELETING = auto()
+    DAMAGED = auto()
+
+
+@dataclass(slots=True)
+class _LocalPeer:
+    region: int
+    phase: Phase
+    parent: int = 0  # the peer from which it is being copied
+    is_kept: bool = False  # its log and its damaged state stay on disk after it stops
+    desired: DesiredPeers | None = None  # as last sent to Raft
+    copy: tuple[ChildCopy, ...] = ()  # as last sent to the StateWriter
+    is_prepared: bool = False
+    flushed_at_ms: int = 0
+
+
+class Replicas:
+    """The peers of sharded spaces on one store.
+
+    Args:
+        server_id: The store's server ID in the system region.
+        regions: The running regions, which this object adds to and removes from.
+        host: The services for those regions.
+        setup: Their storage and settings.
+        on_stopped: Called with the ID of each region that is removed from `regions`.
+
+    Attributes:
+        meters: The measurements of each running region.
+        has_news: Whether something has happened that the controller should hear of at once.
+    """
+
+    def __init__(
+        self,
+        server_id: int,
+        regions: dict[int, Region],
+        host: Host,
+        setup: StoreSetup,
+        on_stopped: Callable[[int], None],
+    ) -> None:
+        self.meters: dict[int, PeerMeter] = {}
+        self.has_news = False
+        self._store = server_id
+        self._regions = regions
+        self._host = host
+        self._setup = setup
+        self._on_stopped = on_stopped
+        self._peers = {
+            peer: _LocalPeer(region, Phase.DAMAGED) for peer, region in setup.damaged.items()
+        }
+        self._splitting: dict[int, RegionRecord] = {}  # by peer; also those of a dropped space
+        self._seen: RegionCatalog | None = None  # None if the peers must be compared again
+        self._now_ms = 0
+
+    def __len__(self) -> int:
+        return len(self._peers)
+
+    def run(self, setup: RegionSetup) -> None:
+        """Start serving a peer whose Raft group is running."""
+        region = self._regions[setup.id] = Region(setup, self._host)
+        self._peers[setup.server_id] = _LocalPeer(setup.id, Phase.RUNNING)
+        self.meters[setup.id] = PeerMeter(
+            region, setup.server_id, self._setup.settings, self._now_ms
+        )
+        self._seen = None
+
+    def turn(self, catalog: RegionCatalog, now_ms: int) -> list[Region]:
+        """Start the work that the catalog calls for, and return the regions that need a turn.
+
+        The catalog must be at least as new as any that this store has acted on, even before a
+        restart. With an older one, it could recreate a deleted peer, which has forgotten its votes.
+        """
+        self._now_ms = now_ms
+        if catalog is not self._seen:
+            self._seen, self.has_news = catalog, True
+            self._splitting.clear()
+            for peer, local in list(self._peers.items()):
+                self._reconcile(catalog, peer, local)
+            self._create_missing(catalog)
+        return [self._split(catalog, *each) for each in list(self._splitting.items())]
+
+    def reports(self, catalog: RegionCatalog) -> list[PeerReport]:
+        """Describe the peers that are running or damaged."""
+        reports = []
+        for peer, local in list(self._peers.items()):
+            if local.phase is Phase.DAMAGED:
+                reports.append(PeerReport(local.region, peer, DAMAGED))
+            elif local.phase is Phase.RUNNING:
+                meter, record = self.meters[local.region], catalog.regions.get(local.region)
+                try:
+                    report = meter.report(record, self._now_ms)
+                except self._setup.damage_errors as error:
+                    self.quarantine(local.region, str(error))
+                else:
+                    reports.append(
+                        report._replace(flags=report.flags | PREPARED * local.is_prepared)
+                    )
+        return reports
+
+    def quarantine(self, region: int, reason: str) -> None:
+        """Stop a region's damaged peer for good. The other regions keep running."""
+        if region in self._regions:
+            self._setup.log_event("peer_damaged", "error", region=region, reason=reason)
+            peer = self._regions[region].server_id
+            self._stop(peer, self._peers[peer], is_kept=True)
+
+    def on_message(self, message: StateCreated | CopyPrepared | PeerStopped | StateDeleted) -> None:
+        """Continue with a peer's next phase."""
+        self._seen = None
+        if isinstance(message, StateCreated):
+            self._start(*message)
+        elif isinstance(message, CopyPrepared):
+            if region := self._regions.get(message.region):
+                local = self._peers[region.server_id]
+                local.is_prepared = message.children == tuple(child.peer for child in local.copy)
+        elif isinstance(message, PeerStopped):
+            local = self._peers[message.peer]
+            local.phase = Phase.DELETING
+            self._host.outbox.to_state_writer.append(DeleteState(*message, local.is_kept))
+        else:
+            self._on_deleted(message.peer)
+
+    def _reconcile(self, catalog: RegionCatalog, peer: int, local: _LocalPeer) -> None:
+        local.region = local.region or _region_of(catalog, peer)
+        record = catalog.regions.get(local.region)
+        if catalog.has_dropped(local.region, peer):
+            if local.phase in (Phase.RUNNING, Phase.DAMAGED):
+                self._stop(peer, local, is_kept=False)
+        elif local.phase is Phase.RUNNING and record is not None:
+            if self._own_peer(record) not in (0, peer):
+                self.quarantine(record.id, "it was reported as damaged before a restart")
+                return
+            desired = _desired_peers(record)
+            if desired != local.desired:
+                local.desired = desired
+                self._host.outbox.to_raft.append(desired)
+            if record.state >= RegionState.SPLITTING or local.copy:
+                self._splitting[peer] = record
+
+    def _create_missing(self, catalog: RegionCatalog) -> None:
+        busy = {local.region for local in self._peers.values() if local.phase is not Phase.DAMAGED}
+        for record in catalog.regions.values():  # parents come before their children
+            peer = self._own_peer(record)
+            if not peer or peer in self._peers or record.id in busy:
+                continue
+            is_initial = peer in record.initial_peers
+            if record.parent in busy and is_initial:
+                busy.add(record.id)
+                continue  # it will be copied from its parent
+            if record.state is RegionState.PENDING:
+                continue  # its parent is damaged here, and the split may still be abandoned
+            is_first = is_initial and not record.parent
+            initial = initial_state(catalog, record, None) if is_first else None
+            busy.add(record.id)
+            self._peers[peer] = _LocalPeer(record.id, Phase.CREATING)
+            self._host.outbox.to_state_writer.append(CreateState(record.id, peer, initial))
+
+    def _split(self, catalog: RegionCatalog, peer: int, record: RegionRecord) -> Region:
+        """Take the next step of sealing a region, and of copying it to its children."""
+        local, region = self._peers[peer], self._regions[record.id]
+        shard = region.machine.shard
+        sealed_index = shard.sealed_index if shard else 0
+        is_final = 0 < sealed_index <= region.state.applied_index
+        if shard and not any(child.initial for child in local.copy):
+            self._copy(catalog, record, local, region.machine if is_final else None)
+        if is_final or record.state is RegionState.ACTIVE:
+            del self._splitting[peer]
+            self.has_news = True
+        elif sealed_index or self._now_ms - local.flushed_at_ms >= SPLIT_FLUSH_MS:
+            local.flushed_at_ms = self._now_ms
+            region.flush()
+        if record.state is RegionState.SEALING and shard and not sealed_index:
+            region.propose_own([_SEAL])
+        return region
+
+    def _copy(
+        self,
+        catalog: RegionCatalog,
+        record: RegionRecord,
+        local: _LocalPeer,
+        sealed: StateMachine | None,
+    ) -> None:
+        children: list[ChildCopy] = []
+        for child in filter(None, map(catalog.regions.get, record.children)):
+            peer = self._own_peer(child)
+            if peer in child.initial_peers and peer not in self._peers and child.parent:
+                initial = initial_state(catalog, child, sealed) if sealed else None
+                children.append(ChildCopy(child.id, peer, child.start, child.end, initial))
+        if tuple(children) == local.copy:
+            return
+        local.copy, local.is_prepared = tuple(children), False
+        self._host.outbox.to_state_writer.append(CopyState(record.id, local.copy))
+        for region, peer, *_ in children if sealed else ():
+            parent = self._regions[record.id].server_id
+            self._peers[peer] = _LocalPeer(region, Phase.CREATING, parent)
+
+    def _own_peer(self, record: RegionRecord) -> int:
+        """Return the ID of a region's newest peer on this store, or 0 if it has none."""
+        return max((peer.id for peer in record.peers if peer.store == self._store), default=0)
+
+    def _start(self, region: int, peer: int) -> None:
+        setup = self._setup
+        state, factory = setup.open_state(peer), setup.machine_factory(region)
+        snapshot = state.last_included
+        index = snapshot.last_included_index
+        self.run(RegionSetup(region, peer, state, snapshot, index, factory, setup.hash_check_ms))
+        record = self._host.system.machine.catalog.regions.regions.get(region)
+        campaigns = record is not None and record.leader == node_of(peer)
+        self._host.outbox.to_raft.append(StartPeer(region, peer, snapshot, campaigns))
+        setup.log_event("peer_started", region=region)
+
+    def _stop(self, peer: int, local: _LocalPeer, *, is_kept: bool) -> None:
+        if local.phase is Phase.RUNNING:
+            self._regions.pop(local.region).stop()
+            del self.meters[local.region]
+            self._splitting.pop(peer, None)
+            self._on_stopped(local.region)
+        local.phase, local.is_kept = Phase.STOPPING, is_kept
+        self._host.outbox.to_raft.append(StopPeer(local.region, peer, deletes_log=not is_kept))
+
+    def _on_deleted(self, peer: int) -> None:
+        local = self._peers[peer]
+        local.phase = Phase.DAMAGED
+        if not local.is_kept:
+            del self._peers[peer]
+            self._setup.log_event("peer_deleted", region=local.region)
+        for child in [each for each, other in self._peers.items() if other.parent == peer]:
+            del self._peers[child]  # the StateWriter has abandoned the copy
+
+
+def _desired_peers(record: RegionRecord) -> DesiredPeers:
+    return DesiredPeers(
+        record.id,
+        tuple(peer.id for peer in record.desired_peers),
+        tuple(peer.id for peer in record.peers if peer.is_leaving),
+        record.leader,
+        record.is_recovering,
+    )
+
+
+def _region_of(catalog: RegionCatalog, peer: int) -> int:
+    records = catalog.regions.values()
+    return next(
+        (each.id for each in records for one in each.peers if one.id == peer), SYSTEM_REGION
+    )

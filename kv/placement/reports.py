@@ -1,0 +1,121 @@
+"""Measures the size and load of a store's peers, and finds the keys at which to split regions."""
+
+from collections import deque
+
+from ...messages.client import Operation
+from ...messages.hello import node_of
+from ...messages.regions import (
+    HOT,
+    INDIVISIBLE,
+    LEADS,
+    REGION_DATABASE,
+    SEALED,
+    VOTES,
+    PeerReport,
+    RegionRecord,
+    Shard,
+)
+from ..commands.spans import spans_of
+from ..region.region import Region
+from ..state.stores import Keyspace
+from .settings import PlacementSettings
+
+SAMPLES, SAMPLES_PER_REQUEST = 256, 4
+"""The number of recent operations from which a busy region's split key is chosen."""
+
+HOT_REPORTS = 10
+"""A region is split by load once it has exceeded the limit in this many consecutive intervals."""
+
+SIDE_SHARE_MIN = 1 / 8
+"""A split by load must leave at least this share of the requests on each side, in every interval.
+
+Otherwise a load that always writes the newest key would be split again and again, to no effect.
+"""
+
+
+class PeerMeter:
+    """Measures one peer."""
+
+    def __init__(self, region: Region, peer: int, settings: PlacementSettings, now_ms: int) -> None:
+        self._samples: deque[Operation] = deque(maxlen=SAMPLES)
+        self._region = region
+        self._peer = peer
+        self._settings = settings
+        self._measured_at_ms = now_ms
+        self._operations = self._load = self._hot_intervals = self._divided_intervals = 0
+        self._load_key = b""  # divides the requests of the last `_divided_intervals`
+
+    def sample(self, operations: tuple[Operation, ...]) -> None:
+        """Remember a few of a request's operations, which must have been validated."""
+        self._samples += operations[:: 1 + len(operations) // SAMPLES_PER_REQUEST]
+
+    def report(self, record: RegionRecord | None, now_ms: int) -> PeerReport:
+        """Describe the peer. `record` is its region's entry in the local catalog."""
+        region, machine = self._region, self._region.machine
+        if now_ms - self._measured_at_ms >= self._settings.report_ms:
+            self._measure_load(now_ms)
+        keys, membership = machine.keyspaces[REGION_DATABASE], machine.membership
+        flags = LEADS * region.is_leader | SEALED * machine.is_sealed
+        flags |= VOTES * (self._peer in membership.voters and not membership.outgoing)
+        flags |= HOT * (self._hot_intervals >= HOT_REPORTS)
+        split_key = b""
+        if region.is_leader and machine.shard and not machine.is_sealed:
+            is_large = keys.live_bytes > self._settings.region_bytes_max
+            if is_large:
+                split_key = _middle_boundary(keys, machine.shard)
+            elif self._divided_intervals >= HOT_REPORTS:
+                split_key = self._load_key
+            flags |= INDIVISIBLE * (is_large and not split_key)
+        gone = set(membership.removed) - membership.servers()
+        return PeerReport(
+            region.id,
+            self._peer,
+            flags,
+            record.generation if record else 0,
+            region.role.term,
+            node_of(region.role.leader_id),
+            machine.applied_index,
+            keys.live_bytes,
+            keys.live_keys,
+            self._load,
+            tuple(peer.id for peer in record.peers if peer.id in gone) if record else (),
+            split_key,
+        )
+
+    def _measure_load(self, now_ms: int) -> None:
+        region, shard = self._region, self._region.machine.shard
+        operations = region.machine.operations_executed + region.reads.operations_served
+        elapsed_ms, self._measured_at_ms = now_ms - self._measured_at_ms, now_ms
+        self._load = max(0, operations - self._operations) * 1000 // elapsed_ms
+        self._operations = operations
+        if shard is None or not 0 < self._settings.region_load_max < self._load:
+            self._hot_intervals = self._divided_intervals = 0
+            self._samples.clear()
+            return
+        self._hot_intervals += 1
+        spans = filter(None, (next(spans_of(operation), None) for operation in self._samples))
+        keys = sorted(shard.sharding.shard_key(span.keys[0]) for span in spans)
+        self._samples.clear()
+        share = sum(key < self._load_key for key in keys) / max(1, len(keys))
+        if SIDE_SHARE_MIN <= share <= 1 - SIDE_SHARE_MIN:
+            self._divided_intervals += 1
+        elif keys:
+            later = (key for key in keys[len(keys) // 2 :] if key > keys[0])
+            self._load_key, self._divided_intervals = next(later, b""), 0
+
+
+def _middle_boundary(keys: Keyspace, shard: Shard) -> bytes:
+    """Return the shard key boundary near the middle of a region, or b"" if it has none."""
+    start, end = shard.sharding.shard_range(keys.middle_key())
+    if start and _first_key(keys, b"", start):
+        return start
+    return shard.sharding.shard_key(_first_key(keys, end, b"")) if end and start else b""
+
+
+def _first_key(keys: Keyspace, start: bytes, end: bytes) -> bytes:
+    rest: tuple[bytes, bytes] | None = start, end
+    while rest is not None:
+        rows, rest, _ = keys.scan(*rest, values=False, limit=1)
+        if rows:
+            return rows[0][0]
+    return b""

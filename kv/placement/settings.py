@@ -1,0 +1,15 @@
+"""The thresholds that govern splitting, repair and balancing."""
+
+from typing import NamedTuple
+
+
+class PlacementSettings(NamedTuple):
+    """The `regions` section of the configuration, and intervals that simulations shorten."""
+
+    region_bytes_max: int = 256 * 2**20
+    region_load_max: int = 5_000  # operations per second; 0 disables splitting by load
+    store_timeout_ms: int = 600_000  # the peers of a store that is silent this long are replaced
+    balance: bool = True
+    report_ms: int = 1_000  # all other intervals are multiples of this one
+    operator_hold_ms: int = 600_000  # how long balancing leaves an operator's choice alone
+    peer_overhead_bytes: int = 2**20  # added to each peer's size, so that empty ones spread too

@@ -1,0 +1,314 @@
+"""The changes that commands can make to the catalog of regions.
+
+Every function returns a new catalog, or raises `Rejected`. Whatever their arguments, the regions of
+a space always cover each key exactly once.
+"""
+
+from collections import Counter
+from collections.abc import Iterable, Sequence
+from typing import TYPE_CHECKING, Any
+
+from ...messages.errors import ErrorCode
+from ...messages.hello import node_of
+from ...messages.history import position_of
+from ...messages.local import InitialState
+from ...messages.meta import INDEX_DATABASE, INITIAL_REVISION, Meta, Space, encode_meta
+from ...messages.peer import Membership, Snapshot
+from ...messages.regions import (
+    REGION_DATABASE,
+    SHARD_SPACE_ID,
+    STORE_PEERS_MAX,
+    RegionCatalog,
+    RegionPeer,
+    RegionRecord,
+    RegionState,
+    Shard,
+    ShardedSpace,
+    peer_id,
+)
+from ..commands.command import Rejected
+from ..commands.compact import REVISION_MAX
+from .leases import NO_LEASES
+from .sessions import empty_sessions
+
+if TYPE_CHECKING:
+    from .machine import StateMachine
+
+SPACE_REVISIONS = 2**40
+"""Each sharded space starts this many revisions above the previous one.
+
+A client that remembers a revision of a dropped space then cannot mistake it for one of a new space.
+"""
+
+RECOVERY_REVISIONS = 10**9
+"""How far a recovery advances the revision, so that revisions of lost writes are never reused."""
+
+PENDING, ACTIVE, SPLITTING, SEALING, SEALED = RegionState
+
+
+def initial_state(
+    catalog: RegionCatalog, record: RegionRecord, parent: "StateMachine | None"
+) -> InitialState:
+    """Return the metadata with which a region starts. All of its peers compute the same.
+
+    A child continues its sealed parent's revisions, clock and state hash, but has no sessions.
+    """
+    name, history, value_bytes_max, sharding, *_ = catalog.spaces[record.space]
+    revision = record.revision_offset + (parent.revision if parent else 0)
+    meta = Meta(
+        feature_level=parent.feature_level if parent else 1,
+        revisions=(revision, INITIAL_REVISION, INITIAL_REVISION),
+        last_positions={
+            REGION_DATABASE: position_of(revision, 0),
+            INDEX_DATABASE: position_of(INITIAL_REVISION, 0),
+        },
+        compacted=revision,
+        history_start=revision,
+        state_hash=parent.hashes.value if parent else 0,
+        scrub_position=(name, b""),
+        spaces=(Space(name, SHARD_SPACE_ID, REGION_DATABASE, revision, history, value_bytes_max),),
+        last_space_id=SHARD_SPACE_ID,
+        members={},
+        alarms=(),
+        leases=NO_LEASES,
+        earliest_deadline_ms=parent.deadlines.earliest_ms if parent else None,
+        sessions=empty_sessions(parent.sessions.clock_ms if parent else 0),
+        shard=Shard(name, record.start, record.end, sharding),
+    )
+    snapshot = Snapshot(1, 1, Membership(record.initial_peers))
+    return InitialState(snapshot, encode_meta(meta), revision)
+
+
+class CatalogEditor:
+    """Applies one command to the catalog of regions.
+
+    The methods that take a `generation` fail with REGION_BUSY unless the region's record still has
+    it. Operators pass 0, which skips that check.
+
+    Args:
+        catalog: The catalog before the command.
+        membership: The members of the system region, which are the stores.
+
+    Attributes:
+        catalog: The catalog with the changes so far.
+    """
+
+    def __init__(self, catalog: RegionCatalog, membership: Membership) -> None:
+        self.catalog = catalog
+        self._servers = membership.servers()
+
+    def create_space(self, space: ShardedSpace, revision_min: int) -> None:
+        """Add a sharded space with one region, which has no peers yet."""
+        revision = max(self.catalog.next_revision, revision_min)
+        if revision > REVISION_MAX:
+            raise Rejected(ErrorCode.FUTURE_REVISION, REVISION_MAX)
+        self._set_space(space)
+        self._change(next_revision=revision + SPACE_REVISIONS)
+        self._add(space.name, b"", b"", (), revision_offset=revision)
+
+    def drop_space(self, name: bytes) -> bool:
+        """Start dropping a sharded space. Return False if there is none with this name."""
+        space = self.catalog.spaces.get(name)
+        if space is None or space.is_dropping:
+            return False
+        self._set_space(space._replace(is_dropping=True))
+        return True
+
+    def set_full(self, name: bytes, *, is_full: bool) -> None:
+        """Record whether a sharded space exceeds its quota."""
+        if space := self.catalog.spaces.get(name):
+            self._set_space(space._replace(is_full=is_full))
+
+    def place(self, region: int, nodes: Sequence[int]) -> None:
+        """Give a new space's first region its peers. The first node should lead it."""
+        record = self._record(region, 0, PENDING)
+        if record.peers or not nodes or len(set(nodes)) < len(nodes):
+            raise Rejected(ErrorCode.REGION_BUSY)
+        peers = self._new_peers(map(self._store_of, nodes))
+        ids = tuple(sorted(peer.id for peer in peers))
+        self._update(record, state=ACTIVE, peers=peers, initial_peers=ids, leader=nodes[0])
+
+    def split(self, name: bytes, key: bytes, generation: int) -> bool:
+        """Start splitting a space before the shard key of `key`.
+
+        Returns False if a region already starts there.
+        """
+        space = self.catalog.spaces.get(name)
+        if space is None or space.is_dropping or not space.sharding.splittable:
+            raise Rejected(ErrorCode.NOT_SPLITTABLE)
+        key = space.sharding.shard_key(key)
+        records = [each for each in self.catalog.regions.values() if each.space == name]
+        if any(each.start == key for each in records):
+            return False
+        # IDs only grow, so the last record with the key is its current region or a pending child.
+        region = max(each.id for each in records if each.start < key < (each.end or key + b"\0"))
+        record = self._record(region, generation, ACTIVE)
+        if record.peers != tuple(record.desired_peers):
+            raise Rejected(ErrorCode.REGION_BUSY)
+        stores = [peer.store for peer in record.peers]
+        children = tuple(
+            self._add(name, start, end, stores, parent=record.id, leader=record.leader)
+            for start, end in ((record.start, key), (key, record.end))
+        )
+        self._update(record, state=SPLITTING, children=children)
+        return True
+
+    def advance(self, region: int, generation: int, state: int) -> None:
+        """Move a region to its next state. Moving from SPLITTING to ACTIVE abandons the split."""
+        record = self._record(region, generation, ACTIVE, SPLITTING, SEALING)
+        is_dropping = self.catalog.spaces[record.space].is_dropping
+        step = record.state, state
+        if step == (SPLITTING, ACTIVE):
+            self._remove(record.children)
+            self._update(record, state=ACTIVE, children=())
+        elif step == (SPLITTING, SEALING) or (step == (ACTIVE, SEALING) and is_dropping):
+            self._update(record, state=SEALING)
+        elif step == (SEALING, SEALED):
+            self._update(record, state=SEALED)
+            for child in record.children:
+                self._update(self.catalog.regions[child], state=ACTIVE)
+        else:
+            raise Rejected(ErrorCode.REGION_BUSY)
+
+    def drop_region(self, region: int) -> None:
+        """Remove a sealed region, or the only region of a space that never got peers."""
+        record = self._record(region, 0, PENDING, SEALED)
+        space = self.catalog.spaces[record.space]
+        is_unused = space.is_dropping and not record.peers
+        if record.parent in self.catalog.regions or not (record.state is SEALED or is_unused):
+            raise Rejected(ErrorCode.REGION_BUSY)
+        self._remove([region])
+        if all(other.space != space.name for other in self.catalog.regions.values()):
+            spaces = {name: each for name, each in self.catalog.spaces.items() if each is not space}
+            self._change(spaces=spaces)
+
+    def move(self, region: int, generation: int, source: int, target: int) -> bool:
+        """Start moving a region's peer from node `source` to node `target`.
+
+        With a `source` of 0, this only adds a peer, and with a `target` of 0, it only removes one.
+        Returns False if the peer has already been moved.
+        """
+        record = self._record(region, generation, ACTIVE)
+        nodes = {peer.node for peer in record.desired_peers}
+        if source not in nodes and target in nodes:
+            return False
+        remaining = nodes - {source}
+        is_taken = target in (remaining if generation else nodes)  # only repairs stay on one node
+        if (source and source not in nodes) or is_taken or not (remaining or target):
+            raise Rejected(ErrorCode.INVALID_MOVE)
+        if not generation and record.peers != tuple(record.desired_peers):
+            raise Rejected(ErrorCode.REGION_BUSY)
+        peers = tuple(
+            peer._replace(is_leaving=True) if peer.node == source else peer for peer in record.peers
+        )
+        peers += self._new_peers([self._store_of(target)] if target else [])
+        leader = (target or min(remaining)) if record.leader == source else record.leader
+        self._update(record, by_operator=not generation, peers=peers, leader=leader)
+        return True
+
+    def drop_peer(self, region: int, peer: int) -> None:
+        """Remove a peer that has left its Raft group, or any peer of a sealed region."""
+        record = self._record(region, 0, *RegionState)
+        kept = tuple(each for each in record.peers if each.id != peer)
+        if record.state is not SEALED and any(each.id == peer for each in record.desired_peers):
+            raise Rejected(ErrorCode.REGION_BUSY)
+        self._update(record, peers=kept)
+
+    def set_leader(self, region: int, generation: int, node: int) -> None:
+        """Choose the node that should lead a region."""
+        record = self._record(region, generation, ACTIVE)
+        if all(peer.node != node for peer in record.desired_peers):
+            raise Rejected(ErrorCode.INVALID_MOVE)
+        self._update(record, by_operator=not generation, leader=node)
+
+    def recover(self, region: int, node: int, *, is_empty: bool) -> int:
+        """Replace a region that has lost its quorum with a new one, and return the new ID.
+
+        The new region has one peer, on `node`. It gets the keys of that node's peer, or no keys if
+        `is_empty` is set.
+        """
+        record = self._record(region, 0, ACTIVE, SPLITTING, SEALING)
+        store = self._store_of(node)
+        survivors = [peer._replace(is_leaving=False) for peer in record.peers if peer.node == node]
+        if not (survivors or is_empty):
+            raise Rejected(ErrorCode.INVALID_MOVE)
+        self._remove(record.children)
+        keys = record.space, record.start, record.end
+        if is_empty:
+            revision = self.catalog.next_revision
+            self._change(next_revision=revision + SPACE_REVISIONS)
+            child = self._add(*keys, [store], leader=node, revision_offset=revision, state=ACTIVE)
+            self._update(record, state=SEALED, peers=(), children=(child,))
+            return child
+        # The oldest peer on the node is the one with data, if a replacement was being added.
+        peers = (survivors[0]._replace(store=store),)
+        child = self._add(
+            *keys, [store], parent=region, leader=node, revision_offset=RECOVERY_REVISIONS
+        )
+        self._update(
+            record, state=SEALING, peers=peers, leader=node, children=(child,), is_recovering=True
+        )
+        return child
+
+    def _record(self, region: int, generation: int, *states: RegionState) -> RegionRecord:
+        record = self.catalog.regions.get(region)
+        if record is None or (record.state is SEALED and SEALED not in states):
+            raise Rejected(ErrorCode.REGION_GONE)
+        if generation not in (0, record.generation) or record.state not in states:
+            raise Rejected(ErrorCode.REGION_BUSY)
+        return record
+
+    def _store_of(self, node: int) -> int:
+        stores = [server for server in self._servers if node_of(server) == node]
+        if len(stores) != 1:  # there are two while a wiped node is rejoining
+            raise Rejected(ErrorCode.REGION_BUSY if stores else ErrorCode.INVALID_MOVE)
+        return stores[0]
+
+    def _new_peers(self, stores: Iterable[int]) -> tuple[RegionPeer, ...]:
+        hosted = Counter(
+            peer.store for each in self.catalog.regions.values() for peer in each.peers
+        )
+        peers = tuple(
+            RegionPeer(peer_id(node_of(store), serial), store)
+            for serial, store in enumerate(stores, self.catalog.last_serial + 1)
+        )
+        if any(hosted[peer.store] >= STORE_PEERS_MAX for peer in peers):
+            raise Rejected(ErrorCode.TOO_MANY_PEERS, STORE_PEERS_MAX)
+        self._change(last_serial=self.catalog.last_serial + len(peers))
+        return peers
+
+    def _add(
+        self,
+        space: bytes,
+        start: bytes,
+        end: bytes,
+        stores: Iterable[int],
+        **fields: Any,  # noqa: ANN401 - those of RegionRecord
+    ) -> int:
+        region, peers = self.catalog.last_region + 1, self._new_peers(stores)
+        ids = tuple(sorted(peer.id for peer in peers))
+        record = RegionRecord(region, space, start, end, PENDING, 1, peers, ids)._replace(**fields)
+        self._change(regions={**self.catalog.regions, region: record}, last_region=region)
+        return region
+
+    def _update(
+        self,
+        record: RegionRecord,
+        *,
+        by_operator: bool = False,
+        **fields: Any,  # noqa: ANN401 - those of RegionRecord
+    ) -> None:
+        record = record._replace(generation=record.generation + 1, **fields)
+        if by_operator:
+            record = record._replace(operator_generation=record.generation)
+        self._change(regions={**self.catalog.regions, record.id: record})
+
+    def _remove(self, regions: Sequence[int]) -> None:
+        records = self.catalog.regions.items()
+        self._change(regions={region: each for region, each in records if region not in regions})
+
+    def _set_space(self, space: ShardedSpace) -> None:
+        self._change(spaces={**self.catalog.spaces, space.name: space})
+
+    def _change(self, **fields: Any) -> None:  # noqa: ANN401 - those of RegionCatalog
+        self.catalog = self.catalog._replace(version=self.catalog.version + 1, **fields)

@@ -1,0 +1,257 @@
+"""The catalog of regions, and the reports that stores send about their peers.
+
+A *sharded space* is divided into regions. Each region is a Raft group that holds one key range, and
+has a *peer* (replica) on a few stores. The catalog lists them, and is replicated in the system
+region. A region's range never changes: a split seals the region, and replaces it with two children.
+"""
+
+from collections.abc import Mapping
+from enum import IntEnum
+from typing import Any, NamedTuple
+
+import msgpack
+
+from .client import KEY_BYTES_LIMIT
+from .codec import INTEGER_MAX, CodecError
+from .hello import NODE_IDS, node_of
+from .history import KeyRange
+from .packing import pack
+
+SEPARATOR_BYTES_MAX = 16
+
+REPLICAS_MAX = 9
+
+STORE_PEERS_MAX = 256
+"""The most peers on one store. Each has an LMDB environment, which takes address space."""
+
+REGION_DATABASE = 0
+"""The number of the database that holds a region's keys."""
+
+SHARD_SPACE_ID = 1
+"""The ID that a sharded space has inside each of its regions."""
+
+
+class RegionState(IntEnum):
+    """Where a region is in its life. The numbers are part of the log and wire formats."""
+
+    PENDING = 0  # it has no peers yet, or its parent is not known to be sealed
+    ACTIVE = 1
+    SPLITTING = 2  # it still serves requests, while its stores copy its keys to the children
+    SEALING = 3  # its leader has been told to seal it, which cannot be undone
+    SEALED = 4  # it serves only its history
+
+
+class Sharding(NamedTuple):
+    """How the keys of a sharded space are grouped. A region never divides such a group."""
+
+    separator: bytes
+    splittable: bool = True  # if False, all keys form one group
+
+    def shard_key(self, key: bytes) -> bytes:
+        """Return a key's prefix through the first separator, or the whole key if it has none."""
+        if not self.splittable:
+            return b""
+        end = key.find(self.separator) if self.separator else -1
+        return key if end < 0 else key[: end + len(self.separator)]
+
+    def shard_range(self, key: bytes) -> KeyRange:
+        """Return the range of all keys that have the same shard key as `key`."""
+        shard = self.shard_key(key)
+        if self.splittable and not (self.separator and shard.endswith(self.separator)):
+            return key, key + b"\0"
+        stem = shard.rstrip(b"\xff")
+        return shard, stem[:-1] + bytes([stem[-1] + 1]) if stem else b""
+
+    def is_one_shard(self, keys: KeyRange) -> bool:
+        """Return whether all keys in a range have the same shard key."""
+        return contains(self.shard_range(keys[0]), keys)
+
+
+def contains(outer: KeyRange, inner: KeyRange) -> bool:
+    """Return whether the range `outer` covers the range `inner`."""
+    return outer[0] <= inner[0] and (not outer[1] or b"" < inner[1] <= outer[1])
+
+
+def intersection(first: KeyRange, second: KeyRange) -> KeyRange | None:
+    """Return the keys that two ranges have in common, or None if there are none."""
+    start, end = max(first[0], second[0]), min(first[1] or second[1], second[1] or first[1])
+    return (start, end) if not end or start < end else None
+
+
+class ShardedSpace(NamedTuple):
+    """The settings and the status of a sharded space."""
+
+    name: bytes
+    history: int
+    value_bytes_max: int
+    sharding: Sharding
+    replicas: int
+    is_dropping: bool = False  # its regions are being sealed and deleted
+    is_full: bool = False  # it exceeds quotas.bytes_per_space
+
+
+class RegionPeer(NamedTuple):
+    """One replica of a region, as the catalog lists it."""
+
+    id: int  # its Raft server ID, which is never reused
+    store: int  # its node's server ID in the system region, which changes if the node is wiped
+    is_leaving: bool = False
+
+    @property
+    def node(self) -> int:
+        """The ID of the node that hosts the peer."""
+        return node_of(self.id)
+
+
+def peer_id(node: int, serial: int) -> int:
+    """Combine a node ID and a number from the catalog's counter into a Raft server ID."""
+    return node + serial * NODE_IDS
+
+
+class RegionRecord(NamedTuple):
+    """The catalog's entry for one region, which holds the keys in `[start, end)` of a space."""
+
+    id: int
+    space: bytes
+    start: bytes
+    end: bytes
+    state: RegionState
+    generation: int = 1  # increases with every change of this record
+    peers: tuple[RegionPeer, ...] = ()
+    initial_peers: tuple[int, ...] = ()  # the voters with which its Raft group starts
+    leader: int = 0  # the ID of the node that should lead it
+    parent: int = 0
+    children: tuple[int, ...] = ()
+    revision_offset: int = 0  # its first revision is the parent's last one plus this
+    operator_generation: int = 0  # the generation that an operator's last command produced
+    is_recovering: bool = False  # it lost its quorum, and its only peer must carry on alone
+
+    @property
+    def desired_peers(self) -> list[RegionPeer]:
+        """The peers that are not being removed."""
+        return [peer for peer in self.peers if not peer.is_leaving]
+
+    @property
+    def is_changing(self) -> bool:
+        """Whether the region is being created, split or moved."""
+        is_steady = self.state in (RegionState.ACTIVE, RegionState.SEALED)
+        return not is_steady or any(peer.is_leaving for peer in self.peers)
+
+
+class RegionCatalog(NamedTuple):
+    """All sharded spaces and their regions. It is immutable: a change makes a new catalog."""
+
+    spaces: Mapping[bytes, ShardedSpace] = {}
+    regions: Mapping[int, RegionRecord] = {}
+    last_region: int = 0
+    last_serial: int = 0  # the last number that was used for a peer ID
+    next_revision: int = 1  # the first revision of the next sharded space
+    version: int = 0  # increases with every change
+
+    def has_dropped(self, region: int, peer: int) -> bool:
+        """Return whether a peer was once in the catalog, and no longer is."""
+        record = self.regions.get(region)
+        is_listed = record is not None and any(each.id == peer for each in record.peers)
+        return peer // NODE_IDS <= self.last_serial and not is_listed
+
+    def nodes(self) -> set[int]:
+        """Return the IDs of the nodes that host at least one peer."""
+        return {peer.node for record in self.regions.values() for peer in record.peers}
+
+
+NO_REGIONS = RegionCatalog()
+
+
+def decode_space(fields: Any) -> ShardedSpace:  # noqa: ANN401 - from msgpack
+    """Rebuild a sharded space from its msgpack form."""
+    space = ShardedSpace._make(fields)
+    return space._replace(sharding=Sharding._make(space.sharding))
+
+
+def decode_record(fields: Any) -> RegionRecord:  # noqa: ANN401 - from msgpack
+    """Rebuild a region's record from its msgpack form."""
+    record = RegionRecord._make(fields)
+    peers = tuple(map(RegionPeer._make, record.peers))
+    return record._replace(state=RegionState(record.state), peers=peers)
+
+
+def decode_catalog(fields: Any) -> RegionCatalog:  # noqa: ANN401 - from msgpack
+    """Rebuild the catalog from its msgpack form."""
+    spaces, regions, *counters = fields
+    return RegionCatalog(
+        {name: decode_space(space) for name, space in spaces.items()},
+        {region: decode_record(record) for region, record in regions.items()},
+        *counters,
+    )
+
+
+class Shard(NamedTuple):
+    """What a region's own state machine knows about its place in a sharded space."""
+
+    space: bytes
+    start: bytes
+    end: bytes
+    sharding: Sharding
+    sealed_index: int = 0  # the log index at which the state became final; 0 until then
+
+
+LEADS, VOTES, SEALED, PREPARED, DAMAGED, HOT, INDIVISIBLE = (1 << bit for bit in range(7))
+"""The flags of a `PeerReport`.
+
+PREPARED means that the peer has copied its keys for a split. HOT means that its load has exceeded
+the limit for a while. INDIVISIBLE means that it should split, but holds only one shard key.
+"""
+
+
+class PeerReport(NamedTuple):
+    """The condition of one peer."""
+
+    region: int
+    peer: int
+    flags: int
+    generation: int = 0  # of the region's record, as the store knows it
+    term: int = 0
+    leader: int = 0  # the ID of the leader's node; 0 if unknown
+    applied_index: int = 0
+    size: int = 0  # the bytes of its current keys and values
+    keys: int = 0
+    load: int = 0  # operations per second
+    removed: tuple[int, ...] = ()  # the leaving peers that its Raft group has removed
+    split_key: bytes = b""  # where to split it, if it leads a region that is too large or too busy
+
+
+REPORT_NUMBERS = PeerReport._fields.index("removed")
+"""How many leading fields of a `PeerReport` are integers. Clients see only those."""
+
+
+class StoreStatus(NamedTuple):
+    """The condition of one store and its peers."""
+
+    free_bytes: int  # 0 if its disk is full
+    peers: tuple[PeerReport, ...]
+
+
+def encode_status(status: StoreStatus) -> bytes:
+    """Encode a store's status for a `StoreReport`."""
+    return pack(status)
+
+
+def decode_status(data: bytes) -> StoreStatus:
+    """Decode and validate a store's status, or raise CodecError."""
+    try:
+        free_bytes, rows = msgpack.unpackb(
+            data,
+            use_list=False,
+            max_array_len=4 * STORE_PEERS_MAX,
+            max_bin_len=KEY_BYTES_LIMIT,
+            max_map_len=0,
+            max_ext_len=0,
+        )
+        peers = tuple(map(PeerReport._make, rows))
+        numbers = [each for peer in peers for each in (*peer[:REPORT_NUMBERS], *peer.removed)]
+    except (ValueError, TypeError) as error:
+        raise CodecError("malformed store report") from error
+    are_numbers = all(type(n) is int and 0 <= n <= INTEGER_MAX for n in (free_bytes, *numbers))
+    if not are_numbers or any(type(peer.split_key) is not bytes for peer in peers):
+        raise CodecError("malformed store report")
+    return StoreStatus(free_bytes, peers)

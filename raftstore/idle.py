@@ -1,0 +1,155 @@
+"""Suspends the timers of idle regions, so that a store can host hundreds of them.
+
+A leader whose followers are up to date stops sending heartbeats. Instead, its store lists the
+region in one `StoreHeartbeat` per neighboring store, whose followers stop their election timers.
+A suspended peer resumes when it has input, when it is no longer listed, or when a store that it
+depends on stops responding. A mistake here can delay an election, but cannot affect safety.
+"""
+
+from collections import defaultdict
+from collections.abc import Iterator, Mapping
+from struct import Struct
+
+from ..messages.hello import node_of
+from ..messages.peer import SYSTEM_REGION, StoreHeartbeat
+from ..raft import core
+from ..raft.state.record import LEADER, Raft
+from .peer import Peer
+
+IDLE_TIMEOUTS = 3
+"""A leader is suspended after this many election timeouts without input.
+
+That is long enough for a leader without a quorum to step down first.
+"""
+
+_ROW = Struct(">QQQ")  # region, term, commit index
+
+
+class IdleRegions:
+    """Tracks which of a store's peers need ticks. The system region always does.
+
+    Args:
+        peers: All peers on the store, by region.
+
+    Attributes:
+        awake: The peers that are not suspended, by region.
+    """
+
+    def __init__(self, peers: Mapping[int, Peer]) -> None:
+        self.awake = dict(peers)
+        self._peers = peers
+        self._system = peers[SYSTEM_REGION].raft
+        self._last_input: dict[int, int] = {}  # by region, in ticks of the system region's clock
+        self._heard_at: dict[int, int] = {}  # by node, for the stores that are responding
+        self._received: dict[int, bytes] = {}  # by node: its last list, if nothing changed since
+        self._lists: dict[int, bytes] | None = None  # by node; None if they must be rebuilt
+
+    def wake(self, peer: Peer) -> None:
+        """Note that a peer has input, and resume it if it is suspended."""
+        self._last_input[peer.region] = self._system.clock
+        if peer.region not in self.awake:
+            self.awake[peer.region] = peer
+            self._received.pop(node_of(peer.raft.leader_id), None)
+            self._lists = None
+
+    def forget(self, region: int) -> None:
+        """Stop tracking a peer that has been removed from the store."""
+        self.awake.pop(region, None)
+        self._last_input.pop(region, None)
+        self._lists = None
+
+    def on_heartbeat_due(self, servers: Mapping[int, int]) -> list[StoreHeartbeat]:
+        """Suspend the idle leaders, and return a heartbeat for each store that shares a region.
+
+        `servers` is a mapping from node ID to the node's server ID in the system region.
+        """
+        now, config = self._system.clock, self._system.config
+        for node, heard_at in list(self._heard_at.items()):
+            if now - heard_at >= config.election_ticks_min:
+                del self._heard_at[node]
+                self._on_store_changed(node, config.election_ticks_min - 1)
+        idle_since = now - IDLE_TIMEOUTS * config.election_ticks_max
+        for region, peer in list(self.awake.items()):
+            is_quiet = self._last_input.setdefault(region, now) <= idle_since
+            if region != SYSTEM_REGION and is_quiet and self._is_idle_leader(peer):
+                core.suspend(peer.raft)
+                del self.awake[region]
+                self._lists = None
+        if self._lists is None:
+            self._lists = self._build_lists()
+        source = self._system.server_id
+        return [
+            StoreHeartbeat(SYSTEM_REGION, source, servers[node], self._lists.get(node, b""))
+            for node in sorted(self._neighbors())
+            if node in servers
+        ]
+
+    def on_heartbeat(self, message: StoreHeartbeat) -> None:
+        """Suspend the followers of the listed regions, and resume the sender's other followers."""
+        node, listed = node_of(message.source), message.idle_regions
+        if node not in self._heard_at:
+            self._on_store_changed(node, 0)
+        self._heard_at[node] = self._system.clock
+        if listed == self._received.get(node) or len(listed) % _ROW.size:
+            return
+        rows, is_settled = set(_ROW.iter_unpack(listed)), True
+        for region, peer in self._peers.items():
+            raft = peer.raft
+            if region == SYSTEM_REGION or node_of(raft.leader_id) != node:
+                continue
+            if (region, raft.current_term, raft.commit_index) not in rows:
+                if region not in self.awake:
+                    self.wake(peer)
+            elif _has_no_work(raft):
+                core.suspend(raft)
+                self.awake.pop(region, None)
+            else:
+                is_settled = False
+        if is_settled:
+            self._received[node] = listed
+
+    def _on_store_changed(self, node: int, missed_ticks: int) -> None:
+        """Resume the peers that depend on a store that has stopped or started responding."""
+        for region, peer in self._peers.items():
+            if region in self.awake:
+                continue
+            if node in map(node_of, peer.raft.progress):
+                self.wake(peer)
+            elif node == node_of(peer.raft.leader_id):
+                self.wake(peer)
+                for _ in range(missed_ticks):  # so that failover takes no longer than usual
+                    peer.tick()
+
+    def _is_idle_leader(self, peer: Peer) -> bool:
+        raft = peer.raft
+        if raft.role is not LEADER or not _has_no_work(raft) or not peer.is_settled(self._heard_at):
+            return False
+        return all(
+            progress.match_index == raft.commit_index or node_of(server) not in self._heard_at
+            for server, progress in raft.progress.items()
+        )
+
+    def _build_lists(self) -> dict[int, bytes]:
+        lists: defaultdict[int, bytes] = defaultdict(bytes)
+        for region, peer in self._peers.items():
+            raft = peer.raft
+            for server in () if region in self.awake else raft.progress:
+                lists[node_of(server)] += _ROW.pack(region, raft.current_term, raft.commit_index)
+        return dict.fromkeys(self._nodes_of(self._peers), b"") | lists
+
+    def _neighbors(self) -> set[int]:
+        """Return the other nodes that share a region with this one."""
+        nodes = {*(self._lists or ()), *self._nodes_of(self.awake)}
+        return nodes - {node_of(self._system.server_id)}
+
+    @staticmethod
+    def _nodes_of(peers: Mapping[int, Peer]) -> Iterator[int]:
+        for region, peer in peers.items():
+            if region != SYSTEM_REGION:
+                yield from map(node_of, peer.raft.membership.servers())
+
+
+def _has_no_work(raft: Raft) -> bool:
+    has_reads = raft.reads_waiting or raft.read_rounds or raft.reads_to_forward or raft.forwarded
+    is_applied = raft.applying_index == raft.log.last_index
+    return is_applied and not (has_reads or raft.writing or raft.after_write or raft.transferee)

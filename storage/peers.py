@@ -1,0 +1,152 @@
+"""The states of a node's peers in sharded spaces. Each is an LMDB environment of its own.
+
+    regions/REGION-PEER/           a peer's state
+    regions/REGION-PEER.damaged/   the same, after it was found damaged
+
+A peer exists once its Raft log has been written. A state without a log belongs to a peer that never
+voted, so it is deleted at startup. A log without a state belongs to a peer that must not run again.
+"""
+
+import re
+import shutil
+from collections.abc import Callable
+from contextlib import ExitStack, closing, suppress
+from pathlib import Path
+from typing import NamedTuple
+
+from ..messages.history import CorruptRecord
+from ..messages.meta import SHARD_DATABASES
+from ..messages.peer import SYSTEM_REGION
+from .boot import RecoveredState, load_region
+from .damage import check_usable
+from .errors import Damaged, OutOfSpace
+from .identity import Identity
+from .lmdb_env import FULL_BYTES, ReadFailed, free_bytes, open_environment, sync_directory
+from .log import LoadedLog, LogStore
+from .state import StateStore
+
+REGIONS = "regions"
+
+MAP_BYTES = 1 << 38
+"""The address space of one peer. A store's peers together take at most half of what Linux has."""
+
+_NAME = re.compile(r"(\d+)-(\d+)(\.damaged)?")
+
+
+class StoredPeer(NamedTuple):
+    """A peer that was found on disk at startup."""
+
+    region: int  # 0 if only its log is left
+    peer: int
+    saved: RecoveredState | None  # None if it is damaged
+
+
+class PeerDirectory:
+    """Opens, creates and deletes the states of a node's peers.
+
+    The StateWriter's thread creates and deletes states. The KVServer's thread calls `get` for a
+    state that has been announced to it, and stops using the state before it asks for its deletion.
+
+    Args:
+        node: The node's data directory.
+        identity: The owner of that directory.
+        reserve_bytes: The free disk space that does not count as available.
+    """
+
+    def __init__(self, node: Path, identity: Identity, reserve_bytes: int) -> None:
+        self._path = node / REGIONS
+        self._identity = identity
+        self._reserve_bytes = reserve_bytes
+        self._open: dict[int, StateStore] = {}  # by peer
+
+    def load(
+        self, log: LogStore, logs: dict[int, LoadedLog], log_event: Callable[..., None]
+    ) -> list[StoredPeer]:
+        """Open the state of each peer that has one of these logs, and delete the other states."""
+        peers = {peer: StoredPeer(0, peer, None) for peer in logs if peer != SYSTEM_REGION}
+        for region, peer, is_damaged in self.listing():
+            if peer not in peers:
+                self.delete(region, peer)
+                continue
+            saved = None
+            try:
+                if not is_damaged:
+                    state = self._open_state(region, peer, must_exist=True)
+                    saved = load_region(log, state, peer, logs[peer])
+            except (Damaged, CorruptRecord, ReadFailed) as error:
+                log_event("peer_damaged", "error", region=region, reason=error)
+                self.set_aside(region, peer)
+            peers[peer] = StoredPeer(region, peer, saved)
+        return list(peers.values())
+
+    def listing(self) -> list[tuple[int, int, bool]]:
+        """Return each state's region and peer, and whether it was set aside as damaged."""
+        names = sorted(path.name for path in self._path.glob("*"))
+        matches = filter(None, map(_NAME.fullmatch, names))
+        return [(int(match[1]), int(match[2]), bool(match[3])) for match in matches]
+
+    def path(self, region: int, peer: int) -> Path:
+        """Return the directory of a peer's state."""
+        return self._path / f"{region}-{peer}"
+
+    def get(self, peer: int) -> StateStore:
+        """Return an open state."""
+        return self._open[peer]
+
+    def is_open(self, peer: int) -> bool:
+        """Return whether the peer's state exists and is open."""
+        return peer in self._open
+
+    def create(self, region: int, peer: int) -> StateStore:
+        """Create and open an empty state, or raise `OutOfSpace`."""
+        if free_bytes(self._path.parent) < FULL_BYTES:
+            raise OutOfSpace(f"not enough disk space to create {self.path(region, peer)}")
+        if not self._path.exists():
+            self._path.mkdir(mode=0o700)
+            sync_directory(self._path.parent)
+        state = self._open_state(region, peer, must_exist=False)
+        sync_directory(self.path(region, peer))
+        sync_directory(self._path)
+        return state
+
+    def open(self, region: int, peer: int) -> StateStore:
+        """Open an existing state, or raise `Damaged`."""
+        return self._open_state(region, peer, must_exist=True)
+
+    def delete(self, region: int, peer: int) -> None:
+        """Close and delete a state, if it exists. A `region` of 0 means that it is unknown."""
+        self._close(peer)
+        for path in self._path.glob(f"{region or '*'}-{peer}*"):
+            if (match := _NAME.fullmatch(path.name)) and int(match[2]) == peer:
+                shutil.rmtree(path, ignore_errors=True)
+
+    def set_aside(self, region: int, peer: int) -> None:
+        """Close a damaged state, and keep it for inspection until `delete` is called."""
+        self._close(peer)
+        path = self.path(region, peer)
+        with suppress(FileNotFoundError):
+            path.rename(path.with_suffix(".damaged"))
+            sync_directory(self._path)
+
+    def close(self) -> None:
+        """Close all states."""
+        for peer in list(self._open):
+            self._close(peer)
+
+    def _open_state(self, region: int, peer: int, *, must_exist: bool) -> StateStore:
+        path = self.path(region, peer)
+        if must_exist:
+            check_usable(path)
+        with ExitStack() as cleanup:
+            environment = open_environment(
+                path, self._identity, must_exist=must_exist, map_bytes=MAP_BYTES
+            )
+            cleanup.enter_context(closing(environment))
+            self._open[peer] = StateStore(environment, self._reserve_bytes, SHARD_DATABASES)
+            cleanup.pop_all()
+        return self._open[peer]
+
+    def _close(self, peer: int) -> None:
+        if state := self._open.pop(peer, None):
+            state.close()
+            state.disk.environment.close()

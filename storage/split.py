@@ -1,0 +1,220 @@
+"""Builds the states of a splitting region's children, while the region keeps serving.
+
+Each store copies its own replica's flushed keys, so a split sends no data over the network. Keys
+that change meanwhile are copied again after their flush. Once the parent is sealed, only its last
+flush remains to be copied, so writes pause briefly however large the region is.
+
+An unfinished copy means nothing after a crash, and starts again.
+"""
+
+from collections.abc import Iterable, Mapping
+from contextlib import AbstractContextManager
+from typing import Generic, Protocol, TypeVar
+
+from ..messages.history import KeyRange, Record
+from ..messages.local import ChildCopy, CopyPrepared, FromStateWriter, InitialState, StateCreated
+from ..messages.meta import INDEX_DATABASE, INITIAL_REVISION, SHARD_DATABASES, expiry_key
+from ..messages.peer import Snapshot
+from ..messages.regions import REGION_DATABASE, SHARD_SPACE_ID
+from .errors import OutOfSpace
+from .mvcc.keyspace import Keyspace
+from .mvcc.keyspaces import Databases, Keyspaces
+from .mvcc.tables import Layout
+from .saved import EMPTY
+
+STEP_BATCHES, STEP_BYTES = 4, 4_194_304
+"""One step copies this many batches of keys (`Layout.batch`) or this many bytes, and syncs them."""
+
+_INDEX_ROW = Record(INITIAL_REVISION, INITIAL_REVISION, 1, b"")
+
+
+class CopyableState(Protocol):
+    """The part of `StateStore` that a split uses."""
+
+    @property
+    def layout(self) -> Layout:
+        """The storage engine's size limits."""
+
+    @property
+    def keyspaces(self) -> Keyspaces:
+        """The keys, including the memtables."""
+
+    def has_space(self) -> bool:
+        """Return whether the disk has free space beyond its reserve."""
+
+    def freeze(self, meta: bytes, snapshot: Snapshot, retention: Mapping[int, int], /) -> None:
+        """Set the memtables aside for `flush`."""
+
+    def flush(self) -> None:
+        """Write the frozen memtables, or raise `OutOfSpace`."""
+
+    def release(self) -> None:
+        """Drop the flushed memtables."""
+
+    def frozen_keys(self, database: int, /) -> Iterable[bytes]:
+        """Return the keys that the next `flush` changes."""
+
+    def read_flushed(self) -> AbstractContextManager[Databases]:
+        """Open a view of the state on disk."""
+
+
+S_co = TypeVar("S_co", bound=CopyableState, covariant=True)
+
+
+class PeerStates(Protocol[S_co]):
+    """Creates and deletes the states of a node's peers."""
+
+    def create(self, region: int, peer: int, /) -> S_co:
+        """Create and open an empty state, or raise `OutOfSpace`."""
+
+    def is_open(self, peer: int, /) -> bool:
+        """Return whether the peer's state exists and is open."""
+
+    def delete(self, region: int, peer: int, /) -> None:
+        """Close and delete a state, if it exists."""
+
+    def set_aside(self, region: int, peer: int, /) -> None:
+        """Close a damaged state, and keep it for inspection until `delete` is called."""
+
+
+class StateCopy(Generic[S_co]):
+    """Copies one region's keys to its children, a step at a time.
+
+    Attributes:
+        states: The children's states, by region.
+        is_done: Whether the children are complete and durable.
+    """
+
+    def __init__(
+        self,
+        region: int,
+        parent: CopyableState,
+        peers: PeerStates[S_co],
+        children: tuple[ChildCopy, ...],
+    ) -> None:
+        self.region = region
+        self.states: dict[int, S_co] = {}
+        self.is_done = False
+        self._parent = parent
+        self._peers = peers
+        self._children = children
+        self.restart()
+
+    @property
+    def peers(self) -> tuple[int, ...]:
+        """The IDs of the children's peers."""
+        return tuple(child.peer for child in self._children)
+
+    @property
+    def is_final(self) -> bool:
+        """Whether the parent's state on disk will not change again."""
+        return self._children[0].initial is not None
+
+    @property
+    def has_work(self) -> bool:
+        """Whether `step` can make progress."""
+        is_behind = bool(self._changed) or not self._is_prepared
+        return (is_behind or self.is_final) and not self._is_disk_full
+
+    def update(self, children: tuple[ChildCopy, ...]) -> None:
+        """Record the children's initial metadata."""
+        self._children = children
+
+    def before_flush(self) -> None:
+        """Note the keys that the parent is about to flush, which must be copied again."""
+        keys = self._parent.frozen_keys(REGION_DATABASE)
+        if self._unread is not None:
+            keys = [key for key in keys if key < self._unread[0]]
+        self._changed.update(dict.fromkeys(keys))
+
+    def resume(self) -> None:
+        """Try again if the disk was full."""
+        self._is_disk_full = False
+
+    def restart(self) -> None:
+        """Start from scratch, because a snapshot has replaced the parent's state."""
+        self.abandon()
+        self._unread: KeyRange | None = b"", b""
+        self._changed: dict[bytes, None] = {}
+        self._is_prepared = self._is_disk_full = False
+
+    def abandon(self) -> None:
+        """Delete the unfinished children."""
+        self.states.clear()
+        for child in self._children:
+            self._peers.delete(child.region, child.peer)
+
+    def step(self) -> list[FromStateWriter]:
+        """Copy and sync some keys, and return the responses that are now due."""
+        try:
+            return self._step()
+        except OutOfSpace:
+            self.restart()  # frees the space, which the parent may need more urgently
+            self._is_disk_full = True
+            return []
+
+    def _step(self) -> list[FromStateWriter]:
+        # A sealed region serves nobody until its children exist, so they may use the reserve.
+        if not self.is_final and not self._parent.has_space():
+            raise OutOfSpace
+        for child in self._children[len(self.states) :]:
+            self.states[child.region] = self._peers.create(child.region, child.peer)
+        with self._parent.read_flushed() as databases:
+            self._copy(Keyspace(databases(REGION_DATABASE), self._parent.layout))
+        is_complete = self._unread is None and not self._changed
+        for child in self._children:
+            state = self.states[child.region]
+            if is_complete and child.initial is not None:
+                finish(state, child.initial)
+            elif state.keyspaces.memtable_keys:
+                _flush(state, EMPTY.meta, EMPTY.snapshot, dict.fromkeys(SHARD_DATABASES, 0))
+        if is_complete and self.is_final:
+            self.is_done = True
+            return [StateCreated(child.region, child.peer) for child in self._children]
+        if is_complete and not self._is_prepared:
+            self._is_prepared = True
+            return [CopyPrepared(self.region, self.peers)]
+        return []
+
+    def _copy(self, parent: Keyspace) -> None:
+        keys_left, bytes_left = STEP_BATCHES * self._parent.layout.batch, STEP_BYTES
+        while keys_left > 0 and bytes_left > 0:
+            records: list[tuple[bytes, Record | None]]
+            if self._unread is not None:
+                rows, self._unread, _ = parent.scan(*self._unread)
+                records = [(row[0], Record._make(row[1:])) for row in rows]
+            elif self._changed:
+                key, _ = self._changed.popitem()
+                records = [(key, parent.record(key))]
+            else:
+                return
+            for key, record in records:
+                self._restore(key, record)
+                keys_left -= 1
+                bytes_left -= len(record.value) if record else 0
+
+    def _restore(self, key: bytes, record: Record | None) -> None:
+        for region, _, start, end, _ in self._children:
+            if start <= key and (not end or key < end):
+                keyspaces = self.states[region].keyspaces
+                old_expiry = keyspaces[REGION_DATABASE].restore(key, record)
+                for expiry, row in ((old_expiry, None), (record and record.expiry, _INDEX_ROW)):
+                    if expiry:
+                        index_key = expiry_key(expiry, SHARD_SPACE_ID, key)
+                        keyspaces[INDEX_DATABASE].restore(index_key, row)
+
+
+def finish(state: CopyableState, initial: InitialState) -> None:
+    """Durably make the keys of a new state the initial state of its region."""
+    revisions = {REGION_DATABASE: initial.revision, INDEX_DATABASE: INITIAL_REVISION}
+    for database, revision in revisions.items():
+        state.keyspaces[database].skip_to(revision)
+    _flush(state, initial.meta, initial.snapshot, revisions)
+
+
+def _flush(
+    state: CopyableState, meta: bytes, snapshot: Snapshot, retention: Mapping[int, int]
+) -> None:
+    state.freeze(meta, snapshot, retention)
+    state.flush()
+    state.release()
