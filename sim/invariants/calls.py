@@ -296,28 +296,29 @@ class ClientCalls:
         result = executed.revision if executed.value is None else executed.value
         if not is_complete(call.operation, result):
             self._stats["transactions completed by follow-up reads"] += 1
-            result = self._with_follow_up_reads(call.operation, result)
+            result = with_follow_up_reads(self.model, call.operation, result)
         assert outcome.value == result, f"result: expected {result}, got {outcome.value}: {call}"
-
-    def _with_follow_up_reads(self, operation: Operation, result: object) -> object:
-        """Return a transaction's complete result, as the client would assemble it.
-
-        A client fetches the read results that a transaction's response omits with follow-up reads.
-        This method runs those reads against the reference model.
-        """
-        reads, value = follow_up(operation, result), None
-        try:
-            while True:
-                read: Any = reads.send(value)
-                past = self.model.at(read.revision + bool(read.offset))
-                past.enforces_retention = False
-                value = past.read(encode(read))
-        except StopIteration as stop:
-            return stop.value
 
     def _next_time(self) -> int:
         self._time += 1
         return self._time
+
+
+def with_follow_up_reads(model: Model, operation: Operation, result: object) -> object:
+    """Return a transaction's complete result, as the client would assemble it.
+
+    A client fetches the read results that a transaction's response omits with follow-up reads.
+    This function runs those reads against the reference model.
+    """
+    reads, value = follow_up(operation, result), None
+    try:
+        while True:
+            read: Any = reads.send(value)
+            past = model.at(read.revision + bool(read.offset))
+            past.enforces_retention = False
+            value = past.read(encode(read))
+    except StopIteration as stop:
+        return stop.value
 
 
 def _effects(

@@ -4,7 +4,8 @@ It implements the interfaces of kv/commands/command.py, so the production comman
 """
 
 from collections import Counter
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Iterator, Mapping
+from contextlib import contextmanager
 from copy import copy
 from typing import Any, Self
 
@@ -12,6 +13,7 @@ from ...kv.commands import decode
 from ...kv.commands.command import Attachment, Rejected, Sliced, complete, execute
 from ...kv.commands.compact import REVISION_MAX
 from ...kv.state.machine import EXPIRED_KEYS_MAX
+from ...kv.state.regions import CatalogEditor
 from ...messages.client import VALUE_BYTES_LIMIT, Operation, Result
 from ...messages.errors import ErrorCode
 from ...messages.history import Chunk, EventChunk, KeyRange, Record, Row
@@ -25,6 +27,8 @@ from ...messages.meta import (
     Space,
 )
 from ...messages.payload import NO_QUOTAS
+from ...messages.peer import Membership
+from ...messages.regions import NO_REGIONS, RegionCatalog, ShardedSpace
 
 State = dict[bytes, Record]
 
@@ -52,6 +56,7 @@ class Contents:
         self.members: Members = {}
         self.alarms: tuple[Alarm, ...] = ()
         self.leader_transfer: int | None = None
+        self.regions = NO_REGIONS
 
     def copy(self) -> Self:
         """Return a copy that can be changed independently."""
@@ -66,7 +71,7 @@ class Model:
 
     def __init__(self) -> None:
         self.contents = Contents()
-        self.history = [self.contents] * 2  # indexed by revision
+        self.history = dict.fromkeys((0, 1), self.contents)  # by revision
         self.revision = 1
         self.compacted = self.history_start = 0
         self.enforces_retention = True
@@ -105,7 +110,8 @@ class Model:
         self.compacted = max(self.compacted, write.compact_to)
         self.history_start = max(self.history_start, write.history_start)
         if write.raise_to:
-            self.history += [self.contents.copy()] * (write.raise_to - self.revision)
+            skipped = range(self.revision + 1, write.raise_to + 1)
+            self.history |= dict.fromkeys(skipped, self.contents.copy())
             self.revision = max(self.revision, write.raise_to)
             self.discard_history(self.revision)
         return Result(self.revision, ErrorCode.OK, value)
@@ -192,7 +198,7 @@ class Model:
         contents = self.contents
         if contents.changes or contents.spaces is not before.spaces:
             self.revision += 1
-            self.history.append(contents)
+            self.history[self.revision] = contents
 
     # View and Txn
 
@@ -208,7 +214,16 @@ class Model:
     def alarms(self) -> tuple[Alarm, ...]:
         return self.contents.alarms
 
+    @property
+    def regions(self) -> RegionCatalog:
+        return self.contents.regions
+
+    def sharded_spaces(self, name: bytes) -> Mapping[bytes, ShardedSpace]:
+        return {key: each for key, each in self.regions.spaces.items() if name in (b"", key)}
+
     def keys(self, space: bytes | None = None) -> "ModelKeys":
+        if (sharded := self.regions.spaces.get(space or b"")) and not sharded.is_dropping:
+            raise Rejected(ErrorCode.SHARDED)
         if (space or b"") not in self.spaces:
             raise Rejected(ErrorCode.SPACE_NOT_FOUND)
         return ModelKeys(self, self.spaces[space or b""])
@@ -279,7 +294,7 @@ class Model:
     def create_space(self, name: bytes, history: int, value_bytes_max: int) -> bool:
         assert self.write is not None
         contents = self.contents
-        if name in contents.spaces:
+        if name in contents.spaces or name in self.regions.spaces:
             return False
         if len(contents.spaces) + self.write.dropped_spaces >= SPACES_MAX:
             raise Rejected(ErrorCode.TOO_MANY_SPACES, SPACES_MAX - 1)
@@ -290,11 +305,29 @@ class Model:
         contents.states[space.id] = {}
         return True
 
+    def create_sharded_space(self, space: ShardedSpace, revision_min: int) -> bool:
+        if space.name in self.spaces or space.name in self.regions.spaces:
+            return False
+        value_bytes_max = min(space.value_bytes_max, DEFAULT_SPACE.value_bytes_max)
+        with self.edit_regions() as catalog:
+            catalog.create_space(space._replace(value_bytes_max=value_bytes_max), revision_min)
+        return True
+
+    @contextmanager
+    def edit_regions(self) -> Iterator[CatalogEditor]:
+        editor = CatalogEditor(self.regions, Membership())  # the model has no stores
+        yield editor
+        self.contents.regions = editor.catalog
+
+    def seal(self) -> None:
+        raise Rejected(ErrorCode.WRONG_REGION)
+
     def drop_space(self, name: bytes) -> bool:
         assert self.write is not None
         contents = self.contents
         if name not in contents.spaces:
-            return False
+            with self.edit_regions() as catalog:
+                return catalog.drop_space(name)
         self.write.dropped_spaces += 1
         contents.orphans += tuple(self._expiries(contents.spaces[name].id))
         del contents.states[contents.spaces[name].id]

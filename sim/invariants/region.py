@@ -1,122 +1,64 @@
-"""Checks that the replicas of one region (Raft group) stay consistent with each other.
+"""Compares the replicas of the system region with a reference replica and a reference model.
 
-Every replica must apply the same entries and reach the same states. calls.py checks what clients
-observe, and core.py checks Raft's safety properties. This module repeats only the Raft checks that
-a bug in the node's I/O code could violate.
+The node simulation uses this checker. calls.py checks what its clients observe.
 """
 
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
+from functools import partial
 
 from ...kv.commands.command import Sliced
+from ...kv.region.region import MachineFactory
 from ...kv.state.machine import EntryBudget, Response, StateMachine
 from ...kv.state.sessions import Session
 from ...kv.state.stores import Keyspaces
-from ...messages.client import Operation, Result
-from ...messages.codec import decode_membership
+from ...messages.client import ClientReply, Operation, ReadResponse, Result
 from ...messages.errors import ErrorCode
 from ...messages.history import position_of
+from ...messages.meta import Alarm, Members
 from ...messages.payload import decode_payload
-from ...messages.peer import (
-    COMMAND,
-    MEMBERSHIP,
-    NOOP,
-    AppendEntriesReply,
-    Entry,
-    Membership,
-    PeerAddress,
-    PeerMessage,
-    PreVote,
-    PreVoteReply,
-    RequestVote,
-    RequestVoteReply,
-    ServerMessage,
-    Snapshot,
-)
+from ...messages.peer import COMMAND, NOOP, Entry, Membership, Snapshot
 from ...storage.mvcc.database import DictDatabase
 from ...storage.mvcc.keyspaces import Keyspaces as MemoryKeyspaces
 from ...storage.mvcc.tables import Layout
-from ..nodes.disk import LogDisk
 from ..nodes.store import digest
 from .calls import ClientCalls
+from .group import MachineOptions, SystemInvariants
 
 REFERENCE_NODE = -1
 
 
-class RegionInvariants:
-    """The invariant checker for one region. A violation raises AssertionError."""
+class RegionInvariants(SystemInvariants):
+    """The invariant checker for the system region. A violation raises AssertionError."""
 
     def __init__(self, keys: Sequence[bytes], calls: ClientCalls, stats: Counter[str]) -> None:
+        super().__init__(stats)
         self.calls = calls
         self._keys = keys
-        self._stats = stats
-        self._entries: list[Entry | None] = [None]  # there is no entry at index 0
-        self._digests: list[int | None] = [None]
+        self._digests: dict[int, int] = {}  # by log index
         self.revisions: dict[int, int] = {0: 1}  # the revision after each log index
-        self._leaders: dict[int, int] = {}  # term -> its leader
-        self.membership = Membership()  # as last applied; empty until the first change
-        self._corrupt_node = 0
         self.reference: ReferenceMachine | None = None  # created by the first node that starts
 
     @property
-    def last_index(self) -> int:
-        """The highest index that any node has applied."""
-        return len(self._entries) - 1
+    def members(self) -> Members:
+        return self.calls.model.contents.members
 
-    def expect_corruption(self, node: int) -> None:
-        """Tell the checker that the simulation has corrupted this node's data on purpose.
+    @property
+    def alarms(self) -> tuple[Alarm, ...]:
+        return self.calls.model.alarms
 
-        The node's state may then differ from that of other nodes, and the node may stop itself.
-        """
-        self._corrupt_node = node
+    def pending_commands(self) -> Iterable[object]:
+        return (call.command for call in self.calls.pending)
 
-    def on_leader(self, node: int, term: int) -> None:
-        """Check that each term has at most one leader (§5.2)."""
-        leader = self._leaders.setdefault(term, node)
-        assert leader == node, f"election safety: S{leader} and S{node} both lead term {term}"
+    def machine_factory(self, _region: int, options: MachineOptions) -> MachineFactory:
+        return partial(CheckedMachine, self, options)
 
-    def on_send(self, log: LogDisk, message: PeerMessage) -> None:
-        """Check that a node has persisted its term, vote and entries before it reports them."""
-        if isinstance(message, PreVote | PreVoteReply | ServerMessage | PeerAddress):
-            return  # these promise nothing about the sender's disk
-        term, voted_for, _ = log.hard_state
-        assert message.term <= term, f"durability: term sent before it was written: {message}"
-        if isinstance(message, AppendEntriesReply) and message.success:
-            is_durable = message.match_index <= log.last_index
-            assert is_durable, f"durability: entries acknowledged before their write: {message}"
-        elif isinstance(message, RequestVote):
-            is_durable = term > message.term or voted_for == message.source
-            assert is_durable, f"durability: campaign without a durable vote: {message}"
-        elif isinstance(message, RequestVoteReply) and message.vote_granted:
-            is_durable = term > message.term or voted_for == message.target
-            assert is_durable, f"durability: vote sent before it was written: {message}"
-
-    def on_state_mismatch(self, node: int, reason: str) -> None:
-        """Check that a node that reports a state hash mismatch was corrupted by the simulation."""
-        assert node == self._corrupt_node, f"hash check: S{node} stopped needlessly: {reason}"
-        self._stats["corrupt states detected"] += 1
-
-    def on_log_regression(self, node: int, reason: str, *, is_stale: bool) -> None:
-        """Check that a node that reports lost log entries was really restored from an old backup.
-
-        Such a node wipes itself, so a false alarm would destroy good data.
-        """
-        assert is_stale, f"stale disk: S{node} discarded data that was complete: {reason}"
-        self._stats["stale disks detected"] += 1
-
-    def on_apply(self, node: int, index: int, entry: Entry) -> bool:
-        """Check state machine safety (§5.4.3). Return True if no node has applied `index` yet."""
-        self._stats["applied entries"] += 1
-        if index > self.last_index:
-            assert index == self.last_index + 1, f"apply: S{node} skipped ahead to {index}"
-            self._entries.append(entry)
-            self._digests.append(None)
-            if entry.kind == MEMBERSHIP:
-                self.membership = decode_membership(entry.payload)
-            return True
-        is_same = self._entries[index] == entry
-        assert is_same, f"state machine safety: S{node} applied a different entry at {index}"
-        return False
+    def check_reply(self, commit_at_start: int, reply: ClientReply) -> None:
+        """Check that a read response reflects all writes up to the commit index at startup."""
+        if isinstance(reply, ReadResponse):
+            revision = self.revisions.get(commit_at_start)
+            is_current = revision is not None and reply.revision >= revision
+            assert is_current, f"stale read: revision {revision} was committed at startup: {reply}"
 
     def check_state(self, node: int, index: int, machine: StateMachine) -> None:
         """Check that this node has the same keys and sessions as all others at this log index."""
@@ -128,7 +70,7 @@ class RegionInvariants:
             for key in self._keys
         }
         actual = digest(machine.meta(), records.values())
-        expected = self._digests[index]
+        expected = self._digests.get(index)
         if expected is None:
             self._digests[index] = actual
             for (space, key), record in records.items():
@@ -156,21 +98,6 @@ class RegionInvariants:
                     f"atomicity: S{node} shows a partial write to {key!r} at {machine.revision}"
                 )
 
-    def is_prefix(self, backup: LogDisk, log: LogDisk) -> bool:
-        """Return whether a backup's log is a prefix of the node's current log."""
-        last, base = backup.last_index, log.base.last_included_index
-        if last > log.last_index:
-            return False
-        last_entry = log.entries[last - base - 1] if last > base else self._entries[last]
-        return last_entry is None or last_entry.term == backup.last_term
-
-    def check_snapshot(self, snapshot: Snapshot) -> None:
-        """Check that a snapshot ends at an applied entry, and has that entry's term."""
-        index, term, _ = snapshot
-        assert index <= self.last_index, f"snapshot: no node has applied index {index}"
-        entry = self._entries[index]
-        assert entry is None or entry.term == term, f"snapshot: wrong term at index {index}"
-
 
 class CheckedMachine(StateMachine):
     """A node's state machine, which reports everything it applies to the invariant checker."""
@@ -178,15 +105,12 @@ class CheckedMachine(StateMachine):
     def __init__(
         self,
         invariants: RegionInvariants,
-        node: int,
-        supported_level: int,
-        session_idle_ms: int,
-        scrub_interval_ms: int,
+        options: MachineOptions,
         stores: Keyspaces,
         applied: Snapshot,
         meta: bytes,
     ) -> None:
-        self.supported_level = supported_level
+        node, self.supported_level, session_idle_ms, scrub_interval_ms = options
         super().__init__(stores, applied, meta, session_idle_ms, scrub_interval_ms)
         self._replica = invariants, node
         if invariants.reference is None:

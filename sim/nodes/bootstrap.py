@@ -11,7 +11,7 @@ from typing import cast
 from ...kv.commands.members import RemoveMember
 from ...messages.envelope import pack_hello, unpack_envelope, unpack_hello
 from ...messages.hello import INCARNATION_MAX, MemberStage, MemberState, PeerHello, server_of
-from ...messages.peer import SYSTEM_REGION, Message
+from ...messages.peer import Message
 from ...raftstore.bootstrap import Bootstrap
 from ..swarm import units_until
 from ..transcript import TICK
@@ -85,8 +85,7 @@ class BootstrappingNode(Process):
 class Roster:
     """Tracks the simulated nodes' disks and startup handshakes, and which nodes count as voters.
 
-    A node that lost its disk restarts with an empty replica of every region, and each region's
-    leader admits it separately. The node counts as *absent* until it is a voter in all regions.
+    A node that lost its disk counts as *absent* until it is a voter in the system region again.
 
     Args:
         env: The simulation.
@@ -157,24 +156,23 @@ class Roster:
             self.bootstrapping[hello.target].receive(hello)
 
     def is_voter(self, number: int) -> bool:
-        """Return whether this node, with its current disk, is a voter in every Raft group."""
+        """Return whether this node, with its current disk, is a voter in the system region."""
         member_state = self.disks[number].member_state
         if member_state.stage is MemberStage.WAITING:
             return False
         server = server_of(number, member_state)
         initial = [node for node, _ in member_state.initial_members]
-        memberships = [region.membership for region in self._env.invariants.values()]
-        return all(server in (each.voters or initial) and not each.outgoing for each in memberships)
+        membership = self._env.invariants.membership
+        return server in (membership.voters or initial) and not membership.outgoing
 
     def is_absent(self, number: int) -> bool:
         """Return whether a node is being removed, or has lost data and not yet rejoined."""
         disk, invariants = self.disks[number], self._env.invariants
-        desired = invariants[SYSTEM_REGION].calls.model.contents.members
+        desired = invariants.members
         is_undesired = number in self._leaving or desired.get(number, number) is None
         # A membership change takes effect when it is appended, not when it is committed.
-        memberships = [region.membership for region in invariants.values()] + [
-            node.raft(region).membership for node in self._servers.values() for region in invariants
-        ]
+        latest = [node.raft().membership for node in self._servers.values()]
+        memberships = [invariants.membership, *latest]
         server = server_of(number, disk.member_state)
         is_removed = any(server in membership.removed for membership in memberships)
         has_lost_data = disk.is_stale or (number in self._lost and not self.is_voter(number))
@@ -188,8 +186,8 @@ class Roster:
         """Return whether this node's disk can be wiped while a majority still keeps its data."""
         absent = set(filter(self.is_absent, self.disks))
         # A delayed request can remove a node again after the node has rejoined.
-        calls = self._env.invariants[SYSTEM_REGION].calls.pending
-        absent.update(call.command.node for call in calls if type(call.command) is RemoveMember)
+        commands = self._env.invariants.pending_commands()
+        absent.update(command.node for command in commands if type(command) is RemoveMember)
         return 2 * len(absent | {number}) < len(self.disks)
 
     def is_leaving(self, number: int) -> bool:
@@ -239,7 +237,7 @@ class Roster:
 
     def _new_disk(self) -> NodeDisk:
         incarnation = self.timeline.random.randint(1, INCARNATION_MAX)
-        return NodeDisk(MemberState(incarnation, MemberStage.WAITING, ()), self._env.plan.regions)
+        return NodeDisk(MemberState(incarnation, MemberStage.WAITING, ()))
 
     def _respond(self, hello: PeerHello, node: SimulatedNode) -> None:
         core = self.new_core(hello.target)

@@ -6,14 +6,11 @@ A restarted clerk has lost all its state, but its earlier calls may still take e
 from collections import deque
 from collections.abc import Callable
 from functools import cache
-from math import ceil
-from random import Random
 from typing import Any, get_type_hints
 
 from ...kv.client.op import Request, in_space, previous
-from ...kv.client.outcomes import NEVER, REJECTED, Completion, Ok, Outcome
+from ...kv.client.outcomes import NEVER, REJECTED, Ok, Outcome
 from ...kv.client.reads import ReadCall
-from ...kv.client.router import Router
 from ...kv.commands import COMMANDS, Kind
 from ...kv.commands import encode as encode_operation
 from ...kv.commands.alarms import ListAlarms, SetAlarm
@@ -23,6 +20,7 @@ from ...kv.commands.increment import Increment
 from ...kv.commands.leases import Grant, LeaseIds, ListLeases, Renew, TimeToLive
 from ...kv.commands.members import MoveLeader, RemoveMember, SetLearner, SetMember
 from ...kv.commands.put import Append, Put
+from ...kv.commands.regions import ListRegions
 from ...kv.commands.scan import Scan
 from ...kv.commands.transaction import MOD_REVISION, UNCHANGED, VALUE, VERSION, Compare, Transaction
 from ...kv.commands.ttl import Clock, Ttl
@@ -43,13 +41,17 @@ from ...messages.client import (
     WriteRequest,
     WriteResponse,
 )
-from ...messages.client_codec import decode_reply, encode
 from ..invariants.calls import ClientCall, ClientCalls
 from ..swarm import units_until
-from .node import Environment, endpoints
-from .writers import UNITS_PER_S
+from .client import ClientProcess
+from .node import Environment
 
 OPERATOR_COMMANDS = (SetMember, SetLearner, RemoveMember, MoveLeader, SetAlarm)
+
+UNSHARDED_COMMANDS = [
+    spec for spec in COMMANDS.values() if spec.command.__module__ != ListRegions.__module__
+]
+"""The commands that need no sharded space. The region simulation covers the others."""
 
 UNVERSIONED_READS = (TimeToLive, ListLeases, ListAlarms, Ttl, Clock)
 """Read commands whose results can change without a new revision, such as a remaining TTL.
@@ -60,17 +62,17 @@ checked against the reference model at its revision, which does not determine th
 
 WRITE_COMMANDS = [
     spec.command
-    for spec in COMMANDS.values()
+    for spec in UNSHARDED_COMMANDS
     if spec.kind is Kind.WRITE and spec.command not in (Noop, *OPERATOR_COMMANDS)
 ]
 READ_COMMANDS = [
     spec.command
-    for spec in COMMANDS.values()
+    for spec in UNSHARDED_COMMANDS
     if spec.kind is not Kind.WRITE and spec.command not in UNVERSIONED_READS
 ]
 TRANSACTION_COMMANDS = [
     spec.command
-    for spec in COMMANDS.values()
+    for spec in UNSHARDED_COMMANDS
     if spec.command not in (Noop, Transaction, Changes, *OPERATOR_COMMANDS)
 ]
 SINGLE_KEY_COMMANDS = [spec.command for spec in COMMANDS.values() if spec.single_key]
@@ -86,13 +88,10 @@ NESTING_CHANCE = 0.2
 """The chance that an operation in a transaction is itself a transaction."""
 
 KEEP_ALIVE_CHANCE, KEEP_ALIVE_TICKS = 0.4, 10
-"""The chance that a region has a lease-renewing client, and the mean ticks between renewals."""
+"""The chance that a run has a lease-renewing client, and the mean ticks between renewals."""
 
 TTL_MS_MAX = 1_000
 """The maximum random TTL: long enough to span a leader change, short enough to expire in a run."""
-
-CLERKS_PER_REGION_MAX = 10
-"""The maximum number of clients per region. A client's ID divided by this gives its region."""
 
 
 @cache
@@ -101,7 +100,7 @@ def _fields(command_type: type[Command]) -> tuple[tuple[str, Any], ...]:
 
 
 class CommandGenerator:
-    """Generates random commands for one region. No two commands write the same value."""
+    """Generates random commands. No two commands write the same value."""
 
     def __init__(self, env: Environment, calls: ClientCalls, keys: list[bytes]) -> None:
         self._env = env
@@ -186,54 +185,24 @@ class CommandGenerator:
         return tuple(operations)
 
 
-class SimulatedClerk:
-    """A simulated client process that sends requests to one Raft group.
-
-    The client gets a new name on each restart, so that responses to the old process are ignored.
-    """
+class SimulatedClerk(ClientProcess):
+    """A client that sends random commands to the system region, and checks every response."""
 
     def __init__(
-        self, env: Environment, region: int, commands: CommandGenerator, number: int
+        self, env: Environment, calls: ClientCalls, commands: CommandGenerator, number: int
     ) -> None:
-        self.number = number
         self.is_reader = env.timeline.random.random() < env.plan.readers
-        self._env = env
-        self._region = region
         self._commands = commands
-        self._calls = env.invariants[region].calls
-        self._timeline = env.timeline
-        self._endpoints = endpoints(env.timeline.swarm.voters)
-        self._nodes = {endpoint: node for node, endpoint in self._endpoints.items()}
-        self._runs = 0
-        self._is_paused = False
-        self._is_turn_due = False
-        self._timer_number = 0
+        self._calls = calls
         # Request ID -> (the lowest revision that the response may have, the operations).
         self._reads: dict[int, tuple[int, tuple[Operation, ...]]] = {}
         self._open_session_times = deque[int](maxlen=2)  # since the last broken connection
-        self._start()
-        env.client_network.attach(number, self)
+        super().__init__(env, number)
 
     @property
     def session(self) -> int:
         """The client's session ID, or 0 if it has none."""
-        return self._router.session(self._region).id
-
-    def restart(self, *, gracefully: bool) -> None:
-        """Restart the client process. If `gracefully` is set, it shuts down cleanly first."""
-        if gracefully:
-            self._complete(self._router.close())
-        self._calls.abandon(self.name)
-        self._start()
-
-    def pause(self) -> None:
-        """Suspend the client process, as SIGSTOP would. Its deadlines may pass in the meantime."""
-        self._is_paused = True
-
-    def resume(self) -> None:
-        """Undo `pause`."""
-        self._is_paused = False
-        self._wake()
+        return self._router.session().id
 
     def call_random(
         self, command_type: type[Command], key: bytes, consistency: int = LINEARIZABLE
@@ -245,88 +214,36 @@ class SimulatedClerk:
         """Submit a command, and return the record that will hold its outcome."""
         call = self._calls.begin(self.name, command, stale=consistency in (STALE, WAIT))
         self._timeline.note(0, "calls:", call)
-        deadline = self._now() + self._timeline.random.choice(self._env.plan.timeouts_s)
+        deadline = self._deadline()
         if call.is_read:
-            self._router.read(consistency, ReadCall(call, call.operation, deadline), self._region)
+            self._router.read(consistency, ReadCall(call, call.operation, deadline))
         else:
-            self._router.write(call, call.operation, deadline, self._region)
+            self._router.write(call, call.operation, deadline)
         self._wake()
         return call
 
     def renew(self, lease: int) -> None:
         """Send a lease renewal, which does not go through the Raft log, as `keep_alive` does."""
-        deadline = self._now() + self._timeline.random.choice(self._env.plan.timeouts_s)
+        deadline = self._deadline()
         operation = encode_operation(Renew((lease,)))
         call = ReadCall(self._calls.begin_renewal(lease), operation, deadline)
-        self._router.read(RENEW, call, self._region)
+        self._router.read(RENEW, call)
         self._wake()
 
     def poll(self, request: Request[Any], on_outcome: Callable[[Outcome], None]) -> ReadCall:
         """Submit a long-poll read on behalf of a watch. The read has no timeout."""
         consistency = WAIT if request.consistency == WAIT else LINEARIZABLE
         call = ReadCall(on_outcome, encode_operation(request.command), NEVER)
-        self._router.read(consistency, call, self._region)
+        self._router.read(consistency, call)
         self._wake()
         return call
 
-    def cancel(self, call: ReadCall) -> None:
-        """Cancel a long-poll read that `poll` returned."""
-        self._router.cancel(call, self._region)
-        self._wake()
-
-    def on_frame(self, name: str, node: int, frame: bytes) -> None:
-        """Handle a response from a node, unless it was meant for this client before a restart."""
-        if name == self.name:
-            reply = decode_reply(frame)
-            self._timeline.note(0, f"{name} <- S{node}", reply)
-            self._check_reply(reply)
-            self._router.on_reply(self._endpoints[node], reply, self._now())
-            self._wake()
-
-    def on_unreachable(self, name: str, node: int) -> None:
-        """Handle a failed connection to a node."""
-        if name == self.name:
-            self._open_session_times.clear()
-            self._router.on_unreachable(self._endpoints[node], self._now())
-            self._wake()
-
-    def _start(self) -> None:
-        self._runs += 1
-        self.name = f"C{self.number}.{self._runs}"
-        random = Random(self._timeline.random.getrandbits(32))
-        # The default watch_lost_s is longer than a whole simulation.
-        self._router = Router(self._endpoints.values(), random, self._now(), watch_lost_s=1.0)
+    def _on_connection_lost(self) -> None:
         self._open_session_times.clear()
 
-    def _now(self) -> float:
-        return self._timeline.now / UNITS_PER_S
-
-    def _wake(self) -> None:
-        if not self._is_turn_due:
-            self._is_turn_due = True
-            self._timeline.after(self._timeline.swarm.turn_units, self._turn)
-
-    def _on_timer(self, number: object) -> None:
-        if number == self._timer_number:
-            self._turn(None)
-
-    def _turn(self, _: object) -> None:
-        """Send the client's pending requests, and set a timer for its next timeout or retry."""
-        self._is_turn_due = False
-        if self._is_paused:
-            return
-        requests, completions = self._router.turn(self._now())
-        for endpoint, request in requests:
-            node = self._nodes[endpoint]
-            self._timeline.note(0, f"{self.name} -> S{node}", request)
-            self._record_request(request)
-            self._env.client_network.to_node(self.name, node, encode(request))
-        self._complete(completions)
-        self._timer_number += 1
-        due = self._router.due(self._now())
-        if due != NEVER:
-            units = max(1, ceil((due - self._now()) * UNITS_PER_S))
-            self._timeline.after(units, self._on_timer, self._timer_number)
+    def _on_exit(self) -> None:
+        self._calls.abandon(self.name)
+        self._open_session_times.clear()
 
     def _record_request(self, request: object) -> None:
         if isinstance(request, WriteRequest):
@@ -366,35 +283,33 @@ class SimulatedClerk:
         assert is_spaced, f"sessions: {self.name} requested three within one round trip"
         times.append(now)
 
-    def _complete(self, completions: list[Completion]) -> None:
-        for token, outcome in completions:
-            if isinstance(token, ClientCall):
-                self._calls.complete(token, outcome)
-                self._timeline.note(0, f"{token} ends:", outcome)
-            else:
-                token(outcome)
+    def _complete(self, token: Any, outcome: Outcome) -> None:  # noqa: ANN401 - call or callback
+        if isinstance(token, ClientCall):
+            self._calls.complete(token, outcome)
+            self._timeline.note(0, f"{token} ends:", outcome)
+        else:
+            token(outcome)
 
 
 class Workload:
-    """The clients of one region, and the random calls that they make.
+    """The clients, and the random calls that they make.
 
     Attributes:
-        calls: The region's call history and model.
+        calls: The call history and model.
         watch_clerk: A separate client for the watchers. The fault injector does not target it.
     """
 
-    def __init__(self, env: Environment, region: int, keys: list[bytes]) -> None:
-        self.calls = env.invariants[region].calls
-        commands, base = CommandGenerator(env, self.calls, keys), region * CLERKS_PER_REGION_MAX
+    def __init__(self, env: Environment, calls: ClientCalls, keys: list[bytes]) -> None:
+        self.calls = calls
+        commands = CommandGenerator(env, calls, keys)
         *self.clerks, self.watch_clerk = (
-            SimulatedClerk(env, region, commands, base + number)
-            for number in range(1, env.plan.clerks + 2)
+            SimulatedClerk(env, calls, commands, number) for number in range(1, env.plan.clerks + 2)
         )
         self._env = env
         self._keys = keys
         self._timeline = env.timeline
         self._random = env.timeline.random
-        self._calls_left = env.plan.calls_max // len(env.plan.regions)
+        self._calls_left = env.plan.calls_max
         self._is_stopped = False
 
     def start(self) -> None:

@@ -2,9 +2,8 @@
 
 from ...kv.state.machine import INITIAL_FEATURE_LEVEL
 from ...messages.hello import PeerHello, node_of
-from ...messages.peer import PeerMessage
-from ..invariants.calls import ClientCalls
-from ..invariants.region import RegionInvariants
+from ...messages.peer import SYSTEM_REGION, PeerMessage
+from ..invariants.group import SystemInvariants
 from ..swarm import units_until, without_faults
 from ..timeline import Timeline
 from ..transcript import TICK
@@ -20,22 +19,16 @@ class NodeCluster:
     """Starts the simulated nodes, and restarts them after they crash.
 
     Attributes:
-        invariants: The checker of each region.
         servers: The nodes that run Raft, including paused ones.
     """
 
-    def __init__(self, timeline: Timeline, plan: NodePlan, keys: list[bytes]) -> None:
+    def __init__(self, timeline: Timeline, plan: NodePlan, invariants: SystemInvariants) -> None:
         self.timeline = timeline
-        stats, has_duplicates = timeline.stats, plan.duplicate > 0
-        self.invariants = {
-            region: RegionInvariants(keys, ClientCalls(stats, has_duplicates=has_duplicates), stats)
-            for region in plan.regions
-        }
         self.servers: dict[int, SimulatedNode] = {}
         self.network = PeerNetwork(timeline, self._receive)
         self.client_network = ClientNetwork(timeline, plan, self.servers.get)
         self.env = Environment(
-            timeline, self.network, self.client_network, self.invariants, self.servers.__contains__
+            timeline, self.network, self.client_network, invariants, self._raft_id_of
         )
         self.roster = Roster(self.env, self.servers, self._start)
         self.disks = self.roster.disks
@@ -108,6 +101,9 @@ class NodeCluster:
         self.servers[number] = SimulatedNode(self.env, number, disk, clock, level, self._on_crash)
         self._request_join(self.servers[number])
 
+    def _raft_id_of(self, number: int) -> int:
+        return self.servers[number].raft_id if number in self.servers else 0
+
     def _request_join(self, node: SimulatedNode) -> None:
         if node.is_alive and not self.roster.is_voter(node.number):
             self.roster.request_join(node)
@@ -125,5 +121,5 @@ class NodeCluster:
         node = self.servers.get(node_of(message.target))
         if isinstance(message, PeerHello):
             self.roster.receive(message, node)
-        elif node is not None and node.raft_id == message.target:
+        elif node and (message.group != SYSTEM_REGION or node.raft_id == message.target):
             node.receive(message)

@@ -1,9 +1,7 @@
-"""A node's simulated disk, which survives crashes. It has a log and a state for each region."""
-
-from collections.abc import Iterable
+"""A node's simulated disk, which survives crashes. It has a log and a state for each peer."""
 
 from ...messages.hello import MemberState
-from ...messages.peer import NOBODY, Entry, HardState, Membership, Snapshot
+from ...messages.peer import NOBODY, SYSTEM_REGION, Entry, HardState, Membership, Snapshot
 from ...storage.log import LoadedLog, LogWrite
 from .store import StateDisk
 
@@ -53,59 +51,68 @@ class NodeDisk:
     """A node's data directory.
 
     Attributes:
-        logs: The log of each region.
-        states: The state of each region.
+        logs: Each log that has been written, by peer. The system region's has the ID 0.
+        states: Each state, by the same IDs.
+        regions: The region of each state.
+        damaged: The peers whose states cannot be read.
+        has_space: Whether there is free space, not counting the emergency reserve.
         is_full: Whether the disk is completely full, including the emergency reserve.
         stalled_until: No write completes before this time.
         is_corrupt: Whether the node has detected a corrupt state, and so must not restart.
         needs_reset: Whether the data is known to be stale, and will be discarded.
     """
 
-    def __init__(self, member_state: MemberState, regions: Iterable[int]) -> None:
+    def __init__(self, member_state: MemberState) -> None:
         self.member_state = member_state
-        self.logs = {region: LogDisk() for region in regions}
-        self.states = {region: StateDisk() for region in self.logs}
+        self.logs = {SYSTEM_REGION: LogDisk()}
+        self.states = {SYSTEM_REGION: StateDisk()}
+        self.regions = {SYSTEM_REGION: SYSTEM_REGION}
+        self.damaged: set[int] = set()
+        self.has_space = True
         self.is_full = False
         self.stalled_until = 0
         self.is_corrupt = False
         self.needs_reset = False
-        self._before_restore: dict[int, tuple[int, int]] = {}  # region -> (term, last index)
-
-    @property
-    def has_space(self) -> bool:
-        """Whether the disk has free space, not counting the space reserved for emergencies."""
-        return all(state.has_space for state in self.states.values())
+        self._before_restore = 0, 0  # the system log's term and last index
 
     @property
     def is_stale(self) -> bool:
-        """Whether this disk was restored from an old backup and has not caught up yet."""
-        return any(map(self.is_region_stale, self._before_restore))
-
-    def is_region_stale(self, region: int) -> bool:
-        """Return whether a region's log is still behind where it was before a backup was restored.
+        """Whether this disk was restored from an old backup and has not caught up yet.
 
         The log is behind if its term or its last index is lower than before the restore.
         """
-        term, last_index = self._before_restore.get(region, (0, 0))
-        log = self.logs[region]
+        (term, last_index), log = self._before_restore, self.logs[SYSTEM_REGION]
         return log.hard_state.current_term < term or log.last_index < last_index
 
     def restore(self, backup: "NodeDisk") -> None:
         """Replace the logs and states with those of an older copy."""
-        self._before_restore = {
-            region: (log.hard_state.current_term, log.last_index)
-            for region, log in self.logs.items()
-        }
-        has_space = self.has_space
-        self.logs, self.states = backup.logs, backup.states
-        self._set_space(has_space=has_space)
+        log = self.logs[SYSTEM_REGION]
+        self._before_restore = log.hard_state.current_term, log.last_index
+        self.logs, self.states, self.regions = backup.logs, backup.states, backup.regions
+        self._set_space(has_space=self.has_space)
 
     def bootstrap(self) -> None:
-        """Initialize each empty Raft log with the cluster's initial members as its voters."""
+        """Make the cluster's initial members the voters of the system log, if that is empty."""
         voters = tuple(node for node, _ in self.member_state.initial_members)
-        for region, log in self.logs.items():
-            if log.base == EMPTY_BASE and log.hard_state == EMPTY_HARD_STATE:
-                log.reset(region, log.hard_state, Snapshot(0, 0, Membership(voters)))
+        log = self.logs[SYSTEM_REGION]
+        if log.base == EMPTY_BASE and log.hard_state == EMPTY_HARD_STATE:
+            log.reset(SYSTEM_REGION, log.hard_state, Snapshot(0, 0, Membership(voters)))
+
+    def create_state(self, region: int, peer: int) -> None:
+        """Create an empty state for a peer."""
+        assert peer not in self.states, f"peers: the state of peer {peer} was created twice"
+        self.states[peer], self.regions[peer] = StateDisk(), region
+        self.states[peer].has_space = self.has_space
+
+    def delete_state(self, peer: int) -> None:
+        """Delete a peer's state, if it exists."""
+        self.states.pop(peer, None)
+        self.regions.pop(peer, None)
+        self.damaged.discard(peer)
+
+    def damage(self, peer: int) -> None:
+        """Make a peer's state unreadable. A running node notices at its next access to the disk."""
+        self.damaged.add(peer)
 
     def save_member_state(self, member_state: MemberState) -> None:
         """Store the outcome of the bootstrap handshake."""
@@ -134,5 +141,6 @@ class NodeDisk:
         self.needs_reset = True
 
     def _set_space(self, *, has_space: bool) -> None:
+        self.has_space = has_space
         for state in self.states.values():
             state.has_space = has_space

@@ -1,6 +1,6 @@
-"""Checks liveness: once the faults end, every call completes and every region converges."""
+"""Checks liveness: once the faults end, every call completes and every node converges."""
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from itertools import count
 
 from ...kv.commands import encode as encode_operation
@@ -13,11 +13,11 @@ from ...messages.meta import DEFAULT_SPACE
 from ...messages.peer import SYSTEM_REGION
 from ..core.simulation import settling_time
 from ..invariants.calls import ClientCall
+from ..timeline import Timeline
 from ..transcript import TICK
 from .clerks import Workload, was_executed
 from .cluster import UPGRADED_LEVEL, NodeCluster
-from .nemesis import REGION_DELAY_TICKS_MAX
-from .network import ClientNetwork, RegionFault
+from .network import ClientNetwork
 from .node import SimulatedNode
 from .operator import Operator
 from .watchers import SimulatedWatcher
@@ -40,6 +40,15 @@ WRITE_TICKS = 20
 PROBE_CLERK, PROBE_RETRY_TICKS = 0, 20
 
 
+def wait(timeline: Timeline, what: str, condition: Callable[[], object]) -> None:
+    """Run the simulation until `condition` holds, or fail with "liveness: no <what>"."""
+    for _ in range(TICKS_MAX):
+        if condition():
+            return
+        timeline.run(TICK)
+    raise AssertionError(f"liveness: no {what} within {TICKS_MAX} ticks")
+
+
 class Probe:
     """Reads every key directly from a chosen node, without following redirects.
 
@@ -54,11 +63,11 @@ class Probe:
         self._request_id = 0
         network.attach(PROBE_CLERK, self)
 
-    def send(self, node: int, region: int) -> None:
+    def send(self, node: int) -> None:
         """Send a new request, and ignore the responses to earlier ones."""
         self.response = None
         self._request_id += 1
-        request = ReadRequest(self._request_id, LINEARIZABLE, self._gets, region=region)
+        request = ReadRequest(self._request_id, LINEARIZABLE, self._gets)
         self._network.to_node(f"C{PROBE_CLERK}.1", node, encode(request))
 
     def on_frame(self, _name: str, _node: int, frame: bytes) -> None:
@@ -80,7 +89,7 @@ class NodeHealing:
     def __init__(
         self,
         cluster: NodeCluster,
-        workloads: Mapping[int, Workload],
+        workload: Workload,
         watchers: list[SimulatedWatcher],
         operator: Operator,
         keys: list[bytes],
@@ -88,23 +97,21 @@ class NodeHealing:
         self._cluster = cluster
         self._roster = cluster.roster
         self._timeline = cluster.timeline
-        self._workloads = workloads
+        self._workload = workload
+        self._invariants = cluster.env.invariants
         self._watchers = watchers
         self._operator = operator
         self._keys = keys
         self._probe = Probe(cluster.client_network, keys)
         self._settling_units = settling_time(cluster.timeline.swarm)
-        if len(workloads) > 1:
-            self._settling_units += REGION_DELAY_TICKS_MAX * TICK
 
     def run(self, *, change_members: bool = True) -> None:
         """Check that the cluster recovers, serves requests, converges and empties its queues.
 
         If `change_members` is set, also test removing a node and wiping a disk.
         """
-        workloads, random = self._workloads.values(), self._timeline.random
-        for workload in workloads:
-            workload.resume()
+        workload = self._workload
+        workload.resume()
         self._timeline.run(self._settling_units)
         self.wait("end of the bootstrap", self._roster.is_bootstrapped)
         self.wait("completion of all calls", self._are_calls_complete)
@@ -114,115 +121,74 @@ class NodeHealing:
             self._remove_and_wipe()
         self.wait("free space on every node", self._have_space)
         self.wait("disarming of all alarms", lambda: not self._has_alarms())
-        if len(self._workloads) > 1:
-            self.check_isolation(random.choice(list(self._workloads)))
-        self._renew_sessions()
-        self._expect_execution([call for each in workloads for call in each.call_everything()])
+        workload.renew_sessions()
+        self._expect_execution(workload.call_everything())
         self.wait("return of a node that was removed late", self._roster.is_complete)
         self.wait("feature level upgrade", self._are_upgraded)
         self.wait("convergence", self.has_converged)
-        for region in self._workloads:
-            for number in list(self._cluster.servers):
-                self._check_node_has_all_writes(number, region)
+        for number in list(self._cluster.servers):
+            self._check_node_has_all_writes(number)
         self._finish_watches()
         self.wait("response to every waiting request", self._are_backlogs_empty)
         self.wait("release of all cached results", self._are_results_released)
-        for workload in workloads:
-            workload.calls.check_linearizable()
+        workload.calls.check_linearizable()
         # This comes last, because clients can read the corrupt value until it is detected.
-        self.check_corruption_is_detected(
-            self._cluster.pick(), random.choice(list(self._workloads))
-        )
+        self.check_corruption_is_detected(self._cluster.pick())
 
     def wait(self, what: str, condition: Callable[[], object]) -> None:
         """Run the simulation until `condition` holds, or fail with "liveness: no <what>"."""
-        for _ in range(TICKS_MAX):
-            if condition():
-                return
-            self._timeline.run(TICK)
-        raise AssertionError(f"liveness: no {what} within {TICKS_MAX} ticks")
+        wait(self._timeline, what, condition)
 
     def has_converged(self) -> bool:
-        """Return whether every replica knows a leader and has applied its region's whole log."""
+        """Return whether every node knows a leader and has applied the whole log."""
+        last_index = self._invariants.last_index
         return all(
-            node.machine(region).applied_index == invariants.last_index
-            and node.raft(region).log.last_index == invariants.last_index
-            and node.raft(region).leader_id
-            for region, invariants in self._cluster.invariants.items()
+            node.machine().applied_index == node.raft().log.last_index == last_index
+            and node.raft().leader_id
             for node in self._cluster.servers.values()
         )
 
-    def check_isolation(self, stalled: int) -> None:
-        """Drop the Raft messages of region `stalled`, and check that other regions keep serving."""
-        config, network = self._timeline.swarm.config, self._cluster.network
-        fault, key = RegionFault(stalled, None), self._keys[0]
-        self._renew_sessions()
-        self._expect_execution(
-            [each.pick().call_random(Put, key) for each in self._workloads.values()]
-        )
-        network.start_region_fault(fault)
-        self._workloads[stalled].pick().call_random(Put, key)
-        self._timeline.run(2 * config.election_ticks_max * TICK)
-        calls = [
-            clerk.call_random(command, key)
-            for region, workload in self._workloads.items()
-            if region != stalled
-            for clerk in workload.clerks
-            for command in (Put, Get)
-        ]
-        self._expect_execution(calls, f"service while region {stalled} is stalled")
-        if self._workloads[stalled].calls.pending:
-            self._timeline.stats["calls served while another region was stalled"] += len(calls)
-        network.end_region_fault(fault)
-        self.wait("recovery of the stalled region", self._are_calls_complete)
-
-    def check_corruption_is_detected(self, victim: SimulatedNode, region: int) -> None:
+    def check_corruption_is_detected(self, victim: SimulatedNode) -> None:
         """Corrupt a value on one node's disk, and check that the cluster detects the corruption.
 
         The value gets a valid checksum, so only comparing state hashes between nodes can reveal it.
         The corrupted node must stop, and the other nodes must keep serving.
         """
-        servers, disk, workload = self._cluster.servers, victim.disk, self._workloads[region]
+        servers, disk, workload = self._cluster.servers, victim.disk, self._workload
         victim.crash()
-        disk.states[region].verify()
+        disk.states[SYSTEM_REGION].verify()
         has_majority = 2 * len(servers) > len(self._cluster.disks)
-        if not (has_majority and any(map(disk.states[region].corrupt_value, self._keys))):
+        if not (has_majority and any(map(disk.states[SYSTEM_REGION].corrupt_value, self._keys))):
             return  # detection needs a majority of correct nodes, and something to corrupt
-        self._cluster.invariants[region].expect_corruption(victim.number)
+        self._invariants.expect_corruption(victim.number)
 
         def is_resolved() -> bool:
             # Writes advance the replicated clock, which triggers scrubbing. Each write waits until
             # all nodes have caught up, because a node that installs one snapshot after another
             # never gets to compare hashes.
             is_due = self._timeline.now // TICK % WRITE_TICKS == 0
-            if is_due and self._have_applied_the_same(region) and not workload.calls.pending:
+            if is_due and self._have_applied_the_same() and not workload.calls.pending:
                 workload.pick().call_random(Put, UNRELATED_KEY)
             node = servers.get(victim.number)
-            return disk.is_corrupt or (node is not None and self._is_repaired(node, region))
+            return disk.is_corrupt or (node is not None and self._is_repaired(node))
 
         self.wait(f"detection of the corruption on S{victim.number}", is_resolved)
         self.wait("completion of all calls without the corrupt node", self._are_calls_complete)
 
-    def _have_applied_the_same(self, region: int) -> bool:
+    def _have_applied_the_same(self) -> bool:
         nodes = self._cluster.servers.values()
-        return len({node.machine(region).applied_index for node in nodes}) == 1
+        return len({node.machine().applied_index for node in nodes}) == 1
 
-    def _is_repaired(self, node: SimulatedNode, region: int) -> bool:
+    def _is_repaired(self, node: SimulatedNode) -> bool:
         """Return whether a snapshot or a later write has replaced the corrupt value."""
-        expected = self._workloads[region].calls.model.state
-        keyspace = node.machine(region).keyspaces[DEFAULT_SPACE.database]
+        expected = self._workload.calls.model.state
+        keyspace = node.machine().keyspaces[DEFAULT_SPACE.database]
         return all(keyspace.record(key) == expected.get(key) for key in self._keys)
 
-    def _expect_execution(
-        self, calls: list[ClientCall], what: str = "response to new calls"
-    ) -> None:
-        self.wait(what, lambda: all(call.outcome is not None for call in calls))
+    def _expect_execution(self, calls: list[ClientCall]) -> None:
+        self.wait("response to new calls", lambda: all(call.outcome is not None for call in calls))
         for call in calls:
             assert was_executed(call), f"liveness: {call} ended as {call.outcome} without a fault"
-
-    def _renew_sessions(self) -> None:
-        for workload in self._workloads.values():
-            workload.renew_sessions()
 
     def _remove_and_wipe(self) -> None:
         """Remove a node and wipe a disk, so that every multi-node simulation tests both operations.
@@ -232,7 +198,7 @@ class NodeHealing:
         actions = {"nodes removed": self._operator.remove, "nodes wiped": self._operator.wipe}
         for counter, action in actions.items():
             if len(self._cluster.disks) > 1 and not self._timeline.stats[counter]:
-                self._renew_sessions()
+                self._workload.renew_sessions()
                 action(self._cluster.pick().number)
                 self.wait("return of a replaced node", self._roster.is_complete)
 
@@ -258,32 +224,31 @@ class NodeHealing:
         self.wait(
             "final progress notification", lambda: all(each.is_done for each in self._watchers)
         )
-        for workload in self._workloads.values():
-            workload.watch_clerk.restart(gracefully=True)
+        self._workload.watch_clerk.restart(gracefully=True)
 
-    def _check_node_has_all_writes(self, number: int, region: int) -> None:
+    def _check_node_has_all_writes(self, number: int) -> None:
         probe, ticks = self._probe, count(1)
-        probe.send(number, region)
+        probe.send(number)
 
         def has_response() -> bool:
             if probe.response is None and next(ticks) % PROBE_RETRY_TICKS == 0:
-                probe.send(number, region)
+                probe.send(number)
             return probe.response is not None
 
-        self.wait(f"response from S{number} in region {region}", has_response)
+        self.wait(f"response from S{number}", has_response)
         assert probe.response is not None
         values = zip(self._keys, probe.response.values, strict=True)
         actual = {key: value for key, value in values if value is not None}
         # Compare at the response's revision, because keys may have expired since.
-        model = self._workloads[region].calls.model.at(probe.response.revision)
+        model = self._workload.calls.model.at(probe.response.revision)
         expected = {key: record.value for key, record in model.state.items()}
-        assert actual == expected, f"state: S{number} has lost a write in region {region}"
+        assert actual == expected, f"state: S{number} has lost a write"
 
     def _are_calls_complete(self) -> bool:
-        return not any(workload.calls.pending for workload in self._workloads.values())
+        return not self._workload.calls.pending
 
     def _has_alarms(self) -> bool:
-        return bool(self._workloads[SYSTEM_REGION].calls.model.alarms)
+        return bool(self._invariants.alarms)
 
     def _have_space(self) -> bool:
         """Return whether every node has recovered from a full disk and accepts writes again."""
@@ -291,9 +256,8 @@ class NodeHealing:
 
     def _are_upgraded(self) -> bool:
         return all(
-            node.machine(region).feature_level == UPGRADED_LEVEL
+            node.machine().feature_level == UPGRADED_LEVEL
             for node in self._cluster.servers.values()
-            for region in self._workloads
         )
 
     def _are_backlogs_empty(self) -> bool:
@@ -304,10 +268,9 @@ class NodeHealing:
 
         Sessions of killed clients are ignored, because those clients never acknowledge the results.
         """
-        for region, workload in self._workloads.items():
-            live = {clerk.session for clerk in workload.clerks}
-            for node in self._cluster.servers.values():
-                for session, *_, batches in node.machine(region).sessions.dump()[-1]:
-                    if session in live and any(batch.results for batch in batches):
-                        return False
+        live = {clerk.session for clerk in self._workload.clerks}
+        for node in self._cluster.servers.values():
+            for session, *_, batches in node.machine().sessions.dump()[-1]:
+                if session in live and any(batch.results for batch in batches):
+                    return False
         return True

@@ -1,4 +1,4 @@
-"""Extends the core simulation's fault injector with faults of whole nodes, regions and clerks."""
+"""Extends the core simulation's fault injector with faults of whole nodes and clerks."""
 
 from collections.abc import Sequence
 from copy import deepcopy
@@ -6,28 +6,25 @@ from typing import cast
 
 from ...messages.client import StatusRequest
 from ...messages.client_codec import encode
+from ...messages.peer import SYSTEM_REGION
 from ..core.cluster import SimulatedCluster
 from ..core.nemesis import Nemesis
 from ..core.server import SimulatedServer
-from ..transcript import TICK
-from .clerks import SimulatedClerk, Workload
+from .client import ClientProcess
 from .cluster import NodeCluster
 from .disk import NodeDisk
-from .network import RegionFault
 from .operator import Operator
-
-REGION_DELAY_TICKS_MAX = 20
 
 
 class NodeNemesis(Nemesis):
-    """Injects faults into nodes, disks, regions, clients and the links between them."""
+    """Injects faults into nodes, disks, clients and the links between them."""
 
     def __init__(
-        self, cluster: NodeCluster, workloads: Sequence[Workload], operator: Operator
+        self, cluster: NodeCluster, clerks: Sequence[ClientProcess], operator: Operator
     ) -> None:
         super().__init__(cast("SimulatedCluster", cluster))  # it has every method that Nemesis uses
         self._nodes = cluster
-        self._workloads = workloads
+        self._clerks = clerks
         self._operator = operator
         self._backups: dict[int, NodeDisk] = {}
         self._faults |= {
@@ -38,7 +35,6 @@ class NodeNemesis(Nemesis):
             "remove_node": self._remove_node,
             "transfer": self._transfer,
             "alarm": operator.raise_alarm,
-            "disrupt_region": self._disrupt_region,
             "partition_clerk": self._partition_clerk,
             "pause_clerk": self._pause_clerk,
             "restart_clerk": self._restart_clerk,
@@ -78,10 +74,8 @@ class NodeNemesis(Nemesis):
             victim.crash()
             # Skip a backup whose last entries have since been overwritten. A leader could not
             # tell from the length of that log that the node has lost data.
-            if all(
-                invariants.is_prefix(backup.logs[region], disk.logs[region])
-                for region, invariants in self._nodes.invariants.items()
-            ):
+            logs = backup.logs[SYSTEM_REGION], disk.logs[SYSTEM_REGION]
+            if self._nodes.env.invariants.is_prefix(*logs):
                 disk.restore(backup)
                 self._timeline.stats["backups restored"] += 1
 
@@ -97,14 +91,6 @@ class NodeNemesis(Nemesis):
         target = self._random.choice((0, *self._nodes.disks))  # 0 lets the leader choose
         self._nodes.pick(leader=True).transfer_leadership(target)
 
-    def _disrupt_region(self) -> None:
-        """Drop or delay the peer messages of one region."""
-        region = self._random.choice(list(self._nodes.invariants))
-        delay_units = self._random.randint(1, REGION_DELAY_TICKS_MAX * TICK)
-        fault = RegionFault(region, self._random.choice((None, delay_units)))
-        self._nodes.network.start_region_fault(fault)
-        self._timeline.after(self._fault_duration(), self._nodes.network.end_region_fault, fault)
-
     def _partition_clerk(self) -> None:
         """Partition a client from one node, or from all."""
         clerk, network = self._pick_clerk().number, self._nodes.client_network
@@ -118,15 +104,16 @@ class NodeNemesis(Nemesis):
     def _pause_clerk(self) -> None:
         clerk = self._pick_clerk()
         clerk.pause()
-        self._timeline.after(self._fault_duration(), SimulatedClerk.resume, clerk)
+        self._timeline.after(self._fault_duration(), ClientProcess.resume, clerk)
 
     def _restart_clerk(self) -> None:
         self._pick_clerk().restart(gracefully=self._random.random() < 0.3)
 
     def _status(self) -> None:
         """Send a status request to a random node, to exercise that code. The reply is ignored."""
-        request = StatusRequest(1, region=self._random.choice(list(self._nodes.invariants)))
-        self._nodes.pick().on_client(self._pick_clerk().name.encode(), encode(request))
+        node = self._nodes.pick()
+        request = StatusRequest(1, region=self._random.choice(list(node.server.regions)))
+        node.on_client(self._pick_clerk().name.encode(), encode(request))
 
-    def _pick_clerk(self) -> SimulatedClerk:
-        return self._random.choice(self._workloads).pick()
+    def _pick_clerk(self) -> ClientProcess:
+        return self._random.choice(self._clerks)

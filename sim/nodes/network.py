@@ -3,7 +3,8 @@
 from collections.abc import Callable
 from typing import Any, NamedTuple, Protocol
 
-from ...messages.hello import PeerHello
+from ...messages.hello import PeerHello, node_of
+from ...messages.peer import PeerMessage, StoreReport
 from ..network import Network
 from ..timeline import Timeline
 from .swarm import NodePlan
@@ -17,6 +18,14 @@ class RegionFault(NamedTuple):
 
     region: int
     delay_units: int | None  # None drops the messages
+    node: int = 0  # if set, only the messages to this node are affected
+    only_reports: bool = False  # only the stores' reports to the controller are affected
+
+    def affects(self, message: PeerMessage) -> bool:
+        """Return whether the fault applies to a message."""
+        is_selected = not self.only_reports or type(message) is StoreReport
+        is_target = self.node in (0, node_of(message.target))
+        return message.group == self.region and is_selected and is_target
 
 
 class PeerNetwork(Network):
@@ -43,14 +52,14 @@ class PeerNetwork(Network):
         self._region_faults.clear()
 
     def _dispatch(self, message: Any) -> None:  # noqa: ANN401 - PeerMessage or PeerHello
-        for region, delay_units in self._region_faults:
-            if isinstance(message, PeerHello) or message.group != region:
+        for fault in self._region_faults:
+            if isinstance(message, PeerHello) or not fault.affects(message):
                 continue
-            if delay_units is None:
+            if fault.delay_units is None:
                 self._timeline.stats["messages dropped by region"] += 1
             else:  # delay before dispatching, so that other regions do not queue behind it
                 self._timeline.stats["messages delayed by region"] += 1
-                self._timeline.after(delay_units, super()._dispatch, message)
+                self._timeline.after(fault.delay_units, super()._dispatch, message)
             return
         super()._dispatch(message)
 

@@ -4,28 +4,36 @@ These are the production classes, connected as in actors/. This module replaces 
 sockets and disks.
 """
 
-from collections.abc import Callable, Mapping
-from functools import partial
+from collections.abc import Callable
 from random import Random
 from typing import Any, NamedTuple, cast
 
+from ...kv.placement.replicas import StoreSetup
 from ...kv.region.hash_check import StateMismatch
 from ...kv.region.host import Limits
-from ...kv.region.region import PARKED_MAX, RegionSetup
+from ...kv.region.region import PARKED_MAX, MachineFactory, RegionSetup
 from ...kv.server.admin import NodeInfo
 from ...kv.server.admission import OPERATION_OVERHEAD_BYTES
 from ...kv.server.flush import FlushLimits
 from ...kv.server.server import Server
 from ...kv.state.machine import StateMachine
 from ...messages import local_codec
-from ...messages.client import ClientReply, ReadRequest, ReadResponse, WriteRequest
+from ...messages.access import digest_of
+from ...messages.client import WriteRequest
 from ...messages.client_codec import decode_request, encode
 from ...messages.codec import CodecError
 from ...messages.envelope import pack_messages, unpack_envelope, unpack_messages
 from ...messages.hello import incarnation_of, node_of, server_of
-from ...messages.local import RoleChanged, TransferLeadership
+from ...messages.local import RoleChanged, StartPeer, TransferLeadership
 from ...messages.payload import NO_QUOTAS
-from ...messages.peer import PeerMessage, PreVote, PreVoteReply, RequestVote, RequestVoteReply
+from ...messages.peer import (
+    SYSTEM_REGION,
+    PeerMessage,
+    PreVote,
+    PreVoteReply,
+    RequestVote,
+    RequestVoteReply,
+)
 from ...raft import core
 from ...raft.replication import LogRegressionError
 from ...raft.state.record import PersistentState, Raft, Role
@@ -33,17 +41,18 @@ from ...raftstore.store import Store
 from ...storage.boot import load_region
 from ...storage.log import LogStore
 from ...storage.state import StateStore
-from ..invariants.region import CheckedMachine, RegionInvariants
+from ..invariants.group import MachineOptions, SystemInvariants
 from ..timeline import Timeline
 from ..transcript import TICK
-from .disk import NodeDisk
+from .disk import LogDisk, NodeDisk
 from .network import ClientNetwork, PeerNetwork
 from .process import Handler, Process, SimulatedActor
-from .store import SimulatedStore
 from .swarm import NodePlan
-from .writers import UNITS_PER_S, LogWriterThread, StateWriterThread
+from .writers import UNITS_PER_S, LogWriterThread, SimulatedPeers, SimulatedState, StateWriterThread
 
 CLUSTER = "simulated"
+OPERATOR_SECRET = b"operator"
+FREE_BYTES = 1 << 30  # what a disk that is not full reports
 KEY_BYTES_MAX, VALUE_BYTES_MAX = 100, 100_000
 FLUSH_BYTES = HISTORY_BYTES = 1 << 30  # never reached; key counts and ages trigger instead
 UNITS_PER_MS = UNITS_PER_S // 1000
@@ -56,8 +65,8 @@ class Environment(NamedTuple):
     timeline: Timeline
     network: PeerNetwork
     client_network: ClientNetwork
-    invariants: Mapping[int, RegionInvariants]  # keyed by region
-    is_up: Callable[[int], bool]
+    invariants: SystemInvariants
+    raft_id_of: Callable[[int], int]  # a node's server ID in the system region; 0 if it is down
 
     @property
     def plan(self) -> NodePlan:
@@ -91,12 +100,15 @@ class SimulatedNode(Process):
         self._checks = _ServerChecks(env, disk)
         self._clock_offset = env.timeline.random.getrandbits(40)
         self._is_batch_timer_set = False
-        stores = {region: SimulatedStore(state) for region, state in disk.states.items()}
-        rafts = [self._start_raft(region, store) for region, store in stores.items()]
+        self._options = MachineOptions(
+            number, feature_level, env.plan.session_idle_ms, env.plan.scrub_interval_ms
+        )
+        peers = SimulatedPeers(disk)
+        rafts = [self._start_raft(peer, state) for peer, state in peers.open.items()]
         self.raft_store = Store(rafts, TICK // UNITS_PER_MS, lambda: 0)
-        self.server = self._start_server(stores, feature_level)
+        self.server = self._start_server(peers, rafts)
         self._log_writer = LogWriterThread(self, disk, self._on_log_done)
-        self._state_writer = StateWriterThread(self, disk, stores, self._on_state_done)
+        self._state_writer = StateWriterThread(self, disk, peers, self._on_state_done)
         self._actor = _Actors(
             SimulatedActor(self, self._log_writer.tick),
             SimulatedActor(self, self._state_writer.tick),
@@ -110,13 +122,14 @@ class SimulatedNode(Process):
 
     def __str__(self) -> str:
         status = f"S{self.number}{' paused' * self.is_paused}: {self.server.backlog}"
-        return "\n".join([status, *map(self._describe_region, self.server.regions)])
+        regions = [region for region in self.server.regions if region in self.raft_store.peers]
+        return "\n".join([status, *map(self._describe_region, regions)])
 
-    def raft(self, region: int) -> Raft:
+    def raft(self, region: int = SYSTEM_REGION) -> Raft:
         """Return a region's Raft core."""
         return self.raft_store.peers[region].raft
 
-    def machine(self, region: int) -> StateMachine:
+    def machine(self, region: int = SYSTEM_REGION) -> StateMachine:
         """Return a region's state machine."""
         return self.server.regions[region].machine
 
@@ -147,7 +160,7 @@ class SimulatedNode(Process):
 
     def on_client(self, client: bytes, frame: bytes) -> None:
         """Deliver a frame from a client."""
-        self._checks.on_request(client, frame)
+        self._checks.on_request(frame)
         self._actor.server.put(self._on_client, (client, frame))
 
     def transfer_leadership(self, target: int) -> None:
@@ -197,13 +210,13 @@ class SimulatedNode(Process):
                 actor.on_tick()
 
     def _led_regions(self) -> list[int]:
-        return [region for region in self.server.regions if self.raft(region).role is Role.LEADER]
+        return [key for key, peer in self.raft_store.peers.items() if peer.raft.role is Role.LEADER]
 
     def _describe_region(self, region: int) -> str:
         raft, log = self.raft(region), self.raft(region).log
         return (
             f"  region {region}: {raft.role.value} in term {raft.current_term}, "
-            f"leader S{raft.leader_id}, "
+            f"leader S{node_of(raft.leader_id)}, "
             f"log {log.truncated_index}..{log.stable_index}..{log.last_index}, "
             f"commit {raft.commit_index}, applied {self.machine(region).applied_index}, "
             f"durable {self.server.regions[region].state.applied_index}"
@@ -211,16 +224,17 @@ class SimulatedNode(Process):
 
     # Startup, as in actors/node.py
 
-    def _start_raft(self, region: int, store: SimulatedStore) -> Raft:
-        log, state = cast("LogStore", self.disk.logs[region]), cast("StateStore", store)
-        persistent = PersistentState(*load_region(log, state, region))
-        random = Random(self.timeline.random.getrandbits(32))
-        return core.start(region, self.raft_id, self.timeline.swarm.config, random, persistent)
+    def _start_raft(self, peer: int, state: SimulatedState) -> Raft:
+        log = cast("LogStore", self.disk.logs[peer])
+        saved = PersistentState(*load_region(log, cast("StateStore", state), peer))
+        random, config = Random(self.timeline.random.getrandbits(32)), self.timeline.swarm.config
+        return core.start(self.disk.regions[peer], peer or self.raft_id, config, random, saved)
 
-    def _start_server(self, stores: Mapping[int, SimulatedStore], feature_level: int) -> Server:
+    def _start_server(self, peers: SimulatedPeers, rafts: list[Raft]) -> Server:
         plan, addresses = self._env.plan, endpoints(self.timeline.swarm.voters)
         name = f"node{self.number}"
         info = NodeInfo(CLUSTER, self.number, name, 1, addresses, server_id=self.raft_id)
+        info = info._replace(operator_digest=digest_of(OPERATOR_SECRET))
         limits = Limits(
             KEY_BYTES_MAX,
             VALUE_BYTES_MAX,
@@ -232,21 +246,36 @@ class SimulatedNode(Process):
             slice_steps=plan.slice_steps,
             quotas=plan.quotas if self.number % 2 else NO_QUOTAS,
         )
-        machine_args = (self.number, feature_level, plan.session_idle_ms, plan.scrub_interval_ms)
         regions = [
             RegionSetup(
-                region,
-                self.raft_id,
-                store,
-                self.disk.logs[region].base,
-                self._checks.commit_at_start[region],
-                partial(CheckedMachine, self._env.invariants[region], *machine_args),
+                raft.group,
+                raft.server_id,
+                state,
+                self.disk.logs[peer].base,
+                self.disk.logs[peer].hard_state.commit_index,
+                self._machine_factory(raft.group),
                 plan.hash_check_ms,
             )
-            for region, store in stores.items()
+            for raft, (peer, state) in zip(rafts, peers.open.items(), strict=True)
         ]
+        store = StoreSetup(
+            open_state=peers.open.__getitem__,
+            free_bytes=lambda: FREE_BYTES,
+            log_event=self._log_event,
+            settings=plan.placement,
+            damaged=peers.damaged,
+            damage_errors=(),  # a state mismatch is a violation
+            machine_factory=self._machine_factory,
+            hash_check_ms=plan.hash_check_ms,
+        )
         flush = FlushLimits(FLUSH_BYTES, plan.flush_keys, plan.flush_ticks * TICK / UNITS_PER_S)
-        return Server(info, limits, flush, regions, self._now_s)
+        return Server(info, limits, flush, regions, self._now_s, store=store)
+
+    def _machine_factory(self, region: int) -> MachineFactory:
+        return self._env.invariants.machine_factory(region, self._options)
+
+    def _log_event(self, name: str, _level: str = "", **fields: object) -> None:
+        self.timeline.note(self.number, name, fields)
 
     @property
     def _now_s(self) -> float:
@@ -278,9 +307,8 @@ class SimulatedNode(Process):
         try:
             self.raft_store.on_remote([message])
         except LogRegressionError as error:
-            is_stale = self.disk.is_region_stale(message.group)
-            invariants = self._env.invariants[message.group]
-            invariants.on_log_regression(self.number, str(error), is_stale=is_stale)
+            invariants = self._env.invariants.group(message.group)
+            invariants.on_log_regression(self.number, str(error), is_stale=self.disk.is_stale)
             self._reset_disk()
 
     def _on_log_writer(self, messages: list[Any]) -> None:
@@ -294,6 +322,8 @@ class SimulatedNode(Process):
     def _on_local(self, messages: list[Any]) -> None:
         for message in messages:
             self.timeline.note(self.number, "raft <-", message)
+            if type(message) is StartPeer:
+                self._env.invariants.on_peer_start(message)
         self.raft_store.on_local(messages)
 
     def _flush_raft(self) -> None:
@@ -313,9 +343,13 @@ class SimulatedNode(Process):
                 self.reset_undetected_stale_disk()
             if self.crashes_now():
                 return
-            env.invariants[message.group].on_send(self.disk.logs[message.group], message)
-            env.network.send([message])
-            if not env.is_up(node_of(message.target)) and self.timeline.random.random() < 0.3:
+            is_system, node = message.group == SYSTEM_REGION, node_of(message.target)
+            log = self.disk.logs.get(SYSTEM_REGION if is_system else message.source)
+            env.invariants.group(message.group).on_send(log or LogDisk(), message)
+            # The messages of other regions travel in envelopes that are addressed to a store.
+            if is_system or self.raft_store.servers().get(node) == env.raft_id_of(node):
+                env.network.send([message])
+            if not env.raft_id_of(node) and self.timeline.random.random() < 0.3:
                 self.raft_store.on_unreachable(message.target)
 
     def _through_envelopes(self, messages: list[PeerMessage]) -> list[PeerMessage]:
@@ -358,12 +392,12 @@ class SimulatedNode(Process):
     def _on_raft(self, messages: list[Any]) -> None:
         for message in messages:
             if isinstance(message, RoleChanged) and message.role == Role.LEADER.value:
-                self._env.invariants[message.region].on_leader(self.number, message.term)
+                self._env.invariants.group(message.region).on_leader(self.number, message.term)
             self.timeline.note(self.number, "server <-", message)
             try:
                 self.server.on_raft(message)
             except StateMismatch as error:
-                self._env.invariants[message.group].on_state_mismatch(self.number, str(error))
+                self._env.invariants.group(message.group).on_state_mismatch(self.number, str(error))
                 self.disk.mark_corrupt()
                 self.crash()
                 return
@@ -387,7 +421,7 @@ class SimulatedNode(Process):
         for client, reply in replies:
             if self.crashes_now():
                 return
-            self._checks.check_reply(client, reply)
+            self._env.invariants.check_reply(self._checks.commit_at_start, reply)
             self.timeline.note(self.number, f"-> {client.decode()}", reply)
             self._env.client_network.to_clerk(self.number, client, encode(reply))
         if self.server.needs_turn and not self._is_batch_timer_set:
@@ -405,31 +439,18 @@ class _ServerChecks:
     """Checks the invariants of a node's key-value server between one start and the next crash."""
 
     def __init__(self, env: Environment, disk: NodeDisk) -> None:
-        self.commit_at_start = {
-            region: log.hard_state.commit_index for region, log in disk.logs.items()
-        }
+        self.commit_at_start = disk.logs[SYSTEM_REGION].hard_state.commit_index
         self._env = env
         self._largest_write_bytes = 0
-        self._read_regions: dict[tuple[bytes, int], int] = {}  # (client, request ID) -> region
 
-    def on_request(self, client: bytes, frame: bytes) -> None:
+    def on_request(self, frame: bytes) -> None:
         """Record the details of a client request that later invariant checks need."""
         request = decode_request(frame)
-        if isinstance(request, ReadRequest):
-            self._read_regions[client, request.request_id] = request.region
         # Each region may accept one write beyond the server's memory limit, so `check_bounds`
         # needs the size of the largest write.
         operations = len(request.operations) if isinstance(request, WriteRequest) else 0
         size = len(frame) + OPERATION_OVERHEAD_BYTES * operations
         self._largest_write_bytes = max(self._largest_write_bytes, size)
-
-    def check_reply(self, client: bytes, reply: ClientReply) -> None:
-        """Check that a read response reflects all writes up to the commit index at startup."""
-        if isinstance(reply, ReadResponse):
-            region = self._read_regions[client, reply.request_id]
-            revision = self._env.invariants[region].revisions.get(self.commit_at_start[region])
-            is_current = revision is not None and reply.revision >= revision
-            assert is_current, f"stale read: revision {revision} was committed at startup: {reply}"
 
     def check_bounds(self, server: Server) -> None:
         """Check that the server's pending writes and queued requests are within their limits."""

@@ -1,13 +1,13 @@
 """A simulated operator, who removes, re-adds and wipes nodes, and raises and disarms alarms."""
 
+from collections.abc import Callable
+
 from ...kv.commands.alarms import SetAlarm
-from ...kv.commands.command import Signed, Value
+from ...kv.commands.command import Command, Signed, Value
 from ...kv.commands.members import RemoveMember, SetLearner, SetMember
 from ...messages.hello import MemberStage, server_of
 from ...messages.meta import CORRUPT, NOSPACE
-from ...messages.peer import SYSTEM_REGION
 from ..transcript import TICK
-from .clerks import Workload
 from .cluster import NodeCluster
 from .node import endpoints
 
@@ -25,15 +25,15 @@ class Operator:
 
     Args:
         cluster: The nodes.
-        workload: The clients of the system region, which send the operator's requests.
+        submit: Sends a command through a client.
     """
 
-    def __init__(self, cluster: NodeCluster, workload: Workload) -> None:
+    def __init__(self, cluster: NodeCluster, submit: Callable[[Command], object]) -> None:
         self._cluster = cluster
         self._roster = cluster.roster
         self._timeline = cluster.timeline
-        self._system = cluster.invariants[SYSTEM_REGION]
-        self._workload = workload
+        self._system = cluster.env.invariants
+        self._submit = submit
         self._timeline.after(RECONCILE_TICKS * TICK, self._reconcile)
 
     def remove(self, number: int) -> None:
@@ -53,7 +53,7 @@ class Operator:
         """Raise a cluster alarm, which the simulated operator disarms at its next check."""
         random = self._timeline.random
         kind, member = random.choice((NOSPACE, CORRUPT)), random.choice(list(self._roster.disks))
-        self._workload.pick().call(SetAlarm(kind, Signed(member), active=1))
+        self._submit(SetAlarm(kind, Signed(member), active=1))
 
     def stop(self) -> None:
         """Cancel all node removals in progress, so that every node ends up as a cluster member."""
@@ -63,12 +63,12 @@ class Operator:
     def _reconcile(self, _: object) -> None:
         for number in self._roster.disks:
             self._reconcile_node(number)
-        for kind, member in self._system.calls.model.alarms:
-            self._workload.pick().call(SetAlarm(kind, Signed(member), active=0))
+        for kind, member in self._system.alarms:
+            self._submit(SetAlarm(kind, Signed(member), active=0))
         self._timeline.after(RECONCILE_TICKS * TICK, self._reconcile)
 
     def _reconcile_node(self, number: int) -> None:
-        desired = self._system.calls.model.contents.members
+        desired = self._system.members
         member_state = self._roster.disks[number].member_state
         is_desired = desired.get(number, number) is not None
         is_leaving = self._roster.is_leaving(number)
@@ -76,12 +76,12 @@ class Operator:
         if has_server_id and server_of(number, member_state) in self._system.membership.removed:
             self._replace(number)
         elif is_desired and is_leaving:
-            self._workload.pick().call(RemoveMember(number))
+            self._submit(RemoveMember(number))
         elif not (is_desired or is_leaving):
             command = SetLearner if self._timeline.random.random() < LEARNER_CHANCE else SetMember
-            self._workload.pick().call(command(*member_fields(number)))
+            self._submit(command(*member_fields(number)))
         elif (address := desired.get(number)) and not address.votes:
-            self._workload.pick().call(SetMember(*member_fields(number)))
+            self._submit(SetMember(*member_fields(number)))
 
     def _replace(self, number: int) -> None:
         """Reinstall a removed node with an empty disk and the latest version."""

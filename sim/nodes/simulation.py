@@ -4,7 +4,8 @@ from collections import Counter
 from contextlib import nullcontext
 from random import Random
 
-from ...messages.peer import SYSTEM_REGION
+from ..invariants.calls import ClientCalls
+from ..invariants.region import RegionInvariants
 from ..timeline import Timeline
 from ..transcript import TICK, Transcript
 from .clerks import Workload
@@ -19,7 +20,7 @@ from .watchers import SimulatedWatcher
 BOOTSTRAP_TICKS_MAX = 300
 """How long to wait for the bootstrap to finish before the timed fault phase begins anyway."""
 
-WATCHERS_PER_REGION = 2
+WATCHERS = 2
 
 
 class NodeSimulation:
@@ -33,17 +34,14 @@ class NodeSimulation:
         self.timeline.note(0, "configuration", self.swarm)
         self.timeline.note(0, "node configuration", self.plan)
         keys = [b"key%d" % number for number in range(self.plan.keys)]
-        self.cluster = NodeCluster(self.timeline, self.plan, keys)
-        env = self.cluster.env
-        self.workloads = {region: Workload(env, region, keys) for region in self.plan.regions}
-        self.operator = Operator(self.cluster, self.workloads[SYSTEM_REGION])
-        self.nemesis = NodeNemesis(self.cluster, list(self.workloads.values()), self.operator)
-        watchers = [
-            SimulatedWatcher(self.timeline, workload, keys)
-            for workload in self.workloads.values()
-            for _ in range(WATCHERS_PER_REGION)
-        ]
-        self.healing = NodeHealing(self.cluster, self.workloads, watchers, self.operator, keys)
+        calls = ClientCalls(self.timeline.stats, has_duplicates=self.plan.duplicate > 0)
+        self.invariants = RegionInvariants(keys, calls, self.timeline.stats)
+        self.cluster = cluster = NodeCluster(self.timeline, self.plan, self.invariants)
+        self.workload = workload = Workload(cluster.env, calls, keys)
+        self.operator = Operator(cluster, lambda command: workload.pick().call(command))
+        self.nemesis = NodeNemesis(cluster, workload.clerks, self.operator)
+        watchers = [SimulatedWatcher(self.timeline, workload, keys) for _ in range(WATCHERS)]
+        self.healing = NodeHealing(cluster, workload, watchers, self.operator, keys)
 
     def run(self) -> Counter[str]:
         """Run with faults and then without, and return the event counts.
@@ -55,9 +53,7 @@ class NodeSimulation:
             return self._run()
 
     def _run(self) -> Counter[str]:
-        self.timeline.stats["seeds with two regions"] += len(self.plan.regions) > 1
-        for workload in self.workloads.values():
-            workload.start()
+        self.workload.start()
         self.nemesis.start()
         for _ in range(BOOTSTRAP_TICKS_MAX):
             if self.cluster.roster.is_bootstrapped():
@@ -66,8 +62,7 @@ class NodeSimulation:
         self.timeline.run(self.swarm.fault_ticks * TICK)
         self.nemesis.stop()
         self.operator.stop()
-        for workload in self.workloads.values():
-            workload.stop()
+        self.workload.stop()
         self.cluster.heal()
         self.healing.run()
         self.timeline.stats["ticks"] += self.timeline.now // TICK

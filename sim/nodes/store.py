@@ -5,18 +5,19 @@ reference to an older value.
 """
 
 from ast import literal_eval
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Iterator, Mapping
+from contextlib import contextmanager
 from typing import NamedTuple
 from zlib import crc32
 
 import msgpack
 
 from ...messages.history import Record
-from ...messages.meta import DATABASES, DEFAULT_SPACE
+from ...messages.meta import ALL_DATABASES, DEFAULT_SPACE
 from ...messages.peer import Membership, Snapshot
 from ...storage.mvcc.database import Database, DictDatabase, LongKeys
 from ...storage.mvcc.keyspace import Keyspace
-from ...storage.mvcc.keyspaces import Keyspaces, Verifier, flush
+from ...storage.mvcc.keyspaces import Databases, Keyspaces, Verifier, flush
 from ...storage.mvcc.table import SegmentLimit, Table
 from ...storage.mvcc.tables import Layout, Tables
 from ...storage.mvcc.version import POSITION, VALUE
@@ -64,7 +65,7 @@ class StateDisk:
 
     def verify(self) -> None:
         """Raise CorruptRecord if any stored row is altered or missing."""
-        Verifier(DATABASES, self.layout).step(self.durable.database, 2**62)
+        Verifier(ALL_DATABASES, self.layout).step(self.durable.database, 2**62)
 
     def install(self, staged: Durable) -> None:
         """Replace the durable state with the received snapshot `staged`, if that is newer."""
@@ -82,6 +83,11 @@ class SimulatedStore:
         self._disk = disk
         self._frozen: Frozen | None = None
         self.adopt()
+
+    @property
+    def layout(self) -> Layout:
+        """The storage engine's size limits."""
+        return self._disk.layout
 
     @property
     def last_included(self) -> Snapshot:
@@ -157,6 +163,15 @@ class SimulatedStore:
         )
         rows = {number: database.rows for number, database in databases.items()}
         self._disk.durable = Durable(frozen.snapshot, frozen.meta, installed=False, rows=rows)
+
+    def frozen_keys(self, database: int) -> Iterable[bytes]:
+        """Return the keys that the next `flush` changes."""
+        return self._frozen.changes.keys_of(database) if self._frozen else ()
+
+    @contextmanager
+    def read_flushed(self) -> Iterator[Databases]:
+        """Open a view of the durable state, without the memtables."""
+        yield self._disk.durable.database
 
     def release(self) -> None:
         """Free the frozen memtables once they have been flushed, and read their data from disk.

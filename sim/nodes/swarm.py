@@ -3,9 +3,9 @@
 from random import Random
 from typing import NamedTuple
 
+from ...kv.placement.settings import PlacementSettings
 from ...kv.state.sessions import SESSION_IDLE_MS
 from ...messages.payload import NO_QUOTAS, Quotas
-from ...messages.peer import SYSTEM_REGION
 from ..swarm import FAULTS, Swarm, choose_kinds, draw
 
 NODE_FAULTS = {
@@ -24,10 +24,6 @@ NODE_FAULTS = {
 
 PARTITION_FAULTS = ("partition_link", "partition_one_way", "partition", "isolate_leader", "depose")
 
-SECOND_REGION = 1
-
-TWO_REGIONS_CHANCE = 0.4
-
 SHORT_IDLE_MS = 3_000
 """A session timeout short enough to be reached in a simulation. It must exceed the two seconds that
 a clerk may wait between retries."""
@@ -45,7 +41,6 @@ snapshot would not arrive before the liveness checks time out.
 class NodePlan(NamedTuple):
     """One seed's settings for nodes and clients."""
 
-    regions: tuple[int, ...]  # every node hosts all of them
     local_codec: bool  # pass messages between actors through the codec
     envelopes: bool  # pack peer messages into envelopes
     corrupt_envelope: float  # chance that an envelope is corrupted
@@ -58,9 +53,9 @@ class NodePlan(NamedTuple):
     pending_bytes_max: int
     client_requests_max: int
     reads_max: int
-    clerks: int  # per region
+    clerks: int
     readers: float  # chance that a clerk only reads, and so stays with any node that responds
-    keys: int  # the regions use the same key names, so that a mix-up changes results
+    keys: int
     calls_max: int  # for all clerks together
     burst_max: int  # calls that a clerk makes at once
     burst_ticks: int  # mean interval between a clerk's bursts
@@ -75,6 +70,7 @@ class NodePlan(NamedTuple):
     tiny_limits: bool  # shrink pages, results and entries (limits.py)
     bootstrap_fault_ticks: int  # mean interval between faults of bootstrapping nodes; 0 for none
     quotas: Quotas = NO_QUOTAS  # of the nodes with odd numbers, so that the configurations differ
+    placement: PlacementSettings = PlacementSettings()
 
     def without_faults(self) -> "NodePlan":
         """Return a copy of these settings with faults disabled and a long client timeout."""
@@ -90,14 +86,11 @@ class NodePlan(NamedTuple):
 
 def draw_nodes(random: Random) -> tuple[Swarm, NodePlan]:
     """Randomly choose the cluster, workload and fault settings for one simulation run."""
-    swarm, plan = draw(random), _draw_plan(random)
+    swarm, plan = draw(random), draw_plan(random)
     voters = random.choice((1, 3, 3, 3, 3, 3, 5))
     faults = choose_kinds(random, FAULTS | NODE_FAULTS, 0.4)
     if voters == 1:
         faults = {kind: mean for kind, mean in faults.items() if kind not in PARTITION_FAULTS}
-    if random.random() < TWO_REGIONS_CHANCE:
-        plan = plan._replace(regions=(SYSTEM_REGION, SECOND_REGION), clerks=min(plan.clerks, 2))
-        faults["disrupt_region"] = random.choice((30, 80, 200))
     chunk_bytes = max(swarm.chunk_bytes, CHUNK_BYTES_MIN)
     swarm = swarm._replace(
         voters=voters, learners=0, faults=faults, requests={}, chunk_bytes=chunk_bytes
@@ -107,10 +100,10 @@ def draw_nodes(random: Random) -> tuple[Swarm, NodePlan]:
     return swarm, plan._replace(quotas=quotas)
 
 
-def _draw_plan(random: Random) -> NodePlan:
+def draw_plan(random: Random) -> NodePlan:
+    """Randomly choose the settings for nodes and clients."""
     choice = random.choice
     return NodePlan(
-        regions=(SYSTEM_REGION,),
         local_codec=random.random() < 0.2,
         envelopes=random.random() < 0.2,
         corrupt_envelope=choice((0.0, 0.0, 0.01, 0.1)),

@@ -5,11 +5,14 @@ interrupted by a crash has either happened completely or not at all.
 """
 
 from collections import deque
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Sequence
+from functools import partial
 from typing import Any
 
+from ...messages.history import CorruptRecord
 from ...messages.local import (
     ChunkRead,
+    CopyPrepared,
     FlushFailed,
     FlushState,
     InstallState,
@@ -17,20 +20,23 @@ from ...messages.local import (
     SnapshotUnavailable,
     StageChunk,
     StagingFailed,
+    StateCreated,
+    StateDamaged,
+    StateDeleted,
     StateFlushed,
     StateInstalled,
     ToStateWriter,
     WriteLog,
 )
-from ...messages.meta import DATABASES
-from ...messages.peer import COMMAND, HardState, Snapshot
+from ...messages.meta import ALL_DATABASES, SHARD_DATABASES
+from ...messages.peer import COMMAND, SYSTEM_REGION, HardState, Snapshot
 from ...storage.errors import OutOfSpace
 from ...storage.log import LogWrite
 from ...storage.log_writer import LogResponse, LogWriter
 from ...storage.mvcc.keyspaces import Verifier
 from ...storage.snapshot import SnapshotCorrupt, UnknownOffset
 from ...storage.state_writer import StateWriter
-from .disk import NodeDisk
+from .disk import EMPTY_BASE, LogDisk, NodeDisk
 from .process import Process
 from .store import Durable, SimulatedStore, as_bytes, from_bytes
 
@@ -54,6 +60,10 @@ RESPONSE_STATS = {
     SnapshotUnavailable: "snapshots abandoned",
     StagingFailed: "snapshots refused",
     StateInstalled: "snapshots installed",
+    CopyPrepared: "copies prepared",
+    StateCreated: "peers created",
+    StateDeleted: "peers deleted or set aside",
+    StateDamaged: "damaged states detected",
 }
 """Maps each type of `StateWriter` response to the name of the statistic that counts it."""
 
@@ -83,13 +93,16 @@ class SimulatedLog:
                 base = write.base.last_included_index
                 assert base <= durable, f"compaction: log base {base}, durable state at {durable}"
                 self._stats["log compactions"] += 1
-            self._disk.logs[write.region].write(write)
+            self._disk.logs.setdefault(write.region, LogDisk()).write(write)
         self._stats["writes"] += 1
         self._stats["writes shared by two regions"] += len(writes) > 1
 
     def reset(self, region: int, hard_state: HardState, snapshot: Snapshot) -> None:
-        """Empty a region's log because `snapshot` was installed. New entries follow it."""
-        self._disk.logs[region].reset(region, hard_state, snapshot)
+        """Empty a region's log because `snapshot` was installed, or delete it if that is empty."""
+        if snapshot == EMPTY_BASE:
+            self._disk.logs.pop(region, None)
+        else:
+            self._disk.logs.setdefault(region, LogDisk()).reset(region, hard_state, snapshot)
         self._stats["writes"] += 1
 
     def delete_compacted(self) -> None:
@@ -185,37 +198,85 @@ class LogWriterThread:
             self._respond(responses)
 
 
-class SimulatedState:
-    """Flushes and verifies one region's simulated key-value store, on behalf of `StateWriter`."""
+class SimulatedState(SimulatedStore):
+    """An open state on a node's disk, which can be full or damaged."""
 
-    def __init__(self, disk: NodeDisk, region: int, store: SimulatedStore) -> None:
+    def __init__(self, disk: NodeDisk, peer: int) -> None:
         self.disk = disk
-        self.region = region
-        self._store = store
+        self.stored = disk.states[peer]
+        self._peer = peer
+        super().__init__(self.stored)
 
     def flush(self) -> None:
         """Write the frozen memtable, unless the disk is full."""
+        self._check_intact()
         if self.disk.is_full:
             raise OutOfSpace
-        self._store.flush()
+        super().flush()
 
     def new_verifier(self) -> Verifier:
         """Start checking all stored rows for damage."""
-        return Verifier(DATABASES, self.disk.states[self.region].layout)
+        numbers = ALL_DATABASES if self._peer == SYSTEM_REGION else SHARD_DATABASES
+        return Verifier(numbers, self.layout)
 
     def verify(self, verifier: Verifier, _size: int) -> None:
         """Check the next few stored rows for corruption.
 
         The requested size is replaced by a tiny one, so that flushes happen during verification.
         """
-        verifier.step(self.disk.states[self.region].durable.database, VERIFY_STEP_BYTES)
+        self._check_intact()
+        verifier.step(self.stored.durable.database, VERIFY_STEP_BYTES)
+
+    def _check_intact(self) -> None:
+        assert self.disk.states.get(self._peer) is self.stored, "peers: a deleted state was used"
+        if self._peer in self.disk.damaged:
+            raise CorruptRecord(f"the state of peer {self._peer} is damaged")
+
+
+class SimulatedPeers:
+    """Simulates `PeerDirectory`. At startup, it deletes the states that have no log.
+
+    Attributes:
+        open: The open states, by peer, including that of the system region.
+        damaged: The peers that could not be loaded at startup, with their regions or 0.
+    """
+
+    def __init__(self, disk: NodeDisk) -> None:
+        self._disk = disk
+        for peer in disk.states.keys() - disk.logs.keys():
+            disk.delete_state(peer)
+        intact = [peer for peer in disk.states if peer not in disk.damaged]
+        self.open = {peer: SimulatedState(disk, peer) for peer in intact}
+        self.damaged = {peer: disk.regions.get(peer, 0) for peer in disk.logs if peer not in intact}
+
+    def create(self, region: int, peer: int) -> SimulatedState:
+        """Create and open an empty state, unless the disk is full."""
+        if self._disk.is_full:
+            raise OutOfSpace
+        self._disk.create_state(region, peer)
+        self.open[peer] = SimulatedState(self._disk, peer)
+        return self.open[peer]
+
+    def is_open(self, peer: int) -> bool:
+        """Return whether the peer's state exists and is open."""
+        return peer in self.open
+
+    def delete(self, _region: int, peer: int) -> None:
+        """Close and delete a state, if it exists."""
+        self.open.pop(peer, None)
+        self._disk.delete_state(peer)
+
+    def set_aside(self, _region: int, peer: int) -> None:
+        """Close a damaged state, and keep it until `delete` is called."""
+        if self.open.pop(peer, None):
+            self._disk.damage(peer)
 
 
 class SimulatedReader:
     """Simulates `SnapshotReader`, which reads a snapshot in chunks for sending to a follower."""
 
     def __init__(self, state: SimulatedState, chunk_bytes: int) -> None:
-        durable = state.disk.states[state.region].durable
+        durable = state.stored.durable
         self.snapshot = durable.snapshot
         self._data = as_bytes(durable)
         self._chunk_bytes = max(chunk_bytes, len(self._data) // CHUNKS_MAX)
@@ -241,7 +302,7 @@ class SimulatedStager:
     def __init__(self, state: SimulatedState, snapshot: Snapshot) -> None:
         self.snapshot = snapshot
         self._disk = state.disk
-        self._region = state.region
+        self._stored = state.stored
         self._data = bytearray()
         self._verified: Durable | None = None
 
@@ -263,7 +324,7 @@ class SimulatedStager:
     def install(self) -> None:
         """Install the received and verified snapshot as the state on the simulated disk."""
         assert self._verified is not None, "installs a snapshot that is not verified"
-        self._disk.states[self._region].install(self._verified)
+        self._stored.install(self._verified)
 
     def lose_chunks(self) -> None:
         """Discard the chunks received so far, to simulate a failed transfer."""
@@ -271,13 +332,13 @@ class SimulatedStager:
 
 
 class StateWriterThread:
-    """Runs a `StateWriter`, one request at a time."""
+    """Runs a `StateWriter`, one request or one step of a split's copy at a time."""
 
     def __init__(
         self,
         process: Process,
         disk: NodeDisk,
-        stores: Mapping[int, SimulatedStore],
+        peers: SimulatedPeers,
         respond: Respond,
     ) -> None:
         self._process = process
@@ -285,16 +346,17 @@ class StateWriterThread:
         self._respond = respond
         timeline = process.timeline
         self._writer = StateWriter(
-            {region: SimulatedState(disk, region, store) for region, store in stores.items()},
+            {disk.regions[peer]: state for peer, state in peers.open.items()},
             lambda state: SimulatedReader(state, timeline.swarm.chunk_bytes),
             self._open_stager,
             lambda: timeline.now / UNITS_PER_S,
             self._count_event,
             VERIFY_INTERVAL_S,
+            peers,
         )
         self._stagers: dict[SimulatedState, SimulatedStager] = {}
         self._queue: deque[ToStateWriter] = deque()
-        self._current: ToStateWriter | None = None
+        self._job: Callable[[], Sequence[Any]] | None = None
 
     def handle(self, requests: list[ToStateWriter]) -> None:
         """Queue requests from the KVServer."""
@@ -303,9 +365,11 @@ class StateWriterThread:
 
     def tick(self) -> None:
         """Run the state writer's periodic work, and verify the state if no request is waiting."""
-        if self._current is None:
-            self._writer.verification.step()
-        self._deliver(self._writer.tick())
+        if self._job is None:
+            self._deliver(self._writer.verify_step())
+        if self._process.is_alive:
+            self._deliver(self._writer.tick())
+            self._start_next()
 
     def abort(self) -> None:
         """Close all snapshots that are being sent, and discard those that are partly received."""
@@ -315,8 +379,8 @@ class StateWriterThread:
 
     def crash(self) -> None:
         """Simulate a crash: the request in progress either completes or is lost."""
-        if self._process.timeline.random.random() < 0.5 and self._current is not None:
-            self._writer.handle(self._current)
+        if self._process.timeline.random.random() < 0.5 and self._job is not None:
+            self._job()
 
     def _count_event(self, name: str, *_args: object, **_fields: object) -> None:
         if name == "state_verified":
@@ -327,9 +391,17 @@ class StateWriterThread:
         return self._stagers[state]
 
     def _start_next(self) -> None:
-        if self._current is None and self._queue:
-            self._current = self._queue.popleft()
-            self._process.after(self._duration(self._current), self._finish)
+        if self._job is not None:
+            return
+        # A real writer copies between two batches of requests, and the batches have any size.
+        random = self._process.timeline.random
+        if self._writer.has_copies and (not self._queue or random.random() < 0.5):
+            self._job = self._writer.copy_step
+            self._process.after(write_units(self._process, self._disk), self._finish)
+        elif self._queue:
+            request = self._queue.popleft()
+            self._job = partial(self._writer.handle, request)
+            self._process.after(self._duration(request), self._finish)
 
     def _duration(self, request: ToStateWriter) -> int:
         swarm = self._process.timeline.swarm
@@ -342,9 +414,9 @@ class StateWriterThread:
     def _finish(self, _: object) -> None:
         if self._process.crashes_now():
             return
-        assert self._current is not None
-        request, self._current = self._current, None
-        self._deliver(self._writer.handle(request))
+        assert self._job is not None
+        job, self._job = self._job, None
+        self._deliver(job())
         if self._process.is_alive:
             self._start_next()
 

@@ -4,7 +4,6 @@ import os
 import re
 import subprocess
 import sys
-from random import Random
 from typing import Any
 
 import pytest
@@ -15,35 +14,27 @@ from kvorum.kv.commands.command import Key, Value
 from kvorum.kv.commands.members import SetMember
 from kvorum.kv.commands.put import Put
 from kvorum.kv.region.reads import ReadQueue
-from kvorum.kv.region.region import Region
-from kvorum.kv.server import server as server_module
-from kvorum.kv.server.flush import FlushPolicy
-from kvorum.kv.server.server import Server
 from kvorum.kv.state.hash import HashChain
 from kvorum.kv.state.machine import StateMachine
 from kvorum.kv.state.txn import SpaceReader
-from kvorum.messages.client import ReadRequest, WriteResponse
+from kvorum.messages.client import WriteResponse
 from kvorum.messages.hello import MemberStage
 from kvorum.messages.history import LATEST
-from kvorum.messages.peer import SYSTEM_REGION, AppendEntries
 from kvorum.raft.core import Action, Change, propose_membership
 from kvorum.raft.state.record import RaftConfig
 from kvorum.raftstore.bootstrap import Bootstrap
 from kvorum.raftstore.peer import Peer
-from kvorum.raftstore.store import Store
 from kvorum.sim import runner
 from kvorum.sim.nodes import simulation as simulation_module
 from kvorum.sim.nodes.operator import member_fields
 from kvorum.sim.nodes.simulation import NodeSimulation
 from kvorum.sim.nodes.store import SimulatedStore, StateDisk
-from kvorum.sim.nodes.swarm import SECOND_REGION, draw_nodes
+from kvorum.sim.nodes.swarm import draw_nodes
 from kvorum.sim.swarm import without_faults
 from kvorum.sim.transcript import TICK, Transcript
-from kvorum.storage.log_writer import LogWriter
 from tests import ROOT
 
 SEEDS_MAX = 100
-BOTH_REGIONS = (SYSTEM_REGION, SECOND_REGION)
 
 
 def override(monkeypatch, swarm_fields=(), **plan_fields: Any):  # noqa: ANN401
@@ -77,7 +68,7 @@ def healthy_cluster(monkeypatch, config=None, **plan_fields: Any):  # noqa: ANN4
     def draw(random):
         swarm, plan = draw_nodes(random)
         swarm = without_faults(swarm)._replace(voters=3, config=config or RaftConfig())
-        defaults: dict[str, Any] = {"regions": (SYSTEM_REGION,), "bootstrap_fault_ticks": 0}
+        defaults: dict[str, Any] = {"bootstrap_fault_ticks": 0}
         return swarm, plan.without_faults()._replace(**defaults | plan_fields)
 
     monkeypatch.setattr(simulation_module, "draw_nodes", draw)
@@ -91,7 +82,7 @@ def healthy_cluster(monkeypatch, config=None, **plan_fields: Any):  # noqa: ANN4
 
 def call(simulation, command):
     """Run a command in the system region until it completes."""
-    pending = simulation.workloads[SYSTEM_REGION].pick().call(command)
+    pending = simulation.workload.pick().call(command)
     simulation.healing.wait("outcome", lambda: pending.outcome is not None)
 
 
@@ -248,99 +239,14 @@ def test_detects_a_reader_that_sees_an_uncommitted_revision(monkeypatch):
     assert_detected("atomicity")
 
 
-# Injected bugs that only two regions can reveal
-
-
-@pytest.fixture
-def two_regions(monkeypatch):
-    override(monkeypatch, {"voters": 3}, regions=BOTH_REGIONS)
-
-
-@pytest.mark.usefixtures("two_regions")
-def test_detects_an_append_routed_to_the_wrong_region(monkeypatch):
-    def misroute(store, messages):
-        copies = [
-            message._replace(group=SYSTEM_REGION)
-            for message in messages
-            if type(message) is AppendEntries and message.group == SECOND_REGION
-        ]
-        on_remote(store, [*messages, *copies])
-
-    on_remote = Store.on_remote
-    monkeypatch.setattr(Store, "on_remote", misroute)
-
-    assert_detected("state machine safety")
-
-
-@pytest.mark.usefixtures("two_regions")
-def test_detects_a_write_applied_in_the_wrong_region(monkeypatch):
-    def submit_to_system(region, pending, request):
-        submit(servers[region].system, pending, request)
-
-    def record_server(server, client, frame):
-        servers.update(dict.fromkeys(server.regions.values(), server))
-        on_frame(server, client, frame)
-
-    servers: dict[Region, Server] = {}
-    submit, on_frame = Region.submit, Server.on_frame
-    monkeypatch.setattr(Server, "on_frame", record_server)
-    monkeypatch.setattr(Region, "submit", submit_to_system)
-
-    assert_detected("order: no clerk sent|outcome: succeeded, but was never executed")
-
-
-@pytest.mark.usefixtures("two_regions")
-def test_detects_a_read_served_by_the_wrong_region(monkeypatch):
-    def decode_without_region(frame):
-        request = decode(frame)
-        return request._replace(region=SYSTEM_REGION) if type(request) is ReadRequest else request
-
-    decode = vars(server_module)["decode_request"]
-    monkeypatch.setattr(server_module, "decode_request", decode_without_region)
-
-    assert_detected("read:|stale read")
-
-
-@pytest.mark.usefixtures("two_regions")
-def test_detects_a_log_batch_that_loses_one_regions_entries(monkeypatch):
-    def drop_entries(writer, writes):
-        first, *others = writes
-        execute(writer, [first, *(write._replace(entries=()) for write in others)])
-
-    execute = LogWriter._execute
-    monkeypatch.setattr(LogWriter, "_execute", drop_entries)
-
-    assert_detected("durability: entries|log: a write would leave a gap")
-
-
-def test_detects_a_stalled_region_that_blocks_the_other(monkeypatch):
-    def waits_for_every_leader(policy):
-        return not all(region.role.leader_id for region in policy._regions.values())
-
-    simulation = healthy_cluster(monkeypatch, regions=BOTH_REGIONS)
-    monkeypatch.setattr(FlushPolicy, "is_behind", waits_for_every_leader)
-
-    with pytest.raises(AssertionError, match="no service while region 1 is stalled"):
-        simulation.healing.check_isolation(SECOND_REGION)
-
-
 # Directed scenarios
-
-
-@pytest.mark.parametrize("stalled", BOTH_REGIONS)
-def test_region_serves_while_the_other_is_stalled(monkeypatch, stalled):
-    simulation = healthy_cluster(monkeypatch, regions=BOTH_REGIONS)
-
-    simulation.healing.check_isolation(stalled)
-
-    assert simulation.timeline.stats["calls served while another region was stalled"]
 
 
 def test_heals_when_a_restored_node_loses_a_term_that_only_it_had(monkeypatch):
     """No leader can detect this data loss, so the operator must reset the node."""
     simulation = healthy_cluster(monkeypatch)
     disk = simulation.cluster.disks[3]
-    disk._before_restore[SYSTEM_REGION] = (1_000, 0)
+    disk._before_restore = (1_000, 0)
 
     simulation.healing.run()
 
@@ -378,7 +284,7 @@ def test_corruption_is_detected_despite_slow_snapshots(monkeypatch):
     timeline.swarm = timeline.swarm._replace(chunk_bytes=500, stage_units=5 * TICK)
     assert not timeline.stats["snapshots installed"]
 
-    simulation.healing.check_corruption_is_detected(victim, SYSTEM_REGION)
+    simulation.healing.check_corruption_is_detected(victim)
 
     assert timeline.stats["snapshots installed"]
     assert timeline.stats["corrupt states detected"] == 1
@@ -390,10 +296,10 @@ def test_no_disk_needed_by_an_uncommitted_membership_is_wiped(monkeypatch):
     removed, needed = followers(simulation)
     call(simulation, SetMember(*member_fields(removed.number)))
     assert simulation.cluster.roster.may_lose(needed.number)
-    raft = simulation.cluster.pick(leader=True).raft(SYSTEM_REGION)
+    raft = simulation.cluster.pick(leader=True).raft()
     propose_membership(raft, [Change(Action.REMOVE, removed.raft_id)])
     assert removed.raft_id in raft.membership.removed
-    assert not simulation.cluster.invariants[SYSTEM_REGION].membership.removed
+    assert not simulation.invariants.membership.removed
 
     simulation.operator.wipe(needed.number)
 
@@ -417,12 +323,6 @@ def test_crash_between_flush_and_release_loses_nothing():
 # The simulation itself
 
 
-def test_at_least_a_third_of_the_seeds_have_two_regions():
-    plans = [draw_nodes(Random(seed))[1] for seed in range(600)]
-
-    assert 200 <= sum(plan.regions == BOTH_REGIONS for plan in plans) <= 300
-
-
 def test_command_reports_passing_seeds(capsys):
     code = runner.main(["--nodes", "--seeds", "2", "--jobs", "1"])
 
@@ -434,9 +334,7 @@ def test_command_reports_passing_seeds(capsys):
 
 
 def test_transcript_does_not_depend_on_the_hash_seed():
-    seed = next(seed for seed in range(SEEDS_MAX) if len(draw_nodes(Random(seed))[1].regions) > 1)
-
-    assert len({transcript_digest(seed, hash_seed) for hash_seed in "017"}) == 1
+    assert len({transcript_digest(0, hash_seed) for hash_seed in "017"}) == 1
 
 
 def transcript_digest(seed, hash_seed):

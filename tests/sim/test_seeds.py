@@ -10,10 +10,6 @@ from tests import ROOT
 SLICES = 6  # enough to share among pytest workers; each costs one interpreter start
 
 RARE_EVENTS = (
-    "calls served while another region was stalled",
-    "messages delayed by region",
-    "messages dropped by region",
-    "writes shared by two regions",
     "keys expired by TTL",
     "nested transactions",
     "writes rejected by an alarm",

@@ -1,0 +1,171 @@
+"""Checks that the replicas of one region (Raft group) apply the same entries.
+
+core.py checks all of Raft's safety properties. This module repeats only those that a bug in the
+node's I/O code could violate.
+"""
+
+from abc import ABC, abstractmethod
+from collections import Counter
+from collections.abc import Iterable
+from typing import NamedTuple
+
+from ...kv.region.region import MachineFactory
+from ...messages.client import ClientReply
+from ...messages.codec import decode_membership
+from ...messages.local import StartPeer
+from ...messages.meta import Alarm, Members
+from ...messages.peer import (
+    MEMBERSHIP,
+    SYSTEM_REGION,
+    AppendEntriesReply,
+    Entry,
+    Membership,
+    PeerAddress,
+    PeerMessage,
+    PreVote,
+    PreVoteReply,
+    RequestVote,
+    RequestVoteReply,
+    ServerMessage,
+    Snapshot,
+    StoreHeartbeat,
+)
+from ..nodes.disk import EMPTY_BASE, LogDisk
+
+WITHOUT_PROMISES = PreVote | PreVoteReply | ServerMessage | PeerAddress | StoreHeartbeat
+"""The messages that promise nothing about the sender's disk."""
+
+
+class MachineOptions(NamedTuple):
+    """The node that runs a state machine, and the settings that simulations vary."""
+
+    node: int
+    supported_level: int
+    session_idle_ms: int
+    scrub_interval_ms: int
+
+
+class GroupInvariants:
+    """The invariant checker for one Raft group, whose log starts after `base`.
+
+    A violation raises AssertionError.
+
+    Attributes:
+        membership: The last one that was applied. In the system region, it is empty until the
+            first change.
+    """
+
+    def __init__(self, stats: Counter[str], base: Snapshot = EMPTY_BASE) -> None:
+        self.membership: Membership = base.membership
+        self._stats = stats
+        self._entries: dict[int, Entry | None] = dict.fromkeys(range(base.last_included_index + 1))
+        self._leaders: dict[int, int] = {}  # term -> its leader
+        self._corrupt_node = 0
+
+    @property
+    def last_index(self) -> int:
+        """The highest index that any node has applied."""
+        return next(reversed(self._entries))
+
+    def expect_corruption(self, node: int) -> None:
+        """Tell the checker that the simulation has corrupted this node's data on purpose.
+
+        The node's state may then differ from that of other nodes, and the node may stop itself.
+        """
+        self._corrupt_node = node
+
+    def on_leader(self, node: int, term: int) -> None:
+        """Check that each term has at most one leader (§5.2)."""
+        leader = self._leaders.setdefault(term, node)
+        assert leader == node, f"election safety: S{leader} and S{node} both lead term {term}"
+
+    def on_send(self, log: LogDisk, message: PeerMessage) -> None:
+        """Check that a node has persisted its term, vote and entries before it reports them."""
+        if isinstance(message, WITHOUT_PROMISES):
+            return
+        term, voted_for, _ = log.hard_state
+        assert message.term <= term, f"durability: term sent before it was written: {message}"
+        if isinstance(message, AppendEntriesReply) and message.success:
+            is_durable = message.match_index <= log.last_index
+            assert is_durable, f"durability: entries acknowledged before their write: {message}"
+        elif isinstance(message, RequestVote):
+            is_durable = term > message.term or voted_for == message.source
+            assert is_durable, f"durability: campaign without a durable vote: {message}"
+        elif isinstance(message, RequestVoteReply) and message.vote_granted:
+            is_durable = term > message.term or voted_for == message.target
+            assert is_durable, f"durability: vote sent before it was written: {message}"
+
+    def on_state_mismatch(self, node: int, reason: str) -> None:
+        """Check that a node that reports a state hash mismatch was corrupted by the simulation."""
+        assert node == self._corrupt_node, f"hash check: S{node} stopped needlessly: {reason}"
+        self._stats["corrupt states detected"] += 1
+
+    def on_log_regression(self, node: int, reason: str, *, is_stale: bool) -> None:
+        """Check that a node that reports lost log entries was really restored from an old backup.
+
+        Such a node wipes itself, so a false alarm would destroy good data.
+        """
+        assert is_stale, f"stale disk: S{node} discarded data that was complete: {reason}"
+        self._stats["stale disks detected"] += 1
+
+    def on_apply(self, node: int, index: int, entry: Entry) -> bool:
+        """Check state machine safety (§5.4.3). Return True if no node has applied `index` yet."""
+        self._stats["applied entries"] += 1
+        if index > self.last_index:
+            assert index == self.last_index + 1, f"apply: S{node} skipped ahead to {index}"
+            self._entries[index] = entry
+            if entry.kind == MEMBERSHIP:
+                self.membership = decode_membership(entry.payload)
+            return True
+        is_same = self._entries[index] == entry
+        assert is_same, f"state machine safety: S{node} applied a different entry at {index}"
+        return False
+
+    def is_prefix(self, backup: LogDisk, log: LogDisk) -> bool:
+        """Return whether a backup's log is a prefix of the node's current log."""
+        last, base = backup.last_index, log.base.last_included_index
+        if last > log.last_index:
+            return False
+        last_entry = log.entries[last - base - 1] if last > base else self._entries[last]
+        return last_entry is None or last_entry.term == backup.last_term
+
+    def check_snapshot(self, snapshot: Snapshot) -> None:
+        """Check that a snapshot ends at an applied entry, and has that entry's term."""
+        index, term, _ = snapshot
+        assert index <= self.last_index, f"snapshot: no node has applied index {index}"
+        entry = self._entries[index]
+        assert entry is None or entry.term == term, f"snapshot: wrong term at index {index}"
+
+
+class SystemInvariants(GroupInvariants, ABC):
+    """The checker of the system region, through which nodes reach those of the other regions."""
+
+    @property
+    @abstractmethod
+    def members(self) -> Members:
+        """The desired membership, as of the last applied entry."""
+
+    @property
+    @abstractmethod
+    def alarms(self) -> tuple[Alarm, ...]:
+        """The active alarms, as of the last applied entry."""
+
+    @abstractmethod
+    def pending_commands(self) -> Iterable[object]:
+        """Return the commands whose clients are waiting for an outcome."""
+
+    @abstractmethod
+    def machine_factory(self, region: int, options: MachineOptions, /) -> MachineFactory:
+        """Return a factory for state machines that report to the region's checker."""
+
+    def group(self, region: int) -> GroupInvariants:
+        """Return the checker of a region."""
+        assert region == SYSTEM_REGION, f"regions: region {region} was never created"
+        return self
+
+    def on_peer_start(self, message: StartPeer) -> None:
+        """Check that a node may start a new peer."""
+        raise AssertionError(f"regions: {message} without a sharded space")
+
+    def check_reply(self, commit_at_start: int, reply: ClientReply) -> None:
+        """Check a node's response, given its commit index in the system region at startup."""

@@ -1,0 +1,139 @@
+"""A simulated client process, which connects the production `Router` to the simulated network."""
+
+from abc import ABC, abstractmethod
+from math import ceil
+from random import Random
+
+from ...kv.client.login import Credentials
+from ...kv.client.outcomes import NEVER, Outcome, Token
+from ...kv.client.reads import ReadCall
+from ...kv.client.router import Router
+from ...messages.client import ClientReply
+from ...messages.client_codec import decode_reply, encode
+from .node import Environment, endpoints
+from .writers import UNITS_PER_S
+
+WATCH_LOST_S = 1.0
+"""The default is longer than a whole simulation."""
+
+
+class ClientProcess(ABC):
+    """A client process. Subclasses submit calls, and check what happens to them.
+
+    The client gets a new name on each restart, so that responses to the old process are ignored.
+    """
+
+    router_type = Router
+
+    def __init__(
+        self, env: Environment, number: int, credentials: Credentials | None = None
+    ) -> None:
+        self.number = number
+        self._env = env
+        self._credentials = credentials
+        self._timeline = env.timeline
+        self._endpoints = endpoints(env.timeline.swarm.voters)
+        self._nodes = {endpoint: node for node, endpoint in self._endpoints.items()}
+        self._runs = 0
+        self._is_paused = False
+        self._is_turn_due = False
+        self._timer_number = 0
+        self._start()
+        env.client_network.attach(number, self)
+
+    def restart(self, *, gracefully: bool) -> None:
+        """Restart the client process. If `gracefully` is set, it shuts down cleanly first."""
+        for completion in self._router.close() if gracefully else ():
+            self._complete(*completion)
+        self._on_exit()
+        self._start()
+
+    def pause(self) -> None:
+        """Suspend the client process, as SIGSTOP would. Its deadlines may pass in the meantime."""
+        self._is_paused = True
+
+    def resume(self) -> None:
+        """Undo `pause`."""
+        self._is_paused = False
+        self._wake()
+
+    def cancel(self, call: ReadCall) -> None:
+        """Cancel a long-poll read."""
+        self._router.cancel(call)
+        self._wake()
+
+    def on_frame(self, name: str, node: int, frame: bytes) -> None:
+        """Handle a response from a node, unless it was meant for this client before a restart."""
+        if name == self.name:
+            reply = decode_reply(frame)
+            self._timeline.note(0, f"{name} <- S{node}", reply)
+            self._check_reply(reply)
+            self._router.on_reply(self._endpoints[node], reply, self._now())
+            self._wake()
+
+    def on_unreachable(self, name: str, node: int) -> None:
+        """Handle a failed connection to a node."""
+        if name == self.name:
+            self._on_connection_lost()
+            self._router.on_unreachable(self._endpoints[node], self._now())
+            self._wake()
+
+    @abstractmethod
+    def _record_request(self, request: object) -> None:
+        """Record a request that is about to be sent."""
+
+    @abstractmethod
+    def _complete(self, token: Token, outcome: Outcome) -> None:
+        """Handle the outcome of a call."""
+
+    @abstractmethod
+    def _on_exit(self) -> None:
+        """Forget the calls of a process that has exited."""
+
+    def _check_reply(self, reply: ClientReply) -> None:  # noqa: B027 - optional
+        """Check a response before the router handles it."""
+
+    def _on_connection_lost(self) -> None:  # noqa: B027 - optional
+        """Note that the client may now retry at once."""
+
+    def _start(self) -> None:
+        self._runs += 1
+        self.name = f"C{self.number}.{self._runs}"
+        random, addresses = Random(self._timeline.random.getrandbits(32)), self._endpoints.values()
+        self._router = self.router_type(
+            addresses, random, self._now(), self._credentials, watch_lost_s=WATCH_LOST_S
+        )
+
+    def _now(self) -> float:
+        return self._timeline.now / UNITS_PER_S
+
+    def _deadline(self) -> float:
+        return self._now() + self._timeline.random.choice(self._env.plan.timeouts_s)
+
+    def _wake(self) -> None:
+        if not self._is_turn_due:
+            self._is_turn_due = True
+            self._timeline.after(self._timeline.swarm.turn_units, self._turn)
+
+    def _on_timer(self, number: object) -> None:
+        if number == self._timer_number:
+            self._turn(None)
+
+    def _turn(self, _: object) -> None:
+        """Send the client's pending requests, and set a timer for its next timeout or retry."""
+        self._is_turn_due = False
+        if self._is_paused:
+            return
+        requests, completions = self._router.turn(self._now())
+        for endpoint, request in requests:
+            node = self._nodes[endpoint]
+            self._timeline.note(0, f"{self.name} -> S{node}", request)
+            self._record_request(request)
+            self._env.client_network.to_node(self.name, node, encode(request))
+        for completion in completions:
+            self._complete(*completion)
+        self._timer_number += 1
+        due = self._router.due(self._now())
+        if due != NEVER:
+            units = max(1, ceil((due - self._now()) * UNITS_PER_S))
+            self._timeline.after(units, self._on_timer, self._timer_number)
