@@ -8,6 +8,7 @@ record that it was based on, so an outdated decision has no effect.
 
 from collections import Counter, defaultdict
 from collections.abc import Collection, Iterator, Mapping
+from itertools import filterfalse
 from typing import NamedTuple
 
 from ...messages.hello import node_of
@@ -197,10 +198,12 @@ class _Decision:
             peers.update(peer.node for peer in record.peers)
             is_splitting = record.state in (RegionState.SPLITTING, RegionState.SEALING)
             if is_splitting or record.state is RegionState.ACTIVE:
-                for peer in record.desired_peers:
+                # A change that cannot finish must not block repairs on its node.
+                can_finish = self._leader(record) is not None
+                for peer in filterfalse(self._is_gone, record.desired_peers):
                     sizes[peer.node] += self._weight(record)
                     is_new = peer.id not in record.initial_peers and not self._has_flag(peer, VOTES)
-                    self._changes[peer.node] += is_splitting or is_new
+                    self._changes[peer.node] += can_finish and (is_splitting or is_new)
         ids = Counter(map(node_of, self._cluster.servers))
         return {
             node: balance.Store(node, self._host(node), sizes[node], peers[node], free_bytes)
