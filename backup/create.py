@@ -5,7 +5,18 @@ from collections.abc import Callable, Collection, Iterable, Iterator
 from datetime import UTC, datetime
 from typing import Any, BinaryIO
 
-from ..client import USERS, Clerk, Compacted, FutureRevision, NoSuchSpace, Page, Request, op
+from ..client import (
+    INTEGER_MAX,
+    USERS,
+    Clerk,
+    Compacted,
+    FutureRevision,
+    Item,
+    NoSuchSpace,
+    Page,
+    Request,
+    op,
+)
 from .file import (
     DEFAULT_SPACE,
     BackupBlock,
@@ -14,6 +25,7 @@ from .file import (
     BackupSummary,
     BackupWriter,
     Entry,
+    ShardingSummary,
     SpaceSummary,
 )
 
@@ -46,7 +58,11 @@ OnProgress = Callable[[int], object]
 
 
 class Backup:
-    """A snapshot of all keys at one revision. It is read from followers, to spare the leader."""
+    """A snapshot of all keys at one revision. It is read from followers, to spare the leader.
+
+    Sharded spaces have no common revision. Each of their regions is read from its leader, at the
+    revision that it has when the backup reaches it.
+    """
 
     def __init__(
         self, clerk: Clerk, without: Collection[bytes] = (), *, fast: bool = False
@@ -66,9 +82,15 @@ class Backup:
         if unknown := set(without).difference(space[0] for space in spaces):
             names = ", ".join(name.decode(errors="replace") for name in sorted(unknown))
             raise BackupError(f"no such space: {names}")
+        self._sharded = {row[0]: ShardingSummary(*row[4:]) for row in spaces if row[4:]}
+        excluded = set(without)
+        if self._sharded:
+            catalog = clerk.call(op.regions(after=INTEGER_MAX))
+            excluded |= {space.name for space in catalog.spaces if space.is_dropping}
+        self._sharded = {name: each for name, each in self._sharded.items() if name not in excluded}
         self._spaces = [DEFAULT_SPACE]
         self._spaces += [
-            SpaceSummary(name, *limits) for name, _, *limits in spaces if name not in without
+            SpaceSummary(row[0], *row[2:4]) for row in spaces if row[0] not in excluded
         ]
         self._users_revision = 0  # the users space has its own revisions
         if any(space.name == USERS for space in self._spaces):
@@ -104,10 +126,11 @@ class Backup:
             for name, history, value_bytes_max, *_ in self._spaces:
                 if name:
                     writer.add(BackupBlock(name, (history, value_bytes_max), ()))
-                for entries in _split_into_blocks(self._entries(clerk, name)):
+                read = self._sharded_entries if name in self._sharded else self._entries
+                for entries in _split_into_blocks(read(clerk, name)):
                     writer.add(BackupBlock(name, None, entries))
                     on_progress(len(entries))
-        return writer.finish(self._leased)
+        return writer.finish(self._leased, self._sharded)
 
     def _revision_of(self, space: bytes) -> int:
         return self._users_revision if space == USERS else self.header.revision
@@ -120,13 +143,38 @@ class Backup:
                 if item.lease:
                     self._leased += 1
                 else:
-                    # An overdue key that has not been deleted yet must still get a TTL.
-                    ttl_ms = item.deadline_ms and max(1, item.deadline_ms - self._clock_ms)
-                    yield item.key, item.value, ttl_ms
+                    yield _entry(item, self._clock_ms)
             if clerk.revision > revision:
-                delay = min(self._throttle_budget_s, THROTTLE_RATIO * (time.monotonic() - started))
-                self._throttle_budget_s -= delay
-                time.sleep(delay)
+                self._throttle(started)
+
+    def _sharded_entries(self, clerk: Clerk, name: bytes) -> Iterator[Entry]:
+        """Yield the keys of a sharded space, and record its regions and revisions.
+
+        If a region splits meanwhile, the sealed region serves the rest of its pages.
+        """
+        space, pages = clerk.space(name), op.Paginator()
+        starts: list[bytes] = []
+        clock_ms = latest = highest = 0
+        while (request := pages.next()) is not None:
+            started, previous, command = time.monotonic(), latest, request.command
+            try:
+                latest, page = space.call(op.with_revision(request))
+            except Compacted as error:
+                raise BackupError(_compacted_region_message(name)) from error
+            if not getattr(command, "revision", 0):  # the first page of a region
+                starts.append(page.scope[0] if isinstance(page, op.ScopedPage) else b"")
+                highest, previous = max(highest, page.revision), latest
+                clock_ms = _region_clock_ms(space, page.items[0].key) if page.items else 0
+            yield from (_entry(item, clock_ms) for item in pages.take(page))
+            if latest > previous:
+                self._throttle(started)
+        found = self._sharded[name]._replace(boundaries=tuple(starts[1:]), revision=highest)
+        self._sharded[name] = found
+
+    def _throttle(self, started: float) -> None:
+        delay = min(self._throttle_budget_s, THROTTLE_RATIO * (time.monotonic() - started))
+        self._throttle_budget_s -= delay
+        time.sleep(delay)
 
     def _read_page(self, clerk: Clerk, space: bytes, request: Request[Page]) -> Page:
         deadline = time.monotonic() + CATCH_UP_S
@@ -141,6 +189,18 @@ class Backup:
                 time.sleep(CATCH_UP_POLL_S)
 
 
+def _entry(item: Item, clock_ms: int) -> Entry:
+    # An overdue key that has not been deleted yet must still get a TTL.
+    return item.key, item.value, item.deadline_ms and max(1, item.deadline_ms - clock_ms)
+
+
+def _region_clock_ms(space: Clerk, key: bytes) -> int:
+    """Read the clock of the region that holds a key. Its deadlines mean nothing on other clocks."""
+    reads: list[Request[Any]] = [op.page(key, key + b"\0", keys_only=True), op.clock()]
+    clock_ms: int = space.txn(then=reads).results[1]
+    return clock_ms
+
+
 def _split_into_blocks(entries: Iterable[Entry]) -> Iterator[tuple[Entry, ...]]:
     block: list[Entry] = []
     size = 0
@@ -153,6 +213,14 @@ def _split_into_blocks(entries: Iterable[Entry]) -> Iterator[tuple[Entry, ...]]:
         size += length
     if block:
         yield tuple(block)
+
+
+def _compacted_region_message(space: bytes) -> str:
+    name = space.decode(errors="replace")
+    return (
+        f"a region of space {name} discarded its history while it was being read: use --fast, lower"
+        f" regions.region_bytes_max in the config, or exclude the space with --without {name}"
+    )
 
 
 def _compacted_message(space: bytes, revision: int) -> str:

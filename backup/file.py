@@ -8,7 +8,7 @@ with a digest of all preceding bytes. A truncated file has no summary, and a fil
 reordered blocks does not match the digest.
 """
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from hashlib import blake2b
 from struct import Struct
 from typing import Any, BinaryIO, NamedTuple
@@ -54,6 +54,16 @@ class BackupBlock(NamedTuple):
     items: tuple[Entry, ...]
 
 
+class ShardingSummary(NamedTuple):
+    """The options of a sharded space, and the regions that it had during the backup."""
+
+    separator: bytes
+    replicas: int
+    splittable: bool
+    boundaries: tuple[bytes, ...] = ()  # where each region but the first starts, in key order
+    revision: int = 0  # the highest at which a region was read
+
+
 class SpaceSummary(NamedTuple):
     """The size limits of one keyspace in a backup, its key count and its uncompressed size."""
 
@@ -62,6 +72,7 @@ class SpaceSummary(NamedTuple):
     value_bytes_max: int
     keys: int = 0
     size: int = 0
+    sharding: ShardingSummary | None = None
 
 
 DEFAULT_SPACE = SpaceSummary(b"", INTEGER_MAX, VALUE_BYTES_LIMIT)
@@ -113,11 +124,16 @@ class BackupWriter:
         self._expiring += sum(ttl_ms > 0 for _, _, ttl_ms in items)
         self._write_frame(BLOCK, msgpack.packb(block))
 
-    def finish(self, leased: int) -> BackupSummary:
+    def finish(
+        self, leased: int, sharded: Mapping[bytes, ShardingSummary] | None = None
+    ) -> BackupSummary:
         """Write the summary that ends the backup file, and return that summary.
 
         `leased` is the number of keys that were left out because they are attached to a lease.
+        `sharded` describes the sharded spaces by name.
         """
+        for name, sharding in (sharded or {}).items():
+            self._spaces[name] = self._spaces[name]._replace(sharding=sharding)
         summary = BackupSummary(tuple(self._spaces.values()), leased, self._expiring)
         self._write_frame(SUMMARY, self._digest.digest() + msgpack.packb(summary))
         return summary
@@ -191,7 +207,7 @@ class BackupReader:
             raise self._corrupt(f"unexpected data after block {count}")
         try:
             spaces, leased, expiring = _decode(self._decompress(frame)[_DIGEST_BYTES:])
-            return count, BackupSummary(tuple(map(SpaceSummary._make, spaces)), leased, expiring)
+            return count, BackupSummary(tuple(map(_decode_space, spaces)), leased, expiring)
         except (TypeError, ValueError):
             raise self._corrupt("the summary is malformed") from None
 
@@ -224,6 +240,11 @@ class BackupReader:
 
     def _corrupt(self, reason: str) -> BackupError:
         return BackupError(f"{self._name} is corrupt: {reason}")
+
+
+def _decode_space(fields: tuple[Any, ...]) -> SpaceSummary:
+    space = SpaceSummary(*fields)
+    return space._replace(sharding=space.sharding and ShardingSummary._make(space.sharding))
 
 
 def _crc(kind: int, payload: bytes) -> int:

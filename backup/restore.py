@@ -7,6 +7,7 @@ and whether another client has written.
 An expiring key would also advance the revision, and a write to the users space does not advance it.
 Both are therefore left out of the numbered blocks, and created in a second pass that can be
 repeated. Raising the revision once more marks that pass as complete.
+Sharded spaces do not advance the revision either, so they belong to that pass; see sharded.py.
 """
 
 from collections import deque
@@ -19,6 +20,7 @@ from typing import Any, TypeVar
 from ..client import USERS, Clerk, NoSuchSpace, Request, op
 from .create import LIST_SPACES, OnProgress
 from .file import DEFAULT_SPACE, BackupBlock, BackupError, BackupReader, Entry
+from .sharded import OTHER_WRITER, ShardedRestore
 
 T = TypeVar("T")
 
@@ -40,12 +42,17 @@ SECOND_PASS_REVISIONS = 10**9
 Keys that expire during that pass also consume revisions.
 """
 
+NOT_EMPTY = (
+    "the cluster is not empty: restore into a new cluster, or use --force to merge the backup into"
+    " it, overwriting keys that exist in both"
+)
+
 
 class Restore:
     """Writes a backup to a cluster, resuming an earlier attempt if there was one.
 
     The first pass writes the keys that have no TTL. A second pass writes the others, and the users
-    and roles. With `force`, the first pass writes everything.
+    and roles, and the sharded spaces. With `force`, the first pass writes all unsharded spaces.
 
     Attributes:
         block_count: The number of blocks (batches of keys) to write in the first pass.
@@ -68,12 +75,24 @@ class Restore:
         self._force = force
         self._base = backup.header.revision + REVISION_GAP + backup.fingerprint
         has_users = any(space.name == USERS for space in backup.summary.spaces)
-        self._has_second_pass = (has_users or bool(backup.summary.expiring)) and not force
+        self._sharded = {
+            space.name: ShardedRestore(clerk, backup, space)
+            for space in backup.summary.spaces
+            if space.sharding
+        }
+        is_deferred = has_users or backup.summary.expiring or self._sharded
+        self._has_second_pass = bool(is_deferred) and not force
         self.block_count = backup.block_count
-        if self._has_second_pass:
+        if self._has_second_pass or self._sharded:
             self.block_count = sum(1 for _ in self._numbered_blocks())
         self._final_revision = self._base + self.block_count + SECOND_PASS_REVISIONS
         self.blocks_done = 0 if force else self._count_restored_blocks()
+        self._check_sharded_spaces()
+
+    @property
+    def sharded_blocks_done(self) -> int:
+        """How many blocks of sharded spaces an earlier attempt has written."""
+        return sum(len(space.blocks_done) for space in self._sharded.values())
 
     def run(self, on_progress: OnProgress) -> None:
         """Write the backup to the cluster, skipping what an earlier attempt wrote.
@@ -89,16 +108,32 @@ class Restore:
         revisions = self._send(writes, on_progress)
         for expected, revision in enumerate(revisions, self._base + self.blocks_done + 1):
             if revision != expected and not self._force:
-                raise BackupError(
-                    "another client is writing to this cluster: stop all clients, then restore into"
-                    " a new cluster, or use --force to overwrite their changes"
-                )
+                raise BackupError(OTHER_WRITER)
         # Repeating a completed pass would bring back the keys and users that were deleted since.
-        if self._has_second_pass and self._clerk.revision < self._final_revision:
+        is_due = self._has_second_pass and self._clerk.revision < self._final_revision
+        for space in self._sharded.values() if is_due or self._force else ():
+            space.run(on_progress, REVISION_GAP, force=self._force)
+        if is_due:
             creates = ((block, _create_keys(block)) for block in self._second_pass_blocks())
             for _ in self._send(creates, on_progress):
                 pass
             self._clerk.call(op.raise_revision(self._final_revision))
+
+    def _check_sharded_spaces(self) -> None:
+        """Check that the cluster's sharded spaces can take the backup, and see what they hold."""
+        saved = {space.name for space in self._backup.summary.spaces}
+        for name, _, _, _, *sharding in self._clerk.call(LIST_SPACES):
+            if name in saved and bool(sharding) != (name in self._sharded):
+                raise BackupError(
+                    f"space {name.decode(errors='replace')} is sharded only in the"
+                    f" {'cluster' if sharding else 'backup'}: drop it before you restore"
+                )
+            must_match = sharding and not self._force
+            if must_match and not (name in saved and self._sharded[name].find_restored_blocks()):
+                raise BackupError(NOT_EMPTY)
+
+    def _unsharded_blocks(self) -> Iterator[BackupBlock]:
+        return (block for block in self._backup.blocks() if block.space not in self._sharded)
 
     def _numbered_blocks(self) -> Iterator[BackupBlock]:
         """Yield the batches of keys that the first pass of the restore writes.
@@ -106,13 +141,13 @@ class Restore:
         Users and keys with a TTL are left to the second pass, unless `force` is set.
         """
         # Each block is written in one transaction, so the revision counts the restored blocks.
-        for block in self._backup.blocks():
+        for block in self._unsharded_blocks():
             items = tuple(entry for entry in block.items if self._force or not _ttl(entry))
             if (items or block.options) and (self._force or block.space != USERS):
                 yield block._replace(items=items)
 
     def _second_pass_blocks(self) -> Iterator[BackupBlock]:
-        for block in self._backup.blocks():
+        for block in self._unsharded_blocks():
             if block.space == USERS:
                 yield block
             elif items := tuple(filter(_ttl, block.items)):
@@ -152,10 +187,7 @@ class Restore:
                     return done
             elif done > 0 and self._has_second_pass and self._matches_backup():
                 return self.block_count
-        raise BackupError(
-            "the cluster is not empty: restore into a new cluster, or use --force to merge the"
-            " backup into it, overwriting keys that exist in both"
-        )
+        raise BackupError(NOT_EMPTY)
 
     def _matches_backup(self) -> bool:
         """Return whether the cluster's contents match the backup, except for expired keys.
@@ -164,8 +196,9 @@ class Restore:
         expirations also advance the revision.
         """
         summary = self._backup.summary
-        spaces = [space for space in summary.spaces if space.name != USERS]
-        if sum(row[0] != USERS for row in self._clerk.call(LIST_SPACES)) != len(spaces) - 1:
+        skipped = {USERS, *self._sharded}
+        spaces = [space for space in summary.spaces if space.name not in skipped]
+        if sum(row[0] not in skipped for row in self._clerk.call(LIST_SPACES)) != len(spaces) - 1:
             return False
         entries = (
             (block.space, key, value, ttl_ms > 0)

@@ -75,7 +75,8 @@ def _reset(cluster: "Cluster") -> bool:
             if admin.is_auth_enabled() or admin.users() or admin.roles() or admin.alarms():
                 return False
             clerk.batch(map(op.revoke, clerk.leases()))
-            clerk.batch(op.drop_space(space.name) for space in clerk.spaces())
+            for space in clerk.spaces():
+                clerk.drop_space(space.name)  # waits until a sharded space is gone
             clerk.delete_prefix("")
     except KvorumError:
         return False

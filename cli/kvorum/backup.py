@@ -10,7 +10,7 @@ from threading import Thread
 import click
 
 from ...backup.create import Backup
-from ...backup.file import BackupError, BackupHeader, BackupReader, BackupSummary
+from ...backup.file import BackupError, BackupHeader, BackupReader, BackupSummary, SpaceSummary
 from ...backup.restore import Restore
 from ...client.clerk import Clerk
 from ...client.errors import KvorumError
@@ -48,8 +48,8 @@ def create(
 ) -> None:
     """Back up a running cluster to FILE.
 
-    The backup is a consistent snapshot of all keyspaces at one revision. FILE can be - for
-    standard output.
+    The backup is a consistent snapshot of all keyspaces at one revision. A sharded space is
+    consistent only within each region. FILE can be - for standard output.
     """
     started = time.monotonic()
     with _as_failure(), Clerk(client_target(selector, connection)) as clerk, KeyCounter() as bar:
@@ -67,6 +67,12 @@ def create(
         except OSError as error:  # includes a closed pipe, which other commands ignore
             raise OperationError(f"cannot write {file}: {error.strerror}") from None
     _report("backed up", job.header, summary, started, stderr=is_standard_output(file))
+    if sharded := [_name(space) for space in summary.spaces if space.sharding]:
+        warn(
+            f"there is no consistent cut across the regions of {', '.join(sharded)}: each region"
+            " was read at its own revision, so only keys with the same shard key are consistent"
+            " with each other, unless all writers were stopped"
+        )
 
 
 @backup.command(examples=["kvorum backup restore monday.kvorum --data /srv/new"])
@@ -86,6 +92,8 @@ def restore(selector: Selector, connection: ConnectionOptions, file: Path, *, fo
         job = Restore(clerk, reader, force=force)
         if job.blocks_done:
             warn(f"resuming: {job.blocks_done:,} of {job.block_count:,} blocks already restored")
+        if job.sharded_blocks_done:
+            warn(f"resuming: {job.sharded_blocks_done:,} blocks of sharded spaces already restored")
         with KeyCounter(reader.summary.keys) as bar:
             job.run(bar.advance)
     _report("restored", reader.header, reader.summary, started)
@@ -108,9 +116,13 @@ def inspect(file: Path) -> None:
                 "all" if history == INTEGER_MAX else history,
                 value_bytes_max,
             )
-            for name, history, value_bytes_max, keys, size in summary.spaces
+            for name, history, value_bytes_max, keys, size, _ in summary.spaces
         ],
     )
+    for space in summary.spaces:
+        if space.sharding:
+            regions = len(space.sharding.boundaries) + 1
+            table += f"\n{_name(space)} is sharded; regions, each at its own revision: {regions:,}"
     title = f"cluster {cluster} (ID {cluster_id}) at revision {revision:,}, created {created_at}"
     report(f"{title}\n{table}", stderr=False, done=True, **_fields(header, summary))
 
@@ -161,10 +173,28 @@ def _report(
     report(message, done=True, stderr=stderr, seconds=round(elapsed, 3), **_fields(header, summary))
 
 
+def _name(space: SpaceSummary) -> str:
+    return space.name.decode(errors="replace")
+
+
+def _space_fields(space: SpaceSummary) -> dict[str, object]:
+    fields: dict[str, object] = {
+        "space": _name(space),
+        "history": space.history,
+        "value_bytes_max": space.value_bytes_max,
+        "keys": space.keys,
+        "bytes": space.size,
+    }
+    if sharding := space.sharding:
+        fields |= {
+            "shard_separator": sharding.separator.decode(errors="replace"),
+            "replicas": sharding.replicas,
+            "splittable": sharding.splittable,
+            "regions": len(sharding.boundaries) + 1,
+        }
+    return fields
+
+
 def _fields(header: BackupHeader, summary: BackupSummary) -> dict[str, object]:
-    names = ("history", "value_bytes_max", "keys", "bytes")
-    spaces = [
-        {"space": name.decode(errors="replace"), **dict(zip(names, values, strict=True))}
-        for name, *values in summary.spaces
-    ]
+    spaces = list(map(_space_fields, summary.spaces))
     return {**header._asdict(), "keys": summary.keys, "leased": summary.leased, "spaces": spaces}

@@ -14,8 +14,9 @@ from typing import ClassVar, NamedTuple
 from kvorum import Clerk, KvorumError, NotApplied, OutcomeUnknown, op
 from kvorum.actors.net.keys import client_port_keys
 from kvorum.kv.client.op import Request
-from kvorum.kv.commands.command import Key, Value
+from kvorum.kv.commands.command import Key, Signed, Value
 from kvorum.kv.commands.get import Get
+from kvorum.kv.commands.increment import Increment
 from kvorum.kv.commands.put import Append, Put
 from kvorum.sim.invariants.linearizable import NEVER, ObservedOperation, Verdict, check
 from tests.cluster.harness.cluster import Cluster, pause, until
@@ -57,6 +58,10 @@ class Client:
         """Append to a key and return the outcome."""
         return self._write(Append(Key(key), Value(text)))
 
+    def increment(self, key: bytes) -> str:
+        """Add 1 to a counter and return the outcome."""
+        return self._write(Increment(Key(key), Signed(1), 0))
+
     def append_own(self, key: bytes, text: bytes) -> Attempt:
         """Append a unique text to one of this client's keys, and record the attempt."""
         attempt = Attempt(text, self.append(key, text))
@@ -86,18 +91,18 @@ class Client:
         self.history.append(ObservedOperation(called, time.monotonic(), Get(Key(key)), value))
         return value or b""
 
-    def _write(self, command: Put | Append) -> str:
+    def _write(self, command: Put | Append | Increment) -> str:
         called = time.monotonic()
-        outcome, revision = ACKNOWLEDGED, None
+        outcome, result = ACKNOWLEDGED, None
         try:
-            revision = self._clerk.call(Request[int](command, self._timeout_s))
+            result = self._clerk.call(Request[int](command, self._timeout_s))
         except NotApplied:
             return REFUSED
         except OutcomeUnknown:
             outcome = UNKNOWN
         now = time.monotonic()
         returned = now if outcome == ACKNOWLEDGED else NEVER
-        self.history.append(ObservedOperation(called, returned, command, revision))
+        self.history.append(ObservedOperation(called, returned, command, result))
         if outcome == ACKNOWLEDGED:
             self.acknowledged_at.append(now)
         return outcome
@@ -113,13 +118,18 @@ class Workload:
     running: ClassVar[set["Workload"]] = set()
 
     def __init__(
-        self, endpoints: Sequence[str], count: int, work: Work, timeout_s: float = TIMEOUT_S
+        self,
+        endpoints: Sequence[str],
+        count: int,
+        work: Work,
+        timeout_s: float = TIMEOUT_S,
+        space: str = "",
     ) -> None:
         """Start the clients. Each one repeats `work` until stop() is called."""
         self._stopping = threading.Event()
         self._failures: list[BaseException] = []
         self._clerks = [Clerk(endpoints) for _ in range(count)]
-        self.clients = [Client(clerk, timeout_s) for clerk in self._clerks]
+        self.clients = [Client(clerk.space(space), timeout_s) for clerk in self._clerks]
         self._threads = [
             threading.Thread(target=self._run, args=(client, number, work), daemon=True)
             for number, client in enumerate(self.clients)
@@ -232,7 +242,9 @@ def assert_linearizable(history: Sequence[ObservedOperation]) -> None:
     finding = check(history)
     assert finding.verdict is Verdict.LINEARIZABLE, finding
     writes = [
-        operation for operation in history if not operation.is_read and operation.returned != NEVER
+        operation
+        for operation in history
+        if isinstance(operation.command, Put | Append) and operation.returned != NEVER
     ]
     by_revision = sorted(writes, key=lambda write: write.result)
     for earlier, later in pairwise(by_revision):

@@ -1,0 +1,127 @@
+"""Restores a sharded space.
+
+Its regions have revisions of their own, and a transaction cannot span shard keys, so no revision
+shows how far a restore has come. Instead, each key is created by a request that can be repeated,
+and a later attempt compares the stored keys with the backup to find what is missing.
+"""
+
+from collections import deque
+from collections.abc import Iterator, Sequence
+from typing import Any
+
+from ..client import Clerk, ErrorCode, NotApplied, Request, op
+from .create import OnProgress
+from .file import BackupBlock, BackupError, BackupReader, Entry, SpaceSummary
+
+WRITE_TIMEOUT_S = 60.0
+"""The timeout for writing a key, which may have to wait behind several large values."""
+
+OTHER_WRITER = (
+    "another client is writing to this cluster: stop all clients, then restore into a new cluster,"
+    " or use --force to overwrite their changes"
+)
+
+
+class ShardedRestore:
+    """Writes one sharded space of a backup to a cluster.
+
+    Attributes:
+        name: The name of the space.
+        blocks_done: The indexes, among the space's blocks, of those that are already restored.
+    """
+
+    def __init__(self, clerk: Clerk, backup: BackupReader, space: SpaceSummary) -> None:
+        assert space.sharding is not None
+        self.name = space.name
+        self.blocks_done: set[int] = set()
+        self._clerk = clerk.space(space.name)
+        self._backup = backup
+        self._space = space
+        self._sharding = space.sharding
+
+    def blocks(self) -> Iterator[BackupBlock]:
+        """Yield the blocks that hold the space's keys."""
+        return (each for each in self._backup.blocks() if each.space == self.name and each.items)
+
+    def find_restored_blocks(self) -> bool:
+        """Fill `blocks_done`. Return False if the space has a key that is not from the backup."""
+        stored = self._clerk.scan(timeout=WRITE_TIMEOUT_S)
+        item = next(stored, None)
+        for index, block in enumerate(self.blocks()):
+            found = 0
+            for key, value, ttl_ms in block.items:  # both sides are in key order
+                if item and (item.key, item.value, item.deadline_ms > 0) == (
+                    key,
+                    value,
+                    ttl_ms > 0,
+                ):
+                    found, item = found + 1, next(stored, None)
+            if found == len(block.items):
+                self.blocks_done.add(index)
+            if item is None:
+                break
+        return item is None
+
+    def run(self, on_progress: OnProgress, revision_gap: int, *, force: bool) -> None:
+        """Create and split the space, and write the keys that are missing.
+
+        Args:
+            on_progress: Called after each block.
+            revision_gap: How far above its highest saved revision a new space starts.
+            force: Overwrite existing keys, and leave the regions of an existing space as they are.
+
+        Raises:
+            BackupError: Another client wrote one of the keys.
+        """
+        if self._create(self._sharding.revision + revision_gap) or not force:
+            self._split()
+        for index, block in enumerate(self.blocks()):
+            if index not in self.blocks_done:
+                self._write(block.items, force=force)
+            on_progress(len(block.items))
+
+    def _create(self, revision: int) -> bool:
+        request = op.create_space(
+            self.name,
+            history=self._space.history,
+            value_bytes_max=self._space.value_bytes_max,
+            sharded=True,
+            shard_separator=self._sharding.separator,
+            replicas=self._sharding.replicas,
+            splittable=self._sharding.splittable,
+        )
+        command: Any = request.command
+        return self._clerk.call(request._replace(command=command._replace(revision=revision)))
+
+    def _split(self) -> None:
+        try:
+            for key in _middle_first(self._sharding.boundaries):
+                self._clerk.admin.split_region(self.name, key)
+        except NotApplied as error:
+            # A smaller cluster may not have room for as many regions. The keys fit all the same.
+            if error.code is not ErrorCode.TOO_MANY_PEERS:
+                raise
+
+    def _write(self, entries: Sequence[Entry], *, force: bool) -> None:
+        requests = (_write_key(entry, force=force) for entry in entries)
+        results = self._clerk.batch(requests)
+        for (_, value, _), result in zip(entries, results, strict=True):
+            if not (force or result.succeeded or result.results == [value]):
+                raise BackupError(OTHER_WRITER)
+
+
+def _write_key(entry: Entry, *, force: bool) -> Request[Any]:
+    """Build a request that creates a key, or else reads it. An earlier attempt may have sent it."""
+    key, value, ttl_ms = entry
+    put = op.put(key, value, ttl=ttl_ms / 1000 or None, timeout=WRITE_TIMEOUT_S)
+    return put if force else op.txn([op.missing(key)], [put], [op.get(key)], timeout=put.timeout)
+
+
+def _middle_first(keys: Sequence[bytes]) -> Iterator[bytes]:
+    """Yield sorted keys in an order in which every prefix divides them evenly."""
+    parts = deque([keys])
+    while parts:
+        if part := parts.popleft():
+            middle = len(part) // 2
+            yield part[middle]
+            parts += part[:middle], part[middle + 1 :]

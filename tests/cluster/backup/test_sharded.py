@@ -1,0 +1,127 @@
+"""Backups of sharded spaces."""
+
+import io
+import json
+
+import pytest
+
+from kvorum import Clerk, op
+from kvorum.backup.create import BLOCK_KEYS, Backup
+from kvorum.backup.file import BackupError, BackupReader
+from kvorum.backup.restore import REVISION_GAP, Restore
+from tests.cluster.backup.test_backup import run
+from tests.cluster.harness.cluster import DEADLINE_S, until
+from tests.cluster.harness.regions import ShardedSpace, shard
+
+SHARDS = 3 * BLOCK_KEYS + 500
+
+
+def fill(space: ShardedSpace) -> None:
+    space.clerk.batch(op.put(shard(number) + b"key", "old") for number in range(SHARDS))
+
+
+def contents(clerk: Clerk) -> list[tuple[bytes, bytes]]:
+    return [(item.key, item.value) for item in clerk.scan()]
+
+
+def test_a_region_is_read_at_one_revision_although_it_splits_twice(make_cluster):
+    with ShardedSpace(make_cluster(3)) as space:
+        fill(space)
+        expected, output, splits = contents(space.clerk), io.BytesIO(), [3_200, 2_500]
+
+        def split_and_write(_keys: int) -> None:
+            if splits:
+                space.split(shard(number := splits.pop()))
+                space.clerk.put(shard(number - 1) + b"key", "new")
+                space.clerk.delete(shard(number) + b"key")
+
+        with Clerk(space.cluster.endpoints(), timeout=DEADLINE_S) as clerk:
+            Backup(clerk, fast=True).write(output, split_and_write)
+
+    output.seek(0)
+    assert [
+        entry[:2] for block in BackupReader(output).blocks() for entry in block.items
+    ] == expected
+
+
+def test_restore_recreates_options_regions_revisions_and_ttls(make_cluster, tmp_path, capsys):
+    old, new = make_cluster(1), make_cluster(1)
+    with (
+        ShardedSpace(old, "first"),  # gives the next space high revisions
+        ShardedSpace(old, history=5_000, value_bytes_max=100, replicas=5) as space,
+        Clerk(new.endpoints(), timeout=DEADLINE_S) as restored,
+    ):
+        clerk, orders = space.clerk, restored.space(space.name)
+        clerk.create_space("whole", sharded=True, splittable=False)
+        clerk.space("whole").put_many({"a": "1", "b": "2"})
+        clerk.space("").put("unsharded", "1")
+        space.split(*map(shard, (1, 2, 3)))  # the first and the third region stay empty
+        clerk.put(shard(1) + b"ttl", "1", ttl=600)
+        until(lambda: clerk.ttl(shard(1) + b"ttl") < 599, what="one region's clock runs ahead")
+        revision = clerk.put(shard(3) + b"ttl", "1", ttl=300)
+        before = [clerk.ttl(item.key) for item in clerk.scan()]
+
+        assert run("create", old, tmp_path) == 0
+
+        after = [clerk.ttl(item.key) for item in clerk.scan()]
+        assert "no consistent cut across the regions of" in capsys.readouterr().err
+        with (tmp_path / "backup").open("rb") as file:
+            blocks = [each for each in BackupReader(file).blocks() if each.space == b"orders"]
+        saved = [entry[2] / 1000 for block in blocks for entry in block.items]
+        assert all(low <= ttl <= high for low, ttl, high in zip(after, saved, before, strict=True))
+        assert run("inspect", new, tmp_path, "--json") == 0
+        assert json.loads(capsys.readouterr().out)["spaces"][2]["regions"] == 4
+
+        assert run("restore", new, tmp_path) == 0
+
+        assert restored.spaces() == clerk.spaces()
+        starts = [region.start for region in restored.admin.regions(space.name)]
+        assert starts == [b"", *map(shard, (1, 2, 3))]
+        for name in ("", "whole", space.name):
+            assert contents(restored.space(name)) == contents(clerk.space(name))
+        for item, ttl in zip(orders.scan(), saved, strict=True):
+            assert item.mod_revision > revision + REVISION_GAP
+            assert ttl - DEADLINE_S < orders.ttl(item.key) <= ttl + 0.002
+        assert run("restore", new, tmp_path) == 0
+
+
+def test_an_interrupted_restore_resumes_unless_another_client_wrote(make_cluster, tmp_path, capsys):
+    old, new = make_cluster(1), make_cluster(1)
+
+    def interrupt(keys: int) -> None:
+        if keys == BLOCK_KEYS:
+            raise InterruptedError
+
+    with (
+        ShardedSpace(old) as space,
+        Clerk(new.endpoints(), timeout=DEADLINE_S) as restored,
+    ):
+        fill(space)
+        space.clerk.space("").put("unsharded", "1")
+        space.split(shard(1_500))
+        assert run("create", old, tmp_path) == 0
+        orders, key = restored.space(space.name), shard(1_200) + b"key"
+        with (tmp_path / "backup").open("rb") as file:
+            with pytest.raises(InterruptedError):
+                Restore(restored, BackupReader(file)).run(interrupt)
+            file.seek(0)
+            second_attempt = Restore(restored, BackupReader(file))
+            orders.put(key, "foreign")
+            with pytest.raises(BackupError, match="another client is writing"):
+                second_attempt.run(int)
+        assert run("restore", new, tmp_path) == 1
+        assert "is not empty" in capsys.readouterr().err
+        orders.delete(key)
+
+        assert run("restore", new, tmp_path) == 0
+
+        assert "1 blocks of sharded spaces already restored" in capsys.readouterr().err
+        assert contents(orders) == contents(space.clerk)
+        assert {item.version for item in orders.scan()} == {1}
+        orders.put(key, "foreign")
+        assert run("restore", new, tmp_path, "--force") == 0
+        assert orders.get(key) == b"old"
+        restored.drop_space(space.name)
+        restored.create_space(space.name)
+        assert run("restore", new, tmp_path, "--force") == 1
+        assert "sharded only in the backup" in capsys.readouterr().err
