@@ -1,6 +1,7 @@
 """Cluster administration: node status, membership, maintenance, users and roles."""
 
 import asyncio
+import logging
 import time
 from collections.abc import Awaitable, Callable, Iterable
 from contextlib import suppress
@@ -48,6 +49,7 @@ from ..messages.client import (
     StatusRequest,
     TraceRow,
 )
+from ..messages.codec import INTEGER_MAX
 from ..messages.meta import Alarm
 from ..messages.peer import SYSTEM_REGION
 from ..messages.regions import REPORT_NUMBERS, PeerReport, RegionRecord, ShardedSpace
@@ -58,10 +60,15 @@ from .status import leadership
 
 T = TypeVar("T")
 
+logger = logging.getLogger("kvorum")
+
 STATUS_TIMEOUT_S = 1.0
 
 POLL_S, REGION_TIMEOUT_S = 0.05, 600.0
 """How often a change to a region is checked for completion, and for how long by default."""
+
+CONFIRM_TIMEOUT_S = 10.0
+"""How long a change to users or roles waits for the nodes to apply it."""
 
 Node = str | int
 """A node's client address as host:port, its name, or its ID."""
@@ -82,10 +89,15 @@ class AsyncAdmin:
     When authentication is enabled, all changes require the `admin` permission. A client that can
     read the cluster.key file is always an administrator, so the operator cannot be locked out.
     An empty user or role name raises `ValueError`.
+
+    Each node checks requests for sharded spaces against its own copy of the users and roles. If a
+    sharded space exists, a change therefore waits until every reachable node has applied it, and
+    logs a warning that names the nodes that have not.
     """
 
-    def __init__(self, transport: AsyncTransport) -> None:
+    def __init__(self, transport: AsyncTransport, space: bytes = b"") -> None:
         self._transport = transport
+        self._space = space
 
     @property
     def target(self) -> Target:
@@ -315,6 +327,11 @@ class AsyncAdmin:
         ]
         return sorted(listed, key=lambda region: (region.space, region.start, region.id))
 
+    async def is_sharded(self, space: Text, *, timeout: float | None = None) -> bool:
+        """Return whether a space is sharded. It is False if the user has no permission in it."""
+        request = op.regions(space, INTEGER_MAX, timeout=timeout)
+        return bool(space and (await self._call(request)).spaces)
+
     async def peers(self, node: Node, *, timeout: float = STATUS_TIMEOUT_S) -> list[PeerReport]:
         """Return the condition of the region replicas on one node, as of at most a second ago."""
         response: PeerList = await self._request(node, PeersRequest, timeout)
@@ -472,10 +489,19 @@ class AsyncAdmin:
     async def compact(self, revision: int, *, timeout: float | None = None) -> None:
         """Discard key versions from before a revision. The revision itself stays readable.
 
+        This applies to all unsharded spaces, which share their revisions. The regions of a sharded
+        space have their own, and discard their history automatically.
+
         Raises:
+            NotApplied: This clerk uses a sharded space.
             Compacted: The history is already compacted that far.
             FutureRevision: The store has not reached the revision.
         """
+        if await self.is_sharded(self._space, timeout=timeout):
+            raise NotApplied(
+                "a sharded space cannot be compacted, because each region has its own revisions;"
+                " limit its history with the space's `history` option or storage.history_ms"
+            )
         await self._call(op.compact(revision, timeout=timeout))
 
     async def raise_revision(self, revision: int, *, timeout: float | None = None) -> bool:
@@ -513,14 +539,19 @@ class AsyncAdmin:
     # Authentication. Users and roles are keys in a reserved space.
 
     async def enable_auth(self) -> None:
-        """Enable authentication. Clients must then log in, and their roles limit their access."""
+        """Enable authentication. Clients must then log in, and their roles limit their access.
+
+        Raises:
+            OutcomeUnknown: A sharded space exists, and a node has not confirmed the change. Until
+                that node catches up, it may serve its regions without a login.
+        """
         await self._call(op.create_space(USERS))
-        await self._call_users(op.put(AUTH_ENABLED, b""))
+        await self._change_users(op.put(AUTH_ENABLED, b""), needs_all_nodes=True)
 
     async def disable_auth(self) -> None:
         """Give every client full access. Users and roles are kept."""
         with suppress(NoSuchSpace):
-            await self._call_users(op.delete(AUTH_ENABLED))
+            await self._change_users(op.delete(AUTH_ENABLED))
 
     async def is_auth_enabled(self) -> bool:
         """Return whether clients have to log in."""
@@ -656,7 +687,7 @@ class AsyncAdmin:
         """
         existed = False
         with suppress(NoSuchSpace):
-            existed = await self._call_users(op.delete(_key(ROLE_PREFIX, role)))
+            existed = await self._change_users(op.delete(_key(ROLE_PREFIX, role)))
         if not existed:
             raise LookupError(f"role {role} does not exist")
         for user in await self.users():
@@ -736,6 +767,50 @@ class AsyncAdmin:
     def _call_users(self, request: Request[T]) -> Awaitable[T]:
         return self._transport.call(op.bind(request, USERS, op.BYTES))
 
+    async def _change_users(self, request: Request[T], *, needs_all_nodes: bool = False) -> T:
+        """Write to the users space. If a sharded space exists, wait for the nodes to apply that."""
+        # The change may revoke this client's own access, so only status requests can follow it.
+        has_regions = (await self._call(op.regions(after=INTEGER_MAX))).spaces
+        members = await self._known_members() if has_regions else []
+        result = await self._call_users(request)
+        members = [member for member in members if member.kind != "removed"]
+        if members and (late := await self._late_nodes(members, needs_all=needs_all_nodes)):
+            nodes = ", ".join(f"node {member.node} at {member.client}" for member in late)
+            if needs_all_nodes:
+                raise OutcomeUnknown(
+                    f"authentication is enabled, but {nodes} did not confirm it and may serve"
+                    " sharded spaces without a login; reconnect or stop each, and try again"
+                )
+            logger.warning(
+                "%s did not confirm the change to users and roles, and may use the old ones for"
+                " sharded spaces for up to 10 s",
+                nodes,
+            )
+        return result
+
+    async def _late_nodes(
+        self, members: list[ListedMember], *, needs_all: bool
+    ) -> list[ListedMember]:
+        """Wait for the members to apply all completed writes, and return those that have not.
+
+        Unless `needs_all` is set, this does not wait for members that do not respond.
+        """
+        deadline, late = time.monotonic() + CONFIRM_TIMEOUT_S, members
+        term = index = 0
+        while True:
+            statuses = await self.statuses(each.client for each in members if each.client)
+            responses = {status.node: status for status in statuses.values() if status}
+            leader = _current_leader(members, responses)
+            if leader and leader.term != term:
+                # A new leader's commit index may lag, but its log has every committed entry.
+                term, index = leader.term, leader.last_index
+            applied = {node for node, each in responses.items() if 0 < index <= each.applied_index}
+            late = [member for member in late if member.node not in applied]
+            is_waiting = any(needs_all or member.node in responses for member in late)
+            if not is_waiting or time.monotonic() >= deadline:
+                return late
+            await asyncio.sleep(POLL_S)
+
     async def _request(
         self, node: Node, build: Callable[[int], ClientRequest], timeout: float | None
     ) -> Any:  # noqa: ANN401 - the response to that request
@@ -761,7 +836,7 @@ class AsyncAdmin:
 
     async def _create(self, key: bytes, value: bytes) -> bool:
         await self._call(op.create_space(USERS))
-        return await self._call_users(op.create(key, value))
+        return await self._change_users(op.create(key, value))
 
     async def _check_roles(self, roles: Iterable[str]) -> None:
         for role in roles:
@@ -795,9 +870,19 @@ class AsyncAdmin:
             value = replace(item.value if item else None)
             write = op.delete(key) if value is None else op.put(key, value)
             unchanged = op.mod_revision(key) == (item.mod_revision if item else 0)
-            result = await self._call_users(op.txn([unchanged], [write]))
+            result = await self._change_users(op.txn([unchanged], [write]))
             if result.succeeded:
                 return
+
+
+def _current_leader(members: list[ListedMember], statuses: dict[int, Status]) -> Status | None:
+    """Return the leader's status, unless too few voters responded to rule out a later term."""
+    voters = {member.node for member in members if member.kind == "voter"}
+    if 2 * len(voters & statuses.keys()) < len(voters):
+        return None
+    term = max((status.term for status in statuses.values()), default=0)
+    leaders = (each for each in statuses.values() if each.role == "leader" and each.term == term)
+    return next(leaders, None)
 
 
 def _peer_reports(response: PeerList) -> list[PeerReport]:

@@ -1203,7 +1203,7 @@ class AsyncClerk(hints.ClerkHints, Generic[V]):
     @property
     def admin(self) -> AsyncAdmin:
         """The administrative API: node status, membership, compaction, alarms, users and roles."""
-        return AsyncAdmin(self._transport)
+        return AsyncAdmin(self._transport, self._space)
 
     @property
     def revision(self) -> int:

@@ -1198,7 +1198,7 @@ class Clerk(hints.ClerkHints, Generic[V]):
     @property
     def admin(self) -> Admin:
         """The administrative API: node status, membership, compaction, alarms, users and roles."""
-        return Admin(self._transport)
+        return Admin(self._transport, self._space)
 
     @property
     def revision(self) -> int:

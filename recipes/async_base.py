@@ -11,6 +11,7 @@ from ..client import (
     Compacted,
     Compare,
     KvorumError,
+    NotApplied,
     Text,
     UsageError,
     op,
@@ -70,6 +71,26 @@ def check_clerk(clerk: object, recipe: str) -> None:
             f"this {recipe} needs an instance of AsyncClerk, not {type(clerk).__name__};"
             f" use clerk.{recipe}(...) to get the matching class"
         )
+
+
+class AsyncSpaceCheck:
+    """Refuses a recipe in a sharded space, which has neither leases nor a common revision."""
+
+    def __init__(self, clerk: AsyncClerk[Any], recipe: str) -> None:
+        self._clerk = clerk
+        self._recipe = recipe
+        self._has_passed = False
+
+    async def run(self) -> None:
+        """Raise `NotApplied` if the clerk's space is sharded. Only the first call asks."""
+        space = self._clerk.target.space
+        if not self._has_passed and await self._clerk.admin.is_sharded(space):
+            raise NotApplied(
+                f"this {self._recipe} needs an unsharded space, but"
+                f" {space.decode(errors='replace')!r} is sharded; use the default space, as in"
+                f' clerk.space("").{self._recipe}(...), or another unsharded one'
+            )
+        self._has_passed = True
 
 
 def key_prefix(name: Text, kind: bytes) -> bytes:

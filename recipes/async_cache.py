@@ -19,7 +19,7 @@ from ..client import (
     V,
     op,
 )
-from .async_base import check_clerk
+from .async_base import AsyncSpaceCheck, check_clerk
 from .background import spawn_task
 
 logger = logging.getLogger("kvorum")
@@ -74,6 +74,7 @@ class AsyncCache(Mapping[Any, V]):
         """
         if self._process or self._stop_reason:
             raise UsageError("a cache can be opened only once")
+        await AsyncSpaceCheck(self._clerk, "cache").run()
         await self._load()
         self._start_following()
         return self

@@ -4,7 +4,7 @@ from collections.abc import AsyncIterator
 from typing import Generic
 
 from ..client import AsyncClerk, Item, LeaseExpired, Text, V, WithRevision, op
-from .async_base import check_clerk, wait_for_change
+from .async_base import AsyncSpaceCheck, check_clerk, wait_for_change
 from .async_lock import AsyncLock
 
 
@@ -22,6 +22,7 @@ class AsyncElection(AsyncLock, Generic[V]):
     ) -> None:
         check_clerk(clerk, "election")
         super().__init__(clerk, name, ttl=ttl, timeout=timeout)
+        self._space_check = AsyncSpaceCheck(clerk, "election")
         self._codec = clerk.codec
         self._value = self._encode(value)
 
@@ -74,6 +75,7 @@ class AsyncElection(AsyncLock, Generic[V]):
             await wait_for_change(self._clerk, op.key_range(self._prefix), revision)
 
     async def _read_leader(self) -> WithRevision[list[Item]]:
+        await self._space_check.run()
         oldest = op.sort(self._prefix, by="create_revision", limit=1)
         return await self._clerk.call(op.with_revision(oldest))
 

@@ -11,6 +11,7 @@ from typing import Any, Self
 from ..client import AsyncClerk, AsyncLease, KvorumError, LeaseExpired, Text, UsageError, op
 from .async_base import (
     AsyncLeaseHolder,
+    AsyncSpaceCheck,
     abandon,
     check_clerk,
     deadline_after,
@@ -41,6 +42,7 @@ class AsyncLock(AsyncLeaseHolder):
         super().__init__()
         self.token = 0
         self._clerk = clerk.with_codec("bytes")
+        self._space_check = AsyncSpaceCheck(clerk, "lock")
         self._name = name
         self._prefix = key_prefix(name, b"lock")
         self._value = b""  # the value of this client's key, which an election publishes
@@ -71,6 +73,7 @@ class AsyncLock(AsyncLeaseHolder):
         timeout = self._timeout if timeout is None else timeout
         deadline, lease, token = deadline_after(timeout if blocking else 0), None, 0
         try:
+            await self._space_check.run()
             lease = await self._clerk.lease(self._ttl)
             key = self._prefix + b"%016x" % lease.id
             token = await self._wait_until_first(key, lease, deadline)

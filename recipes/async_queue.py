@@ -14,6 +14,7 @@ from ..client import AsyncClerk, AsyncLease, LeaseExpired, Request, Text, UsageE
 from ..client.hints import AttributeHints
 from .async_base import (
     AsyncLeaseHolder,
+    AsyncSpaceCheck,
     abandon,
     check_clerk,
     deadline_after,
@@ -113,6 +114,7 @@ class AsyncQueue(AttributeHints, Generic[V]):
         check_clerk(clerk, "queue")
         self._clerk = clerk
         self._raw_clerk = clerk.with_codec("bytes")
+        self._space_check = AsyncSpaceCheck(clerk, "queue")
         self._name = name
         self._prefix = key_prefix(name, b"job")
         self._ttl = ttl
@@ -123,6 +125,7 @@ class AsyncQueue(AttributeHints, Generic[V]):
         Raises:
             TooLarge: The value exceeds the cluster's limit.
         """
+        await self._space_check.run()
         revision, _ = await self._clerk.call(op.changes())
         key = self._prefix + b"%016x-%016x" % (revision, secrets.randbits(64))
         await self._clerk.put(key, value)
@@ -137,6 +140,7 @@ class AsyncQueue(AttributeHints, Generic[V]):
             QuotaExceeded: The user owns too many leases, or a NOSPACE alarm is active.
         """
         deadline, key_range = deadline_after(timeout), op.key_range(self._prefix)
+        await self._space_check.run()
         while True:
             revision, unclaimed = await self._find_unclaimed()
             if unclaimed:

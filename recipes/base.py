@@ -12,6 +12,7 @@ from ..client import (
     Compare,
     KvorumError,
     Lease,
+    NotApplied,
     Text,
     UsageError,
     op,
@@ -71,6 +72,26 @@ def check_clerk(clerk: object, recipe: str) -> None:
             f"this {recipe} needs an instance of Clerk, not {type(clerk).__name__};"
             f" use clerk.{recipe}(...) to get the matching class"
         )
+
+
+class SpaceCheck:
+    """Refuses a recipe in a sharded space, which has neither leases nor a common revision."""
+
+    def __init__(self, clerk: Clerk[Any], recipe: str) -> None:
+        self._clerk = clerk
+        self._recipe = recipe
+        self._has_passed = False
+
+    def run(self) -> None:
+        """Raise `NotApplied` if the clerk's space is sharded. Only the first call asks."""
+        space = self._clerk.target.space
+        if not self._has_passed and self._clerk.admin.is_sharded(space):
+            raise NotApplied(
+                f"this {self._recipe} needs an unsharded space, but"
+                f" {space.decode(errors='replace')!r} is sharded; use the default space, as in"
+                f' clerk.space("").{self._recipe}(...), or another unsharded one'
+            )
+        self._has_passed = True
 
 
 def key_prefix(name: Text, kind: bytes) -> bytes:

@@ -21,7 +21,7 @@ from ..client import (
     op,
 )
 from .background import spawn_thread
-from .base import check_clerk
+from .base import SpaceCheck, check_clerk
 
 logger = logging.getLogger("kvorum")
 
@@ -75,6 +75,7 @@ class Cache(Mapping[Any, V]):
         """
         if self._process or self._stop_reason:
             raise UsageError("a cache can be opened only once")
+        SpaceCheck(self._clerk, "cache").run()
         self._load()
         self._start_following()
         return self

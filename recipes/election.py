@@ -5,7 +5,7 @@ from collections.abc import Iterator
 from typing import Generic
 
 from ..client import Clerk, Item, LeaseExpired, Text, V, WithRevision, op
-from .base import check_clerk, wait_for_change
+from .base import SpaceCheck, check_clerk, wait_for_change
 from .lock import Lock
 
 
@@ -23,6 +23,7 @@ class Election(Lock, Generic[V]):
     ) -> None:
         check_clerk(clerk, "election")
         super().__init__(clerk, name, ttl=ttl, timeout=timeout)
+        self._space_check = SpaceCheck(clerk, "election")
         self._codec = clerk.codec
         self._value = self._encode(value)
 
@@ -75,6 +76,7 @@ class Election(Lock, Generic[V]):
             wait_for_change(self._clerk, op.key_range(self._prefix), revision)
 
     def _read_leader(self) -> WithRevision[list[Item]]:
+        self._space_check.run()
         oldest = op.sort(self._prefix, by="create_revision", limit=1)
         return self._clerk.call(op.with_revision(oldest))
 

@@ -12,6 +12,7 @@ from typing import Any, Self
 from ..client import Clerk, KvorumError, Lease, LeaseExpired, Text, UsageError, op
 from .base import (
     LeaseHolder,
+    SpaceCheck,
     abandon,
     check_clerk,
     deadline_after,
@@ -42,6 +43,7 @@ class Lock(LeaseHolder):
         super().__init__()
         self.token = 0
         self._clerk = clerk.with_codec("bytes")
+        self._space_check = SpaceCheck(clerk, "lock")
         self._name = name
         self._prefix = key_prefix(name, b"lock")
         self._value = b""  # the value of this client's key, which an election publishes
@@ -72,6 +74,7 @@ class Lock(LeaseHolder):
         timeout = self._timeout if timeout is None else timeout
         deadline, lease, token = deadline_after(timeout if blocking else 0), None, 0
         try:
+            self._space_check.run()
             lease = self._clerk.lease(self._ttl)
             key = self._prefix + b"%016x" % lease.id
             token = self._wait_until_first(key, lease, deadline)

@@ -15,6 +15,7 @@ from ..client import Clerk, Lease, LeaseExpired, Request, Text, UsageError, V, o
 from ..client.hints import AttributeHints
 from .base import (
     LeaseHolder,
+    SpaceCheck,
     abandon,
     check_clerk,
     deadline_after,
@@ -114,6 +115,7 @@ class Queue(AttributeHints, Generic[V]):
         check_clerk(clerk, "queue")
         self._clerk = clerk
         self._raw_clerk = clerk.with_codec("bytes")
+        self._space_check = SpaceCheck(clerk, "queue")
         self._name = name
         self._prefix = key_prefix(name, b"job")
         self._ttl = ttl
@@ -124,6 +126,7 @@ class Queue(AttributeHints, Generic[V]):
         Raises:
             TooLarge: The value exceeds the cluster's limit.
         """
+        self._space_check.run()
         revision, _ = self._clerk.call(op.changes())
         key = self._prefix + b"%016x-%016x" % (revision, secrets.randbits(64))
         self._clerk.put(key, value)
@@ -138,6 +141,7 @@ class Queue(AttributeHints, Generic[V]):
             QuotaExceeded: The user owns too many leases, or a NOSPACE alarm is active.
         """
         deadline, key_range = deadline_after(timeout), op.key_range(self._prefix)
+        self._space_check.run()
         while True:
             revision, unclaimed = self._find_unclaimed()
             if unclaimed:
