@@ -118,7 +118,9 @@ class KVServerActor(Actor):
                 self._disagreeing.discard(region.id)
             elif region.id not in self._disagreeing:
                 self._disagreeing.add(region.id)
-                self._log.event("states_differ", "warning", reason=region.hash_check.disagreement)
+                fields: dict[str, Any] = {"region": region.id} if region.id else {}
+                reason = region.hash_check.disagreement
+                self._log.event("states_differ", "warning", **fields, reason=reason)
 
     def flush(self) -> None:
         """Process the received input and send the output, starting with client responses."""
@@ -135,8 +137,10 @@ class KVServerActor(Actor):
             else:
                 send(router, [client, frame])
         if to_raft:
-            if Propose in map(type, to_raft):
-                self._metrics.on_proposed(now)
+            for message in to_raft:
+                if type(message) is Propose:
+                    self._metrics.on_proposed(now, message.region)
+                    break
             send_local(self._raft, [local_codec.encode(to_raft)])
         if to_state_writer:
             send_local(self._state_writer, [local_codec.encode(to_state_writer)])
@@ -190,11 +194,11 @@ class KVServerActor(Actor):
         has_applied = False
         for message in local_codec.decode(frames[-1]):
             if type(message) is Committed:
-                has_applied = True
+                has_applied = has_applied or message.region == self._metrics.timed_region
             elif type(message) is ProposalRefused:
-                self._metrics.discard_batch()
+                self._metrics.discard_batch(message.region)
             elif type(message) is RoleChanged:
-                self._metrics.discard_batch()
+                self._metrics.discard_batch(message.region)
                 self._log_role(message)
             self._server.on_raft(message)
         if has_applied and self._metrics.is_timing_batch:

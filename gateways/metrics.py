@@ -118,6 +118,74 @@ GAUGES = (
     Definition("process_start_time_seconds", "Process start time as a Unix time.", "started_s"),
 )
 
+REGION_COUNTERS = (
+    Definition(
+        "kvorum_leader_writes_total",
+        "Writes applied by this node as the leader of a region, including the system region.",
+        "leader_operations",
+    ),
+    Definition(
+        "kvorum_region_splits_total",
+        "Splits completed while this node led the system region.",
+        "region_splits",
+    ),
+    Definition(
+        "kvorum_region_peers_created_total",
+        "Peers created on this node, for new spaces, splits and moves.",
+        "region_peers_created",
+    ),
+    Definition(
+        "kvorum_region_peers_deleted_total", "Peers deleted from this node.", "region_peers_deleted"
+    ),
+)
+
+REGION_GAUGES = (
+    Definition("kvorum_regions", "Regions in the cluster, excluding sealed ones.", "regions"),
+    Definition(
+        "kvorum_regions_without_leader",
+        "Regions in the cluster that have no leader. Reported by the system region's leader only.",
+        "regions_without_leader",
+    ),
+    Definition(
+        "kvorum_regions_short_of_replicas",
+        "Regions in the cluster with too few running voters. Reported by the same leader only.",
+        "regions_short_of_replicas",
+    ),
+    Definition(
+        "kvorum_regions_indivisible",
+        "Regions led by this node that exceed region_bytes_max, but hold only one shard key.",
+        "regions_indivisible",
+    ),
+    Definition(
+        "kvorum_region_peers",
+        "Peers on this node, including sealed and damaged ones.",
+        "region_peers",
+    ),
+    Definition("kvorum_region_leaders", "Regions led by this node.", "region_leaders"),
+    Definition(
+        "kvorum_region_peers_without_leader",
+        "Peers on this node that know of no leader.",
+        "region_peers_without_leader",
+    ),
+    Definition(
+        "kvorum_region_peers_damaged",
+        "Peers on this node that have damaged data and await replacement.",
+        "region_peers_damaged",
+    ),
+    Definition(
+        "kvorum_region_bytes",
+        "Size of the current keys and values in this node's peers.",
+        "region_bytes",
+    ),
+    Definition("kvorum_region_keys", "Keys in this node's peers.", "region_keys"),
+    Definition(
+        "kvorum_region_sessions",
+        "Open sessions in the regions led by this node. A client has one per region it writes to.",
+        "region_sessions",
+    ),
+)
+"""These and `REGION_COUNTERS` are exported only while a sharded space exists."""
+
 HISTOGRAMS = (
     Definition(
         "kvorum_write_seconds",
@@ -194,9 +262,10 @@ class NodeMetrics(Collector):
         info = GaugeMetricFamily(*NODE[:2], labels=_labels(NODE))
         info.add_metric(self._node, 1)
         yield info
-        for definition in COUNTERS:
+        has_regions = "regions" in self._counters
+        for definition in COUNTERS + REGION_COUNTERS * has_regions:
             yield self._fill(CounterMetricFamily, definition)
-        for definition in GAUGES:
+        for definition in GAUGES + REGION_GAUGES * has_regions:
             yield self._fill(GaugeMetricFamily, definition)
         for definition in HISTOGRAMS:
             histogram = HistogramMetricFamily(*definition[:2], labels=_labels(definition))

@@ -1,5 +1,7 @@
 """Liveness and readiness checks for Kubernetes and load balancers."""
 
+from collections.abc import Mapping
+
 from ..client import Status
 
 UNAPPLIED_MAX = 1_000
@@ -16,6 +18,21 @@ def health_problem(status: Status | None) -> str:
     thread and the Raft thread, so any response shows that both are running.
     """
     return "" if status else "the node does not respond on its client port"
+
+
+def region_summary(counters: Mapping[str, int]) -> str:
+    """Describe the regions of sharded spaces in one line, or return "" if there are none.
+
+    Only the counters of the system region's leader say how many regions have problems.
+    """
+    if "regions" not in counters:
+        return ""
+    without_leader = counters.get("regions_without_leader", "unknown")
+    short = counters.get("regions_short_of_replicas", "unknown")
+    return (
+        f"regions: {counters['regions']}, without a leader: {without_leader},"
+        f" short of replicas: {short}"
+    )
 
 
 def readiness_problem(status: Status | None) -> str:

@@ -105,6 +105,8 @@ class MessageTrace:
 
     def on_turn_end(self, raft: Raft) -> None:
         """Record a role change, if one happened in this loop iteration."""
+        if self._soft_state is None and self._region != SYSTEM_REGION:
+            self._soft_state = raft.soft_state_reported  # this trace starts long after its peer
         if raft.soft_state_reported is not self._soft_state:
             self._soft_state = raft.soft_state_reported
             state = ROLES.index(raft.role.value), raft.current_term, raft.leader_id, raft.voted_for

@@ -4,15 +4,19 @@ They require no token and accept any Host header, because Prometheus, Kubernetes
 cannot supply either.
 """
 
+import asyncio
 from contextlib import suppress
 
-from ...client import AsyncClerk, NotApplied, Target
+from ...client import AsyncClerk, NotApplied, Status, Target
 from ..http import HttpRequest, HttpResponse
 from ..metrics import exposition
-from ..readiness import health_problem, readiness_problem
+from ..readiness import health_problem, readiness_problem, region_summary
 
 TIMEOUT_S = 0.8
 """The timeout for requests to the node. Kubernetes probes time out after one second by default."""
+
+REGIONS_TIMEOUT_S = 0.4
+"""How long /health waits for the region counts, which never affect its status code."""
 
 PLAIN_TEXT = "text/plain; charset=utf-8"
 
@@ -28,11 +32,12 @@ class Monitoring:
         """Serve /metrics, /health or /ready. Return None for any other path."""
         if request.path not in {"/metrics", "/health", "/ready"}:
             return None
-        status = None
+        status, deadline = None, _now() + TIMEOUT_S
         with suppress(NotApplied):
             status = await self._clerk.admin.status(self._endpoint, timeout=TIMEOUT_S)
         if request.path == "/health":
-            return _probe_response(health_problem(status))
+            regions = await self._describe_regions(status, deadline) if status else ""
+            return _probe_response(health_problem(status), regions)
         if request.path == "/ready" or status is None:
             return _probe_response(readiness_problem(status))
         counters: dict[str, int] = {}
@@ -44,6 +49,24 @@ class Monitoring:
         """Close the connection to the node."""
         self._clerk.close()
 
+    async def _describe_regions(self, status: Status, deadline: float) -> str:
+        """Ask the leader about the regions, but never delay the response past `deadline`."""
+        admin = self._clerk.admin
+        counters: dict[str, int] = {}
+        with suppress(NotApplied, TimeoutError):
+            async with asyncio.timeout_at(min(deadline, _now() + REGIONS_TIMEOUT_S)):
+                counters = await admin.counters(self._endpoint)
+                if "regions" in counters and status.leader not in (0, status.node):
+                    for member in await admin.members(self._endpoint, timeout=TIMEOUT_S):
+                        if member.node == status.leader and member.client:
+                            counters = await admin.counters(member.client)
+        return region_summary(counters)
 
-def _probe_response(problem: str) -> HttpResponse:
-    return HttpResponse(503 if problem else 200, PLAIN_TEXT, f"{problem or 'ok'}\n".encode())
+
+def _now() -> float:
+    return asyncio.get_running_loop().time()
+
+
+def _probe_response(problem: str, details: str = "") -> HttpResponse:
+    text = "".join(f"{line}\n" for line in (problem or "ok", details) if line)
+    return HttpResponse(503 if problem else 200, PLAIN_TEXT, text.encode())

@@ -2,6 +2,7 @@
 
 from collections.abc import Callable
 
+from ...messages.client import CounterList
 from ...messages.codec import CodecError
 from ...messages.errors import ErrorCode
 from ...messages.hello import node_of
@@ -11,7 +12,8 @@ from ...messages.regions import PeerReport, RegionCatalog, StoreStatus, decode_s
 from ..commands import encode
 from ..region.host import Host
 from ..region.region import Region
-from .controller import Cluster, Controller
+from .controller import DOWN_REPORTS, Cluster, Controller
+from .monitor import SERVING, ChangeLog, ClusterReports, store_gauges
 from .replicas import Replicas, StoreSetup
 
 CONFIRMATION = 0
@@ -54,6 +56,8 @@ class Placement:
         self._setup = setup
         self._interval_ms = setup.settings.report_ms
         self._controller: Controller | None = None
+        self._controller_since_ms = 0
+        self._changes = ChangeLog(setup.log_event)
         self._is_decision_due = False
         self._decided_ms = self._reported_ms = self._confirm_at_ms = -self._interval_ms
         self._reported_to = 0
@@ -77,6 +81,24 @@ class Placement:
     def reports(self) -> list[PeerReport]:
         """Return the condition of this store's peers, as of the last report."""
         return self._reports if self.replicas else []
+
+    def counters(self) -> CounterList:
+        """Return the metrics of this store's peers and, on the leader, of all regions."""
+        records = self.catalog.regions.values()
+        counters: CounterList = (
+            ("regions", sum(record.state in SERVING for record in records)),
+            ("region_catalog_version", self.catalog.version),
+            ("region_splits", self._changes.splits),
+            ("region_peers_created", self.replicas.created),
+            ("region_peers_deleted", self.replicas.deleted),
+            *store_gauges(self.reports()),
+        )
+        if self._controller is None:
+            return counters
+        reports = ClusterReports(self._controller, self._cluster(), self._now_ms)
+        # A new leader would count the stores that it has not heard from yet as down.
+        has_waited = self._now_ms - self._controller_since_ms >= DOWN_REPORTS * self._interval_ms
+        return (*counters, *reports.gauges()) if has_waited or reports.is_complete else counters
 
     def locate(self, region: int) -> tuple[ErrorCode, str]:
         """Return the error code and the address to try for a region that has no peer here."""
@@ -110,12 +132,17 @@ class Placement:
         self._now_ms = now_ms
         self._confirm(now_ms)
         if self._confirmed_ms is None:
+            # The peers already serve, so operators must see them even without a system quorum.
+            if self.replicas.has_news or now_ms - self._reported_ms >= self._interval_ms:
+                self._reports = self.replicas.reports(self.catalog)
+                self._reported_ms, self.replicas.has_news = now_ms, False
             return []
         changed = self.replicas.turn(self.catalog, now_ms)
         if not self._system.is_caught_up_leader:
             self._controller = None
         elif self._controller is None:
             self._controller, self._reported_to = Controller(self._setup.settings), 0
+            self._controller_since_ms = now_ms
         is_urgent = self.replicas.has_news or self._reported_to != self._system.role.leader_id
         share = URGENT_SHARE if is_urgent else CHANGING_SHARE if self._is_changing else 1
         if now_ms - self._reported_ms >= self._interval_ms // share:
@@ -163,12 +190,18 @@ class Placement:
             self._is_decision_due |= self._controller.on_report(store, status, self._now_ms)
 
     def _decide(self, controller: Controller) -> None:
-        system, host = self._system, self._host
-        if system.has_own_operations:
+        if self._system.has_own_operations:
             return
         self._decided_ms, self._is_decision_due = self._now_ms, False
+        cluster = self._cluster()
+        commands = controller.decide(cluster, self._now_ms)
+        self._changes.on_decision(commands, ClusterReports(controller, cluster, self._now_ms))
+        self._system.propose_own([encode(command) for command in commands])
+
+    def _cluster(self) -> Cluster:
+        system, host = self._system, self._host
         members = system.machine.catalog.members
-        cluster = Cluster(
+        return Cluster(
             self.catalog,
             system.machine.membership.servers(),
             {node for node, member in members.items() if member is None},
@@ -176,7 +209,3 @@ class Placement:
             host.limits.history_ms,
             host.limits.quotas.bytes_per_space,
         )
-        commands = controller.decide(cluster, self._now_ms)
-        for command in commands:
-            self._setup.log_event("region_change", "debug", change=command)
-        system.propose_own([encode(command) for command in commands])

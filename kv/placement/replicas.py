@@ -105,6 +105,8 @@ class Replicas:
     Attributes:
         meters: The measurements of each running region.
         has_news: Whether something has happened that the controller should hear of at once.
+        created: The number of peers that have been created since the node started.
+        deleted: The number of peers that have been deleted since then.
     """
 
     def __init__(
@@ -117,6 +119,7 @@ class Replicas:
     ) -> None:
         self.meters: dict[int, PeerMeter] = {}
         self.has_news = False
+        self.created = self.deleted = 0
         self._store = server_id
         self._regions = regions
         self._host = host
@@ -284,6 +287,7 @@ class Replicas:
         record = self._host.system.machine.catalog.regions.regions.get(region)
         campaigns = record is not None and record.leader == node_of(peer)
         self._host.outbox.to_raft.append(StartPeer(region, peer, snapshot, campaigns))
+        self.created += 1
         setup.log_event("peer_started", region=region)
 
     def _stop(self, peer: int, local: _LocalPeer, *, is_kept: bool) -> None:
@@ -300,6 +304,7 @@ class Replicas:
         local.phase = Phase.DAMAGED
         if not local.is_kept:
             del self._peers[peer]
+            self.deleted += 1
             self._setup.log_event("peer_deleted", region=local.region)
         for child in [each for each, other in self._peers.items() if other.parent == peer]:
             del self._peers[child]  # the StateWriter has abandoned the copy

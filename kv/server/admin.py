@@ -1,7 +1,7 @@
 """Answers requests about the node itself: handshakes, status, members and metrics."""
 
 from collections import deque
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 from typing import Any, NamedTuple
 
 from ...messages.client import (
@@ -31,10 +31,12 @@ from ...messages.hello import node_of
 from ...messages.local import DesiredMembers, LogStatus, LogStatusRequest
 from ...messages.meta import ENDPOINT, MemberAddress, Members
 from ...messages.peer import SYSTEM_REGION
-from ...messages.regions import NO_REGIONS, REPORT_NUMBERS, PeerReport, RegionCatalog
+from ...messages.regions import NO_REGIONS, REPORT_NUMBERS, RegionCatalog
+from ..placement.placement import Placement
 from ..region.host import Host
 from ..region.region import Region
-from .metrics import HostProbe, SampleHistory, ServerMetrics
+from ..region.watches import RANGES_MAX
+from .metrics import HostProbe, OperationTotals, SampleHistory, ServerMetrics
 
 JOINING = "the node is catching up with the cluster and does not vote yet"
 REMOVED = "the node was removed from the cluster; stop it and delete its data"
@@ -81,7 +83,7 @@ class Admin:
         regions: The node's regions.
         metrics: The KVServer's timing counters.
         probe: Reports process metrics, such as memory and disk usage.
-        peer_reports: Returns the condition of the node's peers in sharded spaces.
+        placement: Reports on the node's peers in sharded spaces.
     """
 
     def __init__(
@@ -92,7 +94,7 @@ class Admin:
         regions: Mapping[int, Region],
         metrics: ServerMetrics,
         probe: HostProbe,
-        peer_reports: Callable[[], list[PeerReport]],
+        placement: Placement,
     ) -> None:
         self._info = info
         self._host = host
@@ -101,7 +103,8 @@ class Admin:
         self._system = regions[SYSTEM_REGION]
         self._metrics = metrics
         self._probe = probe
-        self._peer_reports = peer_reports
+        self._placement = placement
+        self._totals = OperationTotals()
         self._samples = SampleHistory()
         self._announced: tuple[Members, RegionCatalog] = {}, NO_REGIONS
         self._status_requests: dict[int, list[tuple[bytes, StatusRequest | CountersRequest]]] = {}
@@ -155,6 +158,7 @@ class Admin:
 
     def on_region_stopped(self, region: int) -> None:
         """Refuse the status requests for a region that has been removed from the node."""
+        self._totals.forget(region)
         for client, request in self._status_requests.pop(region, ()):
             self._system.refuse(client, 0, request.request_id, ErrorCode.REGION_NOT_FOUND)
 
@@ -205,6 +209,10 @@ class Admin:
         membership = region.machine.membership
         voters = [("voter", node_of(server)) for server in sorted(membership.voters)]
         learner_ids = sorted({*membership.learners, *membership.learners_next})
+        learners = [("learner", node_of(server)) for server in learner_ids]
+        catalog = self._system.machine.catalog
+        removed = {node for node, member in catalog.members.items() if member is None}
+        draining = sorted(removed & catalog.regions.nodes()) if removed else ()
         return Status(
             request_id=request_id,
             cluster=info.cluster,
@@ -221,7 +229,8 @@ class Admin:
             pid=info.pid,
             cluster_id=info.cluster_id,
             reason=self._why_not_participating(),
-            members=(*voters, *(("learner", node_of(server)) for server in learner_ids)),
+            members=(*voters, *learners, *(("draining", node) for node in draining)),
+            regions=len(catalog.regions.regions),
         )
 
     def _why_not_participating(self) -> str:
@@ -241,15 +250,16 @@ class Admin:
     def _counters(self) -> CounterList:
         machine, regions = self._system.machine, self._regions.values()
         refusals = self._host.outbox.refusals.items()
+        self._totals.update(regions)
         return (
-            ("operations", sum(region.machine.operations_executed for region in regions)),
-            ("reads", sum(region.reads.operations_served for region in regions)),
+            ("operations", self._totals.writes),
+            ("reads", self._totals.reads),
             ("revision", machine.revision),
             ("compacted", machine.compacted),
-            ("sessions", sum(len(region.machine.sessions) for region in regions)),
+            ("sessions", len(machine.sessions)),
             ("leases", len(machine.leases)),
             ("watches", sum(len(region.reads.watches) for region in regions)),
-            ("spaces", len(machine.catalog.spaces)),
+            ("spaces", len(machine.catalog.spaces) + len(machine.catalog.regions.spaces)),
             ("waiting_write_bytes", self._host.write_budget.used_bytes),
             ("waiting_reads", sum(region.reads.waiting for region in regions)),
             ("waiting_for_leader", sum(region.parked for region in regions)),
@@ -257,20 +267,32 @@ class Admin:
             *((f"refused_{ErrorCode(code).name.lower()}", count) for code, count in refusals),
             *self._probe.counters(),
             *self._metrics.counters(),
+            *(self._region_counters() if self._placement.is_needed else ()),
+        )
+
+    def _region_counters(self) -> CounterList:
+        sharded = (each for each in self._regions.values() if each is not self._system)
+        led = (each.machine for each in sharded if each.is_leader and not each.machine.is_sealed)
+        return (
+            ("leader_operations", self._totals.leader_writes),
+            ("region_sessions", sum(len(machine.sessions) for machine in led)),
+            *self._placement.counters(),
         )
 
     def _take_sample(self, now_ms: int) -> None:
-        system, regions, latency = self._system, self._regions.values(), self._metrics.latency
+        system, totals, latency = self._system, self._totals, self._metrics.latency
+        totals.update(self._regions.values())
         self._samples.add(
             now_ms,
             system.role.term,
             node_of(system.role.leader_id),
             system.machine.applied_index,
-            sum(region.machine.operations_executed for region in regions),
-            sum(region.reads.operations_served for region in regions),
+            totals.writes,
+            totals.reads,
             latency.count,
             latency.total_ns,
             *self._probe.memory_and_disk_bytes(),
+            *([totals.leader_writes] if self._placement.is_needed else ()),
         )
 
     def _announce_members(self) -> None:
@@ -291,7 +313,7 @@ class Admin:
         if isinstance(request, MembersRequest):
             self._reply(client, MemberList(request.request_id, self._list_members()))
         elif isinstance(request, PeersRequest):
-            rows: Any = tuple(report[:REPORT_NUMBERS] for report in self._peer_reports())
+            rows: Any = tuple(report[:REPORT_NUMBERS] for report in self._placement.reports())
             self._reply(client, PeerList(request.request_id, rows))
         elif isinstance(request, SamplesRequest):
             self._reply(client, Samples(request.request_id, self._samples.rows(now_ms)))
@@ -327,7 +349,9 @@ class Admin:
             (session.id % 2**16, now_ms - session.used_at_ms, session.last_sequence)
             for session in sessions.most_recent(SESSIONS_LISTED)
         )
-        return ClientList(request_id, rows, self._system.reads.watches.top_ranges())
+        ranges = [each for one in self._regions.values() for each in one.reads.watches.top_ranges()]
+        ranges.sort(key=lambda watched: -watched.clients)
+        return ClientList(request_id, rows, tuple(ranges[:RANGES_MAX]))
 
 
 def _valid_endpoint(endpoint: str) -> str:

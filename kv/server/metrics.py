@@ -7,10 +7,12 @@ mean latency that clients see.
 """
 
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from typing import NamedTuple
 
 from ...messages.client import CounterList, Durations, TraceRow
+from ...messages.peer import SYSTEM_REGION
+from ..region.region import Region
 
 SAMPLE_MS = 1_000
 SAMPLES_MAX = 600
@@ -28,6 +30,7 @@ class _TimedBatch(NamedTuple):
     at: int  # when it was proposed or, later, applied
     frames: int
     oldest_at: int  # when its first frame was received
+    region: int = SYSTEM_REGION
 
 
 class ServerMetrics:
@@ -59,6 +62,11 @@ class ServerMetrics:
     def is_timing_batch(self) -> bool:
         """Whether a proposed batch is being timed."""
         return self._in_flight is not None
+
+    @property
+    def timed_region(self) -> int | None:
+        """The region whose batch is being timed, if any."""
+        return None if self._in_flight is None else self._in_flight.region
 
     def counters(self) -> CounterList:
         """Return the name and value of every counter."""
@@ -111,10 +119,10 @@ class ServerMetrics:
         """Record how many requests remain queued for a later batch."""
         self._queued = count
 
-    def on_proposed(self, now: int) -> None:
+    def on_proposed(self, now: int, region: int = SYSTEM_REGION) -> None:
         """Start timing the batch that was just proposed, unless another is being timed."""
         if self._in_flight is None:
-            self._in_flight = _TimedBatch(now, self._ready, self._oldest_at)
+            self._in_flight = _TimedBatch(now, self._ready, self._oldest_at, region)
         self._oldest_at = now  # for the requests that did not fit into the batch
 
     def on_applied(self, committed_at: int, now: int) -> None:
@@ -123,7 +131,7 @@ class ServerMetrics:
         The batch was committed at time `committed_at`, and was fully applied at time `now`.
         """
         assert self._in_flight is not None
-        proposed_at, frames, oldest_at = self._in_flight
+        proposed_at, frames, oldest_at, _ = self._in_flight
         self._in_flight = None
         if not frames:  # the entry only advanced the clock
             return
@@ -135,14 +143,15 @@ class ServerMetrics:
         self._apply_ns += frames * (now - committed_at)
         self._applied = _TimedBatch(now, frames, oldest_at)
 
-    def discard_batch(self) -> None:
-        """Stop measuring the latency of the current batch of writes, which may never commit."""
-        self._in_flight = None
+    def discard_batch(self, region: int = SYSTEM_REGION) -> None:
+        """Stop measuring the latency of a region's batch of writes, which may never commit."""
+        if region == self.timed_region:
+            self._in_flight = None
 
     def on_turn_end(self, now: int) -> None:
         """Record that this loop iteration's responses have been sent."""
         if self._applied is not None:
-            applied_at, frames, oldest_at = self._applied
+            applied_at, frames, oldest_at, _ = self._applied
             self._reply_ns += frames * (now - applied_at)
             self._replies.add(now - applied_at)
             self.latency.add(now - oldest_at)
@@ -152,6 +161,38 @@ class ServerMetrics:
             self._turns += 1
             self._busy_ns += now - self._turn_started_at
             self._turn_started_at = 0
+
+
+class OperationTotals:
+    """Counts the operations of all regions, in totals that never decrease.
+
+    A region's own counts vanish with its peer, and restart when it installs a snapshot. Prometheus
+    would take a lower sum for a restart, and report all of it as new operations.
+
+    Attributes:
+        writes: The writes that this node has applied.
+        leader_writes: Those of regions that it led when `update` counted them.
+        reads: The reads that it has served.
+    """
+
+    def __init__(self) -> None:
+        self.writes = self.leader_writes = self.reads = 0
+        self._counted: dict[int, tuple[int, int]] = {}  # writes and reads, by region
+
+    def update(self, regions: Iterable[Region]) -> None:
+        """Add the operations since the last call."""
+        for region in regions:
+            writes, reads = region.machine.operations_executed, region.reads.operations_served
+            counted_writes, counted_reads = self._counted.get(region.id, (0, 0))
+            self._counted[region.id] = writes, reads
+            new_writes = writes - counted_writes if writes >= counted_writes else writes
+            self.writes += new_writes
+            self.leader_writes += new_writes * region.is_leader
+            self.reads += reads - counted_reads
+
+    def forget(self, region: int) -> None:
+        """Stop counting a region whose peer has been removed from the node."""
+        self._counted.pop(region, None)
 
 
 class SampleHistory:

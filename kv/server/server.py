@@ -128,8 +128,8 @@ class Server:
             self.placement.replicas.run(setup)
         self._active = dict(self.regions)  # the system region, and the others that have work
         self._flush_policy = FlushPolicy(self.regions, self.disk, flush_limits, now_s)
-        probe, reports = probe or HostProbe(), self.placement.reports
-        self._admin = Admin(info, host, endpoints, self.regions, self.metrics, probe, reports)
+        probe, placement = probe or HostProbe(), self.placement
+        self._admin = Admin(info, host, endpoints, self.regions, self.metrics, probe, placement)
 
     @property
     def system(self) -> Region:
@@ -319,6 +319,7 @@ class Server:
         self._active.pop(region, None)
         self._flush_policy.forget(region)
         self._admin.on_region_stopped(region)
+        self.metrics.discard_batch(region)
 
     def _refuse_unknown_region(self, client: bytes, request: _RegionRequest) -> None:
         if isinstance(request, WriteRequest):

@@ -1,0 +1,216 @@
+"""Describes regions for operators: the counters behind the metrics, and the controller's log.
+
+Nothing here influences a decision.
+"""
+
+from collections.abc import Callable, Iterable, Sequence
+
+from ...messages.client import CounterList
+from ...messages.hello import node_of
+from ...messages.regions import (
+    DAMAGED,
+    INDIVISIBLE,
+    LEADS,
+    SEALED,
+    VOTES,
+    PeerReport,
+    RegionRecord,
+    RegionState,
+)
+from ..commands.command import Command
+from ..commands.regions import (
+    AdvanceRegion,
+    DropPeer,
+    DropRegion,
+    MovePeer,
+    PlaceRegion,
+    SetRegionLeader,
+    SetSpaceFull,
+    SplitRegion,
+)
+from .controller import DOWN_REPORTS, Cluster, Controller
+
+SERVING = RegionState.ACTIVE, RegionState.SPLITTING, RegionState.SEALING
+
+DROPPING = "its space is being dropped"
+
+Change = tuple[int | None, str, str | None]
+"""A decision as the log shows it: the region, what happens to it, and why."""
+
+
+def store_gauges(reports: Sequence[PeerReport]) -> CounterList:
+    """Sum up the reports of one store's peers."""
+    serving = [each for each in reports if not each.flags & (SEALED | DAMAGED)]
+    led = [each for each in serving if each.flags & LEADS]
+    return (
+        ("region_peers", len(reports)),
+        ("region_leaders", len(led)),
+        ("region_peers_without_leader", sum(not each.leader for each in serving)),
+        ("region_peers_damaged", sum(bool(each.flags & DAMAGED) for each in reports)),
+        ("region_bytes", sum(each.size for each in serving)),
+        ("region_keys", sum(each.keys for each in serving)),
+        ("regions_indivisible", sum(bool(each.flags & INDIVISIBLE) for each in led)),
+    )
+
+
+class ClusterReports:
+    """The catalog and the reports of the stores that are up, as the controller has them."""
+
+    def __init__(self, controller: Controller, cluster: Cluster, now_ms: int) -> None:
+        self._cluster = cluster
+        self._settings = controller.settings
+        oldest_ms = now_ms - DOWN_REPORTS * controller.settings.report_ms
+        up = {store: each for store, (each, ms) in controller.statuses.items() if ms > oldest_ms}
+        self._up = set(up)
+        self._reports = {
+            report.peer: report
+            for store, status in up.items()
+            for report in status.peers
+            if node_of(report.peer) == node_of(store)
+        }
+
+    @property
+    def is_complete(self) -> bool:
+        """Whether every store has reported recently."""
+        return self._up.issuperset(self._cluster.servers)
+
+    def gauges(self) -> CounterList:
+        """Count the regions that have no leader, and those that are short of replicas."""
+        catalog = self._cluster.catalog
+        nodes = set(map(node_of, self._cluster.servers)).difference(self._cluster.draining)
+        leaderless = short = 0
+        for record in catalog.regions.values():
+            if record.state in SERVING:
+                reports = self._reports_of(record)
+                term = max((each.term for each in reports), default=0)
+                leaderless += not any(each.flags & LEADS and each.term == term for each in reports)
+                voters = sum(bool(each.flags & VOTES) for each in reports)
+                short += voters < min(catalog.spaces[record.space].replicas, len(nodes))
+        return ("regions_without_leader", leaderless), ("regions_short_of_replicas", short)
+
+    def describe(self, command: Command) -> Change:
+        """Put one of the controller's commands into words."""
+        if isinstance(command, SetSpaceFull):
+            verb = "reject" if command.is_full else "accept"
+            size = "exceeds" if command.is_full else "is within"
+            change = f"{verb} new data in space {command.name.decode(errors='replace')}"
+            return None, change, f"it {size} quotas.bytes_per_space"
+        if isinstance(command, SplitRegion):
+            return self._describe_split(command)
+        assert isinstance(
+            command,
+            PlaceRegion | MovePeer | SetRegionLeader | AdvanceRegion | DropPeer | DropRegion,
+        )
+        record = self._cluster.catalog.regions[command.region]
+        return record.id, *self._describe_step(command, record)
+
+    def completes_split(self, command: Command) -> bool:
+        """Return whether a command replaces a region with its two children."""
+        if not isinstance(command, AdvanceRegion) or command.state != RegionState.SEALED:
+            return False
+        return len(self._cluster.catalog.regions[command.region].children) > 1
+
+    def _reports_of(self, record: RegionRecord) -> list[PeerReport]:
+        return [self._reports[peer.id] for peer in record.peers if peer.id in self._reports]
+
+    def _describe_step(self, command: Command, record: RegionRecord) -> tuple[str, str | None]:
+        if isinstance(command, PlaceRegion):
+            return f"create it on nodes {_join(sorted(command.nodes))}", "its space is new"
+        if isinstance(command, MovePeer):
+            return self._describe_move(command, record)
+        if isinstance(command, SetRegionLeader):
+            reason = self._failure(record, record.leader) or "that evens out the leaders"
+            return f"make node {command.node} its leader", reason
+        if isinstance(command, AdvanceRegion):
+            return self._describe_advance(command, record)
+        if isinstance(command, DropPeer):
+            node = node_of(command.peer)
+            is_sealed = record.state is RegionState.SEALED
+            reason = "its children have replaced it" if is_sealed else "the peer has left the group"
+            return f"delete its peer on node {node}", reason
+        is_dropping = self._cluster.catalog.spaces[record.space].is_dropping
+        return "delete it", DROPPING if is_dropping else "its history is no longer kept"
+
+    def _describe_split(self, command: SplitRegion) -> Change:
+        """Describe a split without its key, because the log must not reveal keys."""
+        region, report = next(
+            (record.id, report)
+            for record in self._cluster.catalog.regions.values()
+            if record.space == command.name and record.state is RegionState.ACTIVE
+            for report in self._reports_of(record)
+            if report.split_key == command.key
+        )
+        if report.size > self._settings.region_bytes_max:
+            reason = f"its {report.size:,} bytes exceed regions.region_bytes_max"
+        else:
+            reason = f"its {report.load:,} operations per second exceed regions.region_load_max"
+        return region, "start a split", reason
+
+    def _describe_move(self, command: MovePeer, record: RegionRecord) -> tuple[str, str]:
+        *_, source, target = command
+        if not source:
+            return f"add a peer on node {target}", "it is short of replicas"
+        reason = self._failure(record, source) or "that spreads the data more evenly"
+        if not target:
+            return f"remove its peer on node {source}", reason
+        if source == target:
+            return f"replace its peer on node {source}", reason
+        return f"move its peer from node {source} to node {target}", reason
+
+    def _describe_advance(
+        self, command: AdvanceRegion, record: RegionRecord
+    ) -> tuple[str, str | None]:
+        is_dropping = self._cluster.catalog.spaces[record.space].is_dropping
+        if command.state == RegionState.ACTIVE:
+            failures = filter(None, (self._failure(record, peer.node) for peer in record.peers))
+            return "abandon the split", DROPPING if is_dropping else next(failures, None)
+        if command.state == RegionState.SEALING:
+            return "seal it", "its keys have been copied" if record.children else DROPPING
+        if not record.children:
+            return "mark it as sealed", DROPPING
+        noun = "regions" if len(record.children) > 1 else "region"
+        return f"replace it with {noun} {_join(record.children)}", "it has been sealed"
+
+    def _failure(self, record: RegionRecord, node: int) -> str:
+        """Return what is wrong with a region's peer on a node, or "" if nothing is."""
+        for peer in record.desired_peers:
+            if peer.node != node:
+                continue
+            if node in self._cluster.draining:
+                return f"node {node} is being removed"
+            if peer.store not in self._cluster.servers:
+                return f"node {node} has lost its data"
+            if peer.store not in self._up:
+                return f"node {node} is down"
+            if peer.id in self._reports and self._reports[peer.id].flags & DAMAGED:
+                return f"the peer on node {node} is damaged"
+        return ""
+
+
+class ChangeLog:
+    """Logs each of the controller's decisions once, although it repeats them until they apply.
+
+    Attributes:
+        splits: The number of splits that the controller has completed on this node.
+    """
+
+    def __init__(self, log_event: Callable[..., None]) -> None:
+        self.splits = 0
+        self._log_event = log_event
+        self._previous: set[tuple[int | None, str]] = set()
+
+    def on_decision(self, commands: Sequence[Command], reports: ClusterReports) -> None:
+        """Log the commands that the previous decision did not include."""
+        previous, self._previous = self._previous, set()
+        for command in commands:
+            region, change, reason = reports.describe(command)
+            self._previous.add((region, change))
+            if (region, change) in previous:
+                continue
+            self._log_event("region_change", region=region, change=change, because=reason)
+            self.splits += reports.completes_split(command)
+
+
+def _join(numbers: Iterable[int]) -> str:
+    *others, last = map(str, numbers)
+    return f"{', '.join(others)} and {last}" if others else last
