@@ -4,8 +4,8 @@ python -m kvorum.sim --seeds 1000 [--from N] [--jobs J]
 python -m kvorum.sim --minutes 60 [--from N] [--jobs J]
 python -m kvorum.sim --seed N [--trace]
 
-By default it simulates bare Raft cores; `--nodes` simulates whole nodes and their clerks. A failure
-prints the command that replays it.
+By default it simulates bare Raft cores; `--nodes` simulates whole nodes and their clerks, and
+`--regions` a sharded space on such nodes. A failure prints the command that replays it.
 """
 
 import argparse
@@ -22,9 +22,12 @@ from typing import NamedTuple
 
 from .core.simulation import Simulation
 from .nodes.simulation import NodeSimulation
+from .regions.simulation import RegionSimulation
 from .transcript import Transcript
 
-Kind = type[Simulation] | type[NodeSimulation]
+Kind = type[Simulation] | type[NodeSimulation] | type[RegionSimulation]
+
+FLAGS = {Simulation: "", NodeSimulation: "--nodes ", RegionSimulation: "--regions "}
 
 BATCH = 64
 """The number of seeds per worker process in each batch of a `--minutes` run."""
@@ -71,7 +74,7 @@ def run_minutes(
 def main(arguments: Sequence[str] | None = None) -> int:
     """Run the command line, and return 0 if every invariant held."""
     options = _parse(arguments)
-    kind = NodeSimulation if options.nodes else Simulation
+    kind = options.kind
     if options.seed is not None:
         return _replay(options.seed, kind, trace=options.trace)
     if options.minutes is not None:
@@ -123,11 +126,13 @@ def _report(outcomes: Iterable[Outcome]) -> int:
 
 
 def _failure(
-    simulation: Simulation | NodeSimulation, error: Exception, transcript: Transcript
+    simulation: Simulation | NodeSimulation | RegionSimulation,
+    error: Exception,
+    transcript: Transcript,
 ) -> str:
     """Format a failure: recent events, server states, the violation and a replay command."""
     violation = str(error) if isinstance(error, AssertionError) and str(error) else repr(error)
-    flag = "--nodes " if isinstance(simulation, NodeSimulation) else ""
+    flag = FLAGS[type(simulation)]
     frame = traceback.extract_tb(error.__traceback__)[-1]
     lines = [
         *transcript.lines()[-60:],
@@ -151,6 +156,9 @@ def _parse(arguments: Sequence[str] | None) -> argparse.Namespace:
     parser.add_argument("--from", type=int, default=0, dest="first", help="the first seed")
     parser.add_argument("--jobs", type=int, default=os.cpu_count() or 1, help="parallel processes")
     parser.add_argument("--seed", type=int, help="replay a single seed")
-    parser.add_argument("--nodes", action="store_true", help="simulate whole nodes")
+    parser.set_defaults(kind=Simulation)
+    kinds = partial(parser.add_mutually_exclusive_group().add_argument, action="store_const")
+    kinds("--nodes", dest="kind", const=NodeSimulation, help="simulate whole nodes")
+    kinds("--regions", dest="kind", const=RegionSimulation, help="simulate a sharded space")
     parser.add_argument("--trace", action="store_true", help="with --seed, print every event")
     return parser.parse_args(arguments)

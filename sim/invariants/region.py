@@ -4,7 +4,7 @@ The node simulation uses this checker. calls.py checks what its clients observe.
 """
 
 from collections import Counter
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from functools import partial
 
 from ...kv.commands.command import Sliced
@@ -187,19 +187,21 @@ class ReferenceMachine(StateMachine):
     ) -> Sliced[None]:
         first_sequence, revision_before = session.last_sequence + 1, self.revision
         yield from super()._execute(session, operations, user, budget)
-        operations = operations[: session.last_sequence + 1 - first_sequence]
-        results = session.results[-1].results or [
-            Result(revision_before + offset + 1, ErrorCode.OK, None)
-            for offset in range(len(operations))
-        ]
-        for offset, operation in enumerate(operations):
-            result = results[offset]
-            self._invariants.calls.on_executed(
-                session.id, first_sequence + offset, operation, result
-            )
+        for write in executed_writes(session, first_sequence, operations, revision_before):
+            self._invariants.calls.on_executed(session.id, *write)
 
     def _check_sessions(self) -> None:
         """Check that idle sessions expire as soon as the replicated clock passes their timeout."""
         clock_ms, _, rows = self.sessions.dump()
         oldest = min((used_at for _, used_at, *_ in rows), default=clock_ms)
         assert clock_ms - oldest <= self._session_idle_ms, "bounds: an idle session has not expired"
+
+
+def executed_writes(
+    session: Session, first_sequence: int, operations: tuple[Operation, ...], revision_before: int
+) -> Iterator[tuple[int, Operation, Result]]:
+    """Yield the sequence number, operation and result of each write in a session's last batch."""
+    results = session.results[-1].results
+    for offset, operation in enumerate(operations[: session.last_sequence + 1 - first_sequence]):
+        plain = Result(revision_before + offset + 1, ErrorCode.OK, None)
+        yield first_sequence + offset, operation, results[offset] if results else plain

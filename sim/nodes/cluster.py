@@ -22,7 +22,14 @@ class NodeCluster:
         servers: The nodes that run Raft, including paused ones.
     """
 
-    def __init__(self, timeline: Timeline, plan: NodePlan, invariants: SystemInvariants) -> None:
+    def __init__(
+        self,
+        timeline: Timeline,
+        plan: NodePlan,
+        invariants: SystemInvariants,
+        *,
+        is_upgraded: bool = False,
+    ) -> None:
         self.timeline = timeline
         self.servers: dict[int, SimulatedNode] = {}
         self.network = PeerNetwork(timeline, self._receive)
@@ -34,7 +41,8 @@ class NodeCluster:
         self.disks = self.roster.disks
         self._is_healed = False
         self._clocks = {number: self.draw_clock() for number in self.disks}
-        self._feature_levels = dict.fromkeys(self.disks, INITIAL_FEATURE_LEVEL)
+        level = UPGRADED_LEVEL if is_upgraded else INITIAL_FEATURE_LEVEL
+        self._feature_levels = dict.fromkeys(self.disks, level)
         for number in self.disks:
             self._start(number)
 

@@ -39,6 +39,8 @@ class LogDisk:
         """Apply this region's part of a log write."""
         _, hard_state, base, first_index, entries = write
         self.hard_state = hard_state
+        if base is not None and (self.base, self.entries) == (EMPTY_BASE, []):
+            self.base = base  # the first write of a new peer
         assert first_index <= self.last_index + 1, "log: a write would leave a gap"
         del self.entries[first_index - self.base.last_included_index - 1 :]
         self.entries += entries

@@ -13,7 +13,6 @@ from ...messages.meta import DEFAULT_SPACE
 from ...messages.peer import SYSTEM_REGION
 from ..core.simulation import settling_time
 from ..invariants.calls import ClientCall
-from ..timeline import Timeline
 from ..transcript import TICK
 from .clerks import Workload, was_executed
 from .cluster import UPGRADED_LEVEL, NodeCluster
@@ -38,15 +37,6 @@ WRITE_TICKS = 20
 """The interval between writes to UNRELATED_KEY."""
 
 PROBE_CLERK, PROBE_RETRY_TICKS = 0, 20
-
-
-def wait(timeline: Timeline, what: str, condition: Callable[[], object]) -> None:
-    """Run the simulation until `condition` holds, or fail with "liveness: no <what>"."""
-    for _ in range(TICKS_MAX):
-        if condition():
-            return
-        timeline.run(TICK)
-    raise AssertionError(f"liveness: no {what} within {TICKS_MAX} ticks")
 
 
 class Probe:
@@ -137,7 +127,11 @@ class NodeHealing:
 
     def wait(self, what: str, condition: Callable[[], object]) -> None:
         """Run the simulation until `condition` holds, or fail with "liveness: no <what>"."""
-        wait(self._timeline, what, condition)
+        for _ in range(TICKS_MAX):
+            if condition():
+                return
+            self._timeline.run(TICK)
+        raise AssertionError(f"liveness: no {what} within {TICKS_MAX} ticks")
 
     def has_converged(self) -> bool:
         """Return whether every node knows a leader and has applied the whole log."""

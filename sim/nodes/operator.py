@@ -11,8 +11,6 @@ from ..transcript import TICK
 from .cluster import NodeCluster
 from .node import endpoints
 
-RECONCILE_TICKS = 40
-
 LEARNER_CHANCE = 0.3
 """The chance that a node is added as a learner and promoted later."""
 
@@ -28,13 +26,15 @@ class Operator:
         submit: Sends a command through a client.
     """
 
+    reconcile_ticks = 40
+
     def __init__(self, cluster: NodeCluster, submit: Callable[[Command], object]) -> None:
         self._cluster = cluster
         self._roster = cluster.roster
         self._timeline = cluster.timeline
         self._system = cluster.env.invariants
         self._submit = submit
-        self._timeline.after(RECONCILE_TICKS * TICK, self._reconcile)
+        self._timeline.after(self.reconcile_ticks * TICK, self._reconcile)
 
     def remove(self, number: int) -> None:
         """Start removing a node, unless that would endanger the quorum. It is re-added later."""
@@ -65,7 +65,7 @@ class Operator:
             self._reconcile_node(number)
         for kind, member in self._system.alarms:
             self._submit(SetAlarm(kind, Signed(member), active=0))
-        self._timeline.after(RECONCILE_TICKS * TICK, self._reconcile)
+        self._timeline.after(self.reconcile_ticks * TICK, self._reconcile)
 
     def _reconcile_node(self, number: int) -> None:
         desired = self._system.members

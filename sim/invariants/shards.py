@@ -1,0 +1,368 @@
+"""Checks the catalog, and compares each region of a sharded space with a reference model.
+
+The first replica to reach a log entry applies it without pausing, together with the model. A
+child's model is taken from its parent's, so it does not depend on how the stores copy keys.
+"""
+
+from collections.abc import Iterable, Mapping
+from functools import partial
+from typing import Any
+from zlib import crc32
+
+from ...kv.commands import decode
+from ...kv.commands.command import Sliced, complete
+from ...kv.region.region import MachineFactory
+from ...kv.state.machine import EntryBudget, Response, StateMachine
+from ...kv.state.sessions import Session
+from ...kv.state.stores import Keyspaces
+from ...kv.state.system import Catalog
+from ...messages.client import Operation, Result
+from ...messages.history import KeyRange
+from ...messages.local import StartPeer
+from ...messages.meta import Alarm, Members, Space
+from ...messages.payload import decode_payload
+from ...messages.peer import (
+    COMMAND,
+    SYSTEM_REGION,
+    AppendEntriesReply,
+    Entry,
+    Membership,
+    PeerMessage,
+    RequestVote,
+    RequestVoteReply,
+    Snapshot,
+)
+from ...messages.regions import (
+    REGION_DATABASE,
+    SHARD_SPACE_ID,
+    RegionCatalog,
+    RegionRecord,
+    RegionState,
+    intersection,
+)
+from ..nodes.disk import LogDisk
+from ..timeline import Timeline
+from .group import GroupInvariants, MachineOptions, SystemInvariants
+from .keys import SPACE, Execution, KeyHistory, ShardCalls
+from .model import Model, State
+from .region import executed_writes
+
+USER = b"user"
+"""The user whose access to the sharded space is revoked at times."""
+
+
+class ReplicaStates:
+    """Checks that the replicas of one region reach the same state at each log index."""
+
+    def __init__(self) -> None:
+        self._hashes: dict[int, int] = {}
+        self._metadata: dict[int, int] = {}
+
+    def check(self, node: int, machine: StateMachine, *, in_full: bool) -> None:
+        """Compare a replica's state hash, and with `in_full` its metadata, such as sessions."""
+        index, value = machine.applied_index, machine.hashes.value
+        is_same = self._hashes.setdefault(index, value) == value
+        if in_full:
+            checksum = crc32(machine.meta())
+            is_same = is_same and self._metadata.setdefault(index, checksum) == checksum
+        assert is_same, f"state: S{node} differs from the other nodes at index {index}"
+
+
+class ShardInvariants(GroupInvariants):
+    """The checker of one region of a sharded space.
+
+    Attributes:
+        record: The region's record when it got its peers.
+        model: Its expected keys, or None until its first peer has started.
+        first_revision: The revision at which it started.
+        promised: The peers that have voted, or have acknowledged an entry.
+    """
+
+    def __init__(self, system: "CatalogInvariants", record: RegionRecord) -> None:
+        super().__init__(system.timeline.stats, Snapshot(1, 1, Membership(record.initial_peers)))
+        self.record = record
+        self.model: Model | None = None
+        self.states = ReplicaStates()
+        self.first_revision = 0
+        self.is_sealed = False
+        self.promised: set[int] = set()
+        self._system = system
+        self._keys = system.history.keys_in((record.start, record.end))
+        self._published = 0  # the last revision that is in the history of the keys
+
+    def on_send(self, log: LogDisk, message: PeerMessage) -> None:
+        super().on_send(log, message)
+        if type(message) in (AppendEntriesReply, RequestVote, RequestVoteReply):
+            self.promised.add(message.source)
+
+    def on_load(self, node: int, machine: StateMachine) -> None:
+        """Check a state that was created, copied from a parent, received, or found at startup."""
+        if self.model is None:
+            self.model = self._first_model(machine.catalog.spaces[SPACE])
+        self.states.check(node, machine, in_full=True)
+        self.check_keys(node, machine)
+
+    def check_keys(self, node: int, machine: StateMachine) -> None:
+        """Check that a replica has exactly the model's keys at its revision."""
+        assert self.model is not None
+        contents, keyspace = self.model.history.get(machine.revision), machine.keyspaces
+        where = f"region {self.record.id} on S{node}"
+        assert contents, f"state: {where} is at the unknown revision {machine.revision}"
+        for key in self._system.history.versions:
+            is_same = keyspace[REGION_DATABASE].record(key) == contents.states[SHARD_SPACE_ID].get(
+                key
+            )
+            assert is_same, f"state: {where} differs from the model in {key!r}"
+
+    def before_entry(self, entry: Entry, level: int) -> None:
+        """Advance the model's clock, before the first replica applies an entry."""
+        if entry.kind == COMMAND and self.model is not None and not self.is_sealed:
+            payload, revision = decode_payload(entry.payload, level), self.model.revision
+            self.model.advance_clock(payload.elapsed_ms)
+            self.model.discard_history(payload.compact)
+            self._stats["keys expired by TTL"] += self.model.revision - revision
+
+    def on_executed(
+        self, session: int, sequence: int, operation: Operation, result: Result
+    ) -> None:
+        """Check a write that the first replica has executed."""
+        assert self.model is not None
+        assert not self.is_sealed, f"one owner: region {self.record.id} wrote after its seal"
+        self._system.calls.on_executed(session, sequence, Execution(operation, result, self.model))
+        expected = self.model.do(operation)
+        assert result == expected, f"result: expected {expected}, got {result}: {operation}"
+
+    def after_entry(self, machine: StateMachine) -> None:
+        """Add the entry's changes to the history of the keys."""
+        model = self.model
+        assert model is not None
+        model.end_entry()
+        assert machine.revision == model.revision, f"state: wrong revision in {self.record}"
+        self.is_sealed = machine.is_sealed
+        for revision in range(self._published + 1, model.revision + 1):
+            before = model.history[revision - 1].states[SHARD_SPACE_ID]
+            changes = {key: record for _, key, record in model.history[revision].changes}
+            assert changes.keys() <= set(self._keys), f"one owner: {self.record} wrote {changes}"
+            events = {key: record for key, record in changes.items() if record or key in before}
+            self._system.history.add(revision, events)
+        self._published = model.revision
+
+    def _first_model(self, space: Space) -> Model:
+        model, revision = Model(), self.record.revision_offset
+        state: State = {}
+        if parent := self._system.shards.get(self.record.parent):
+            is_final = parent.model is not None and parent.is_sealed
+            assert is_final, f"one owner: region {self.record.id} started before its parent's seal"
+            assert parent.model is not None
+            inherited = parent.model.contents.states[SHARD_SPACE_ID]
+            state = {key: inherited[key] for key in self._keys if key in inherited}
+            model.clock_ms, revision = parent.model.clock_ms, revision + parent.model.revision
+        else:
+            self._system.on_space_started(self, revision)
+        model.contents.spaces, model.contents.states = {SPACE: space}, {SHARD_SPACE_ID: state}
+        model.history = {revision: model.contents}
+        model.revision = model.compacted = model.history_start = revision
+        self.first_revision = self._published = revision
+        return model
+
+
+class CatalogInvariants(SystemInvariants):
+    """The checker of the system region, which creates a checker for each other region.
+
+    Attributes:
+        catalog: The system region's state after the last applied entry.
+        shards: The checker of every region that has had peers, by ID.
+        is_auth_enabled: Whether clients must log in.
+        denied_since: The time at which USER lost access to the space, or None if it has access.
+        dropped_at: The last time at which the space did not exist, or was being dropped.
+    """
+
+    def __init__(self, timeline: Timeline, history: KeyHistory) -> None:
+        super().__init__(timeline.stats)
+        self.timeline = timeline
+        self.history = history
+        self.calls = ShardCalls(history, timeline.stats)
+        self.states = ReplicaStates()
+        self.catalog = Catalog()
+        self.shards: dict[int, ShardInvariants] = {}
+        self.is_auth_enabled = False
+        self.denied_since: int | None = None
+        self.dropped_at = 0
+
+    @property
+    def members(self) -> Members:
+        return self.catalog.members
+
+    @property
+    def alarms(self) -> tuple[Alarm, ...]:
+        return self.catalog.alarms
+
+    @property
+    def records(self) -> Mapping[int, RegionRecord]:
+        """The regions in the catalog."""
+        return self.catalog.regions.regions
+
+    @property
+    def has_space(self) -> bool:
+        """Whether the sharded space exists, and is not being dropped."""
+        space = self.catalog.regions.spaces.get(SPACE)
+        return space is not None and not space.is_dropping
+
+    def pending_commands(self) -> Iterable[object]:
+        return (call.command for call in self.calls.pending)
+
+    def machine_factory(self, region: int, options: MachineOptions) -> MachineFactory:
+        if region == SYSTEM_REGION:
+            return partial(SystemMachine, self, options)
+        return partial(ShardMachine, self.shards[region], options)
+
+    def group(self, region: int) -> GroupInvariants:
+        return self if region == SYSTEM_REGION else self.shards[region]
+
+    def on_peer_start(self, message: StartPeer) -> None:
+        """Check that a peer that has voted or acknowledged entries never gets an empty log."""
+        region, peer, *_ = message
+        is_new = peer not in self.shards[region].promised
+        assert is_new, f"peer IDs: peer {peer} of region {region} started again with an empty log"
+
+    def on_space_started(self, first: ShardInvariants, revision: int) -> None:
+        """Check that the regions of a dropped space have stopped when a new space starts."""
+        for shard in self.shards.values():
+            is_stopped = shard is first or shard.model is None or shard.is_sealed
+            assert is_stopped, f"one owner: region {shard.record.id} has outlived its space"
+        self.history.add(revision, dict.fromkeys(self.history.versions), is_event=False)
+
+    def has_lost_history(self, keys: KeyRange, after: int) -> bool:
+        """Return whether a change to these keys after a revision may no longer be readable."""
+        for shard in self.shards.values():
+            model, record = shard.model, self.records.get(shard.record.id)
+            if model and model.revision > after and intersection(keys, shard.record[2:4]):
+                oldest = max(after, shard.first_revision if shard.record.parent else 0)
+                if model.history_start > oldest or record is None or not record.peers:
+                    return True
+        return False
+
+    def on_own_command(self, command: Any, before: RegionCatalog, after: RegionCatalog) -> None:  # noqa: ANN401
+        """Check that a controller's command has no effect if it was based on an outdated record."""
+        generation = getattr(command, "generation", 0)
+        changed = [each for each in before.regions.values() if after.regions.get(each.id) != each]
+        is_current = not (generation and changed) or changed[0].generation == generation
+        assert is_current, f"generations: {command} was applied to {changed[0]}"
+        self._stats[f"controller: {type(command).__name__ if after != before else 'outdated'}"] += 1
+
+    def after_entry(self, machine: StateMachine) -> None:
+        """Check the catalog, after the first replica has applied an entry."""
+        before, had_space, self.catalog = self.catalog.regions, self.has_space, machine.catalog
+        if not (had_space and self.has_space):
+            self.dropped_at = self.timeline.now
+        self._stats["spaces dropped"] += had_space and not self.has_space
+        guard = machine.auth.guard(USER)
+        self.is_auth_enabled = guard is not None
+        if guard is None or guard.has_access_to(SPACE):
+            self.denied_since = None
+        elif self.denied_since is None:
+            self.denied_since = self.timeline.now
+        if self.catalog.regions is not before:
+            self._check_catalog(before)
+
+    def _check_catalog(self, before: RegionCatalog) -> None:
+        for record in self.records.values():
+            if record != before.regions.get(record.id):
+                self.timeline.note(0, f"catalog: {record}")
+            if record.peers and record.id not in self.shards:
+                self.shards[record.id] = ShardInvariants(self, record)
+        for record in before.regions.values():
+            if record.id not in self.records and record.state is RegionState.SEALED:
+                self._check_dropped(record)
+        ranges = sorted(record[2:4] for record in self.records.values() if is_serving(record))
+        starts, ends = [start for start, _ in ranges], [end for _, end in ranges]
+        is_tiled = bool(ranges) and [*starts, b""] == [b"", *ends]
+        assert is_tiled or not self.has_space, f"tiling: the regions serve {ranges}"
+
+    def _check_dropped(self, parent: RegionRecord) -> None:
+        self.timeline.note(0, "catalog: dropped region", parent.id)
+        for child in parent.children:
+            has_committed = self.shards[child].last_index > 1
+            assert has_committed, f"retirement: region {child} still needs its parent {parent.id}"
+
+
+def is_serving(record: RegionRecord) -> bool:
+    """Return whether the catalog names this region as the one that holds its keys."""
+    is_future = record.state is RegionState.PENDING and record.parent != 0
+    return not is_future and record.state is not RegionState.SEALED
+
+
+class _ReportingMachine(StateMachine):
+    """A state machine that reports each entry to its region's checker."""
+
+    def __init__(
+        self,
+        invariants: Any,  # noqa: ANN401 - the checker of either kind of region
+        options: MachineOptions,
+        stores: Keyspaces,
+        applied: Snapshot,
+        meta: bytes,
+    ) -> None:
+        self._node, self.supported_level, session_idle_ms, scrub_interval_ms = options
+        super().__init__(stores, applied, meta, session_idle_ms, scrub_interval_ms)
+        self._invariants = invariants
+        self._is_first = False  # no other replica has applied the current entry
+        invariants.check_snapshot(applied)
+        if meta:
+            self._on_load()
+
+    def apply_in_slices(self, log_index: int, entry: Entry) -> Sliced[list[Response]]:
+        self._is_first = self._invariants.on_apply(self._node, log_index, entry)
+        slices = super().apply_in_slices(log_index, entry)
+        if self._is_first:
+            self._before_first(entry)
+            responses = complete(slices)
+            self._invariants.after_entry(self)
+        else:
+            responses = yield from slices
+        self._invariants.states.check(self._node, self, in_full=self._is_first)
+        return responses
+
+    def _on_load(self) -> None:
+        self._invariants.states.check(self._node, self, in_full=True)
+
+    def _before_first(self, entry: Entry) -> None:
+        pass
+
+
+class SystemMachine(_ReportingMachine):
+    """A replica of the system region."""
+
+    _invariants: CatalogInvariants
+
+    def _execute_for_leader(self, operations: tuple[Operation, ...]) -> Sliced[None]:
+        for operation in operations:
+            before = self.catalog.regions
+            yield from super()._execute_for_leader((operation,))
+            if self._is_first:
+                self._invariants.on_own_command(decode(operation), before, self.catalog.regions)
+
+
+class ShardMachine(_ReportingMachine):
+    """A replica of a region of the sharded space."""
+
+    _invariants: ShardInvariants
+
+    def _on_load(self) -> None:
+        self._invariants.on_load(self._node, self)
+
+    def _before_first(self, entry: Entry) -> None:
+        self._invariants.before_entry(entry, self.supported_level)
+
+    def _execute(
+        self,
+        session: Session,
+        operations: tuple[Operation, ...],
+        user: bytes | None,
+        budget: EntryBudget,
+    ) -> Sliced[None]:
+        first_sequence, revision = session.last_sequence + 1, self.revision
+        yield from super()._execute(session, operations, user, budget)
+        if self._is_first:
+            for write in executed_writes(session, first_sequence, operations, revision):
+                self._invariants.on_executed(session.id, *write)

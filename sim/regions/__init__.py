@@ -1,0 +1,1 @@
+"""Simulates a sharded space whose regions split and move, on the nodes of sim/nodes/."""

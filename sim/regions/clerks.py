@@ -1,0 +1,251 @@
+"""Simulated clerks, which make random calls to the sharded space through the real `Router`."""
+
+from collections.abc import Callable
+from functools import partial
+from typing import Any, NamedTuple
+
+from ...kv.client import op
+from ...kv.client.login import Credentials
+from ...kv.client.outcomes import NEVER, Ok, Outcome, Token
+from ...kv.client.reads import ReadCall
+from ...kv.client.router import Router
+from ...kv.client.shards import RoutedCall
+from ...kv.commands import is_write
+from ...kv.commands.command import Command
+from ...kv.placement.placement import FRESH_REPORTS
+from ...messages.client import LINEARIZABLE, Operation, WriteRequest
+from ...messages.errors import ErrorCode
+from ...messages.history import KeyRange
+from ..invariants.keys import SPACE, ShardCall, ShardCalls
+from ..invariants.shards import USER, CatalogInvariants
+from ..nodes.client import ClientProcess
+from ..nodes.node import OPERATOR_SECRET, UNITS_PER_MS, Environment
+from ..swarm import units_until
+
+SEPARATOR = b"/"
+LOG, COUNTER = b"log", b"n"
+"""The names of the two keys under each shard key."""
+
+USER_SECRET = b"the login key of the simulated user"
+OPERATOR_LOGIN = Credentials(secret=OPERATOR_SECRET)
+USER_LOGIN = Credentials(USER.decode(), secret=USER_SECRET)
+
+TTL_S_MAX = 0.6
+"""The longest TTL: long enough to span a split, and short enough to expire in a run."""
+
+
+def shard_keys(count: int) -> list[bytes]:
+    """Return the first `count` shard keys."""
+    return [bytes([ord("a") + number]) + SEPARATOR for number in range(count)]
+
+
+class _Token(NamedTuple):
+    call: ShardCall
+    called_at: int
+    on_outcome: Callable[[Outcome], None] | None
+
+
+class _TracingRouter(Router):
+    """Tells the checker which call each write to a region is a part of."""
+
+    calls: ShardCalls
+
+    def send_write(
+        self,
+        token: Token,
+        operation: Operation,
+        deadline: float,
+        region: int,
+        idle_timeout_s: float,
+    ) -> None:
+        owner = token
+        while type(owner) is not _Token:
+            owner = owner.token if type(owner) is RoutedCall else owner.call
+        self.calls.on_routed(owner.call, operation)
+        super().send_write(token, operation, deadline, region, idle_timeout_s)
+
+
+class ShardClerk(ClientProcess):
+    """A client of the sharded space, whose outcomes are checked."""
+
+    router_type = _TracingRouter
+
+    def __init__(
+        self, env: Environment, invariants: CatalogInvariants, number: int, login: Credentials
+    ) -> None:
+        self._invariants = invariants
+        self._calls = invariants.calls
+        self._history = invariants.history
+        super().__init__(env, number, login)
+
+    def call(self, command: Command) -> ShardCall:
+        """Submit a write, and return the record that will hold its outcome."""
+        token = self._begin(command, None)
+        assert is_write(token.call.operation)
+        self._router.write(token, token.call.operation, self._deadline())
+        return token.call
+
+    def write(self, request: op.Request[Any]) -> ShardCall:
+        """Submit a write to the sharded space."""
+        return self.call(op.in_space(SPACE, request).command)
+
+    def get(self, key: bytes, consistency: op.Consistency = "linearizable") -> ShardCall:
+        """Read a key, and check its value."""
+        called = self._history.time
+        request = op.get(key, None, consistency=consistency)
+        return self._read(request, lambda value: self._history.check_read({key: value}, called))
+
+    def count(self, keys: KeyRange) -> ShardCall:
+        """Count the keys in a range, and check the result."""
+        check = partial(self._history.check_count, keys, called=self._history.time)
+        return self._read(op.count(start=keys[0], end=keys[1]), check)
+
+    def scan(self, keys: KeyRange, *, reverse: bool = False) -> ShardCall:
+        """Scan a range page by page, and check the result. Return the first page's call."""
+        paginator = op.Paginator(start=keys[0], end=keys[1], reverse=reverse)
+        called, name = self._history.time, self.name
+        items: list[tuple[bytes, bytes]] = []
+
+        def on_page(page: op.Page[bytes]) -> None:
+            items.extend((item.key, item.value) for item in paginator.take(page))
+            if (request := paginator.next()) is None:
+                self._history.check_scan(keys, items, called, reverse=reverse)
+                self._timeline.stats["scans"] += 1
+            elif name == self.name:
+                self._read(request, on_page)
+
+        first = paginator.next()
+        assert first is not None
+        return self._read(first, on_page)
+
+    def poll(self, request: op.Request[Any], on_outcome: Callable[[Outcome], None]) -> ReadCall:
+        """Submit a read without a timeout on behalf of a watch."""
+        token = self._begin(op.in_space(SPACE, request).command, on_outcome)
+        self._calls.pending.remove(token.call)  # it may wait forever
+        read = ReadCall(token, token.call.operation, NEVER)
+        self._router.read(request.consistency or LINEARIZABLE, read)
+        return read
+
+    def _read(self, request: op.Request[Any], on_result: Callable[[Any], None]) -> ShardCall:
+        def on_outcome(outcome: Outcome) -> None:
+            if isinstance(outcome, Ok):
+                on_result(request.returns(*outcome))
+
+        token = self._begin(op.in_space(SPACE, request).command, on_outcome)
+        read = ReadCall(token, token.call.operation, self._deadline())
+        self._router.read(request.consistency or LINEARIZABLE, read)
+        return token.call
+
+    def _begin(self, command: Command, on_outcome: Callable[[Outcome], None] | None) -> _Token:
+        call = self._calls.begin(self.name, command)
+        self._timeline.note(0, "calls:", call)
+        self._wake()
+        return _Token(call, self._timeline.now, on_outcome)
+
+    def _start(self) -> None:
+        super()._start()
+        assert isinstance(self._router, _TracingRouter)
+        self._router.calls = self._calls
+
+    def _on_exit(self) -> None:
+        self._calls.abandon(self.name)
+
+    def _record_request(self, request: object) -> None:
+        if isinstance(request, WriteRequest):
+            self._calls.on_write_request(request)
+
+    def _complete(self, token: _Token, outcome: Outcome) -> None:
+        call, called_at, on_outcome = token
+        self._timeline.note(0, f"{call.clerk} #{call.number} ends:", outcome)
+        self._calls.complete(call, outcome)
+        if not isinstance(outcome, Ok) and outcome.code is ErrorCode.SPACE_NOT_FOUND:
+            was_missing = not self._invariants.has_space or self._invariants.dropped_at >= called_at
+            assert was_missing, f"routing: the space exists, but was not found: {call}"
+        if self._credentials == USER_LOGIN:
+            self._check_permission(call, called_at)
+        if on_outcome is not None:
+            on_outcome(outcome)
+
+    def _check_permission(self, call: ShardCall, called_at: int) -> None:
+        denied_since = self._invariants.denied_since
+        bound = (FRESH_REPORTS * self._env.plan.placement.report_ms + 1) * UNITS_PER_MS
+        if denied_since is not None and called_at > denied_since + bound:
+            self._timeline.stats["calls long after a revocation"] += 1
+            is_honored = isinstance(call.outcome, Ok) or call.executions
+            assert not is_honored, f"revocation: honored beyond the bound: {call}"
+
+
+class Workload:
+    """The clients, and the random calls that they make. The first client logs in as USER."""
+
+    def __init__(
+        self, env: Environment, invariants: CatalogInvariants, shards: list[bytes]
+    ) -> None:
+        self.clerks = [
+            ShardClerk(env, invariants, number, USER_LOGIN if number == 1 else OPERATOR_LOGIN)
+            for number in range(1, env.plan.clerks + 1)
+        ]
+        self.shards = shards
+        self._env = env
+        self._timeline = env.timeline
+        self._random = env.timeline.random
+        self._values = 0
+        self._is_stopped = False
+
+    def start(self) -> None:
+        """Start making random calls."""
+        for clerk in self.clerks:
+            self._burst(clerk)
+
+    def stop(self) -> None:
+        """Stop making random calls."""
+        self._is_stopped = True
+
+    def draw_range(self) -> KeyRange:
+        """Return a random range that is not empty. Its bounds may lie inside shard keys."""
+        bounds = [shard + name for shard in self.shards for name in (b"", COUNTER)]
+        start, end = sorted(self._random.sample(bounds, 2))
+        return self._random.choice((b"", start)), self._random.choice((b"", end))
+
+    def _burst(self, clerk: ShardClerk) -> None:
+        if self._is_stopped:
+            return
+        random, plan = self._random, self._env.plan
+        favorite = random.choice(self.shards)
+        for _ in range(random.randint(1, plan.burst_max)):
+            shard = favorite if random.random() < 0.7 else random.choice(self.shards)
+            if random.random() < plan.reads:
+                self._read(clerk, shard)
+            else:
+                clerk.write(self._draw_write(shard))
+        self._timeline.after(units_until(random, plan.burst_ticks), self._burst, clerk)
+
+    def _read(self, clerk: ShardClerk, shard: bytes) -> None:
+        random = self._random
+        kind = random.choice(("get", "get", "get", "lease", "scan", "scan", "count"))
+        if kind == "scan":
+            clerk.scan(self.draw_range(), reverse=random.random() < 0.5)
+        elif kind == "count":
+            clerk.count(self.draw_range())
+        else:
+            key = shard + random.choice((LOG, COUNTER))
+            clerk.get(key, "lease" if kind == "lease" else "linearizable")
+
+    def _draw_write(self, shard: bytes) -> op.Request[Any]:
+        random, log, counter = self._random, shard + LOG, shard + COUNTER
+        self._values += 1
+        value = b"v%d " % self._values
+        kinds = {"append": 8, "increment": 4, "put": 1, "ttl": 2, "txn": 3, "range": 1}
+        match random.choices(list(kinds), list(kinds.values()))[0]:
+            case "append":
+                return op.append(log, value)
+            case "increment":
+                return op.increment(counter)
+            case "put":
+                return op.put(log, value)
+            case "ttl":
+                return op.put(log, value, ttl=random.uniform(0.01, TTL_S_MAX))
+            case "range":
+                return op.delete_range(*self.draw_range())
+        writes = [op.append(log, value), op.increment(counter), op.page(shard, counter + b"\0")]
+        return op.txn([op.exists(counter)], writes, [op.put(counter, b"0"), op.delete(log)])

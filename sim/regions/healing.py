@@ -1,0 +1,111 @@
+"""Checks liveness: once the faults end, the regions settle and serve all acknowledged data."""
+
+from collections.abc import Callable, Iterator, Sequence
+
+from ...kv.client import op
+from ...kv.client.outcomes import Ok
+from ...messages.peer import SYSTEM_REGION
+from ...messages.regions import RegionRecord, RegionState
+from ..invariants.keys import SPACE, ShardCall
+from ..invariants.shards import CatalogInvariants
+from ..nodes.cluster import NodeCluster
+from ..transcript import TICK
+from .clerks import LOG, Workload
+from .watchers import ShardWatcher
+
+TICKS_MAX = 1_500
+"""How long to wait for each recovery condition."""
+
+SHORT_HISTORY_MS = 1_000
+"""If sealed regions are kept for less than this, the simulation waits until they are dropped."""
+
+
+class RegionHealing:
+    """The last phase of a simulation. A wait that times out is reported as a liveness violation."""
+
+    def __init__(
+        self, cluster: NodeCluster, invariants: CatalogInvariants, workload: Workload
+    ) -> None:
+        self._cluster = cluster
+        self._timeline = cluster.timeline
+        self._invariants = invariants
+        self._workload = workload
+
+    def run(self, watchers: Sequence[ShardWatcher]) -> None:
+        """Check that the regions settle, serve reads and writes, and have the model's keys."""
+        calls, clerk = self._invariants.calls, self._workload.clerks[-1]
+        for each in self._workload.clerks:
+            each.resume()
+        self.wait("completion of all calls", lambda: not calls.pending)
+        self.settle()
+        self.expect_success([clerk.write(op.put(key + LOG, b"")) for key in self._workload.shards])
+        self.expect_success([clerk.scan((b"", b""))])
+        for watcher in watchers:
+            watcher.finish()
+        self.wait("end of the last scan", lambda: not calls.pending)
+        self.wait("final progress notification", lambda: all(each.is_done for each in watchers))
+        self.settle()
+        for node in self._cluster.servers.values():
+            for region in node.server.regions.keys() - {SYSTEM_REGION}:
+                if node.machine(region).shard and not node.server.regions[region].applier.has_work:
+                    self._invariants.shards[region].check_keys(node.number, node.machine(region))
+
+    def wait(self, what: str, condition: Callable[[], object]) -> None:
+        """Run the simulation until `condition` holds, or fail with "liveness: no <what>"."""
+        for _ in range(TICKS_MAX):
+            if condition():
+                return
+            self._timeline.run(TICK)
+        pending = sorted(self._invariants.calls.pending, key=lambda call: call.number)
+        reasons = [*self._problems(), *(f"{call} is pending" for call in pending)]
+        raise AssertionError(f"liveness: no {what} within {TICKS_MAX} ticks: {reasons[:3]}")
+
+    def settle(self) -> None:
+        """Wait until every region is fully replicated, and no change is in progress."""
+        self.wait("settled regions", lambda: not any(self._problems()))
+
+    def expect_success(self, calls: list[ShardCall]) -> None:
+        """Wait for calls, which must all succeed."""
+        self.wait("response to new calls", lambda: all(call.outcome for call in calls))
+        for call in calls:
+            is_ok = isinstance(call.outcome, Ok)
+            assert is_ok, f"liveness: {call} ended as {call.outcome} without a fault"
+
+    def _problems(self) -> Iterator[str]:
+        invariants, servers = self._invariants, self._cluster.servers
+        if not (self._cluster.roster.is_complete() and len(servers) == len(self._cluster.disks)):
+            yield "a node is absent"
+        if not invariants.has_space or invariants.denied_since is not None:
+            yield "the space is missing or forbidden"
+        for record in invariants.records.values():
+            yield from self._region_problems(record)
+        listed = {peer.id for record in invariants.records.values() for peer in record.peers}
+        for number, node in servers.items():
+            if stored := {*node.disk.logs, *node.disk.states} - listed - {SYSTEM_REGION}:
+                yield f"S{number} still stores the dropped peers {stored}"
+            if node.machine().applied_index < invariants.last_index:
+                yield f"S{number} has an outdated catalog"
+            if node.disk.damaged or not node.server.disk.has_space:
+                yield f"S{number} has a damaged peer or a full disk"
+
+    def _region_problems(self, record: RegionRecord) -> Iterator[str]:
+        if record.state is RegionState.SEALED:
+            if self._cluster.env.plan.history_ms < SHORT_HISTORY_MS:
+                yield f"region {record.id} has not been dropped"
+            return
+        replicas = self._invariants.catalog.regions.spaces[SPACE].replicas
+        if record.is_changing or len(record.peers) != min(replicas, len(self._cluster.disks)):
+            yield f"{record} is changing"
+            return
+        shard = self._invariants.shards[record.id]
+        if set(shard.membership.servers()) != {peer.id for peer in record.peers}:
+            yield f"region {record.id} has the members {shard.membership}"
+        for peer in record.peers:
+            node = self._cluster.servers.get(peer.node)
+            running = node.raft_store.peers.get(record.id) if node else None
+            if node is None or running is None or record.id not in node.server.regions:
+                yield f"region {record.id} does not run on S{peer.node}"
+            elif not (running.log_id == peer.id and running.is_voter and running.raft.leader_id):
+                yield f"region {record.id} has no vote or no leader on S{peer.node}"
+            elif node.machine(record.id).applied_index < shard.last_index:
+                yield f"region {record.id} lags on S{peer.node}"

@@ -1,0 +1,159 @@
+"""A simulated operator, who also creates, splits, moves and drops the sharded space."""
+
+from collections.abc import Collection
+
+from ...kv.client import op
+from ...kv.commands.command import Key, Name
+from ...kv.commands.regions import MovePeer, SetRegionLeader, SplitRegion
+from ...messages import access
+from ...messages.hello import node_of, server_of
+from ...messages.regions import RegionPeer, RegionRecord, RegionState
+from ..invariants.keys import SPACE
+from ..invariants.shards import USER, CatalogInvariants
+from ..nodes.cluster import NodeCluster
+from ..nodes.operator import Operator
+from ..swarm import units_until
+from .clerks import SEPARATOR, USER_SECRET, ShardClerk
+from .swarm import RegionPlan
+
+ROLE = b"writer"
+
+
+class RegionOperator(Operator):
+    """Keeps the sharded space in existence, and changes its regions at random.
+
+    Attributes:
+        denies_access: Whether USER should have no access to the space.
+    """
+
+    reconcile_ticks = 10
+
+    def __init__(
+        self,
+        cluster: NodeCluster,
+        invariants: CatalogInvariants,
+        clerk: ShardClerk,
+        plan: RegionPlan,
+    ) -> None:
+        super().__init__(cluster, clerk.call)
+        self.denies_access = False
+        self._invariants = invariants
+        self._clerk = clerk
+        self._plan = plan
+        self._random = cluster.timeline.random
+        self._is_requesting = False
+
+    def start_requests(self) -> None:
+        """Start sending random commands."""
+        self._is_requesting = True
+        for kind in self._timeline.swarm.requests:
+            self._schedule(kind)
+
+    def stop_requests(self) -> None:
+        """Stop sending random commands, and give USER access again."""
+        self._is_requesting = self.denies_access = False
+
+    def remove(self, number: int) -> None:
+        """Start draining and removing a node, unless that would endanger a quorum."""
+        if self.may_lose(number):
+            super().remove(number)
+
+    def wipe(self, number: int) -> None:
+        """Crash a node and erase its disk, unless that would endanger a quorum."""
+        if self.may_lose(number):
+            super().wipe(number)
+
+    def may_lose(self, number: int, only: int = 0) -> bool:
+        """Return whether all regions keep a quorum without a node's peers, or without one peer."""
+        records = self._invariants.records.values()
+        peers = [peer.id for record in records for peer in record.peers if peer.node == number]
+        lost = [only] if only else peers
+        return all(self._has_quorum(record, lost) for record in records if record.peers)
+
+    def create_space(self) -> None:
+        """Send the commands that are still needed to set up users and the space."""
+        invariants = self._invariants
+        is_busy = any(call.clerk == self._clerk.name for call in invariants.calls.pending)
+        if is_busy or not invariants.last_index:  # before the first election, it would only wait
+            return
+        if self._plan.has_auth and not invariants.is_auth_enabled:
+            user = access.encode_user(access.User("", (access.digest_of(USER_SECRET),), (ROLE,)))
+            self._submit(op.create_space(access.USERS).command)
+            self._put_users({access.USER_PREFIX + USER: user, access.AUTH_ENABLED: b""})
+        elif SPACE not in invariants.catalog.regions.spaces:
+            replicas = self._random.choice(self._plan.replicas)
+            request = op.create_space(
+                SPACE, sharded=True, shard_separator=SEPARATOR, replicas=replicas
+            )
+            self._submit(request.command)
+
+    def update_access(self) -> None:
+        """Grant or revoke USER's access, if it differs from `denies_access`."""
+        is_denied = self._invariants.denied_since is not None
+        if self._invariants.is_auth_enabled and is_denied != self.denies_access:
+            permissions = (access.Permission(access.READ | access.WRITE, SPACE),) * is_denied
+            self._put_users({access.ROLE_PREFIX + ROLE: access.encode_role(permissions)})
+
+    def _reconcile(self, _: object) -> None:
+        self.create_space()
+        self.update_access()
+        super()._reconcile(None)
+
+    def _put_users(self, values: dict[bytes, bytes]) -> None:
+        self._submit(op.in_space(access.USERS, op.put_many(values)).command)
+
+    def _schedule(self, kind: str) -> None:
+        units = units_until(self._random, self._timeline.swarm.requests[kind])
+        self._timeline.after(units, self._request, kind)
+
+    def _request(self, kind: str) -> None:
+        if not self._is_requesting:
+            return
+        choice, records = self._random.choice, self._invariants.records.values()
+        active = [record for record in records if record.state is RegionState.ACTIVE]
+        if kind == "split":
+            key = choice(list(self._invariants.history.versions))
+            self._submit(SplitRegion(Name(SPACE), Key(key)))
+        elif kind == "drop":
+            self._submit(op.drop_space(SPACE).command)
+        elif active:
+            record = choice(active)
+            nodes = [peer.node for peer in record.peers]
+            others = [number for number in self._roster.disks if number not in nodes]
+            if kind == "move" and others:
+                self._submit(MovePeer(record.id, 0, choice(nodes), choice(others)))
+            else:
+                self._submit(SetRegionLeader(record.id, 0, choice(nodes)))
+        self._schedule(kind)
+
+    def _has_quorum(self, record: RegionRecord, lost: Collection[int]) -> bool:
+        shards = self._invariants.shards
+        is_replaced = all(shards[child].last_index > 1 for child in record.children)
+        if record.state is RegionState.SEALED and is_replaced:
+            return True
+        # A membership change takes effect when it is appended, not when it is committed.
+        memberships = [shards[record.id].membership] + [
+            node.raft(record.id).membership
+            for node in self._cluster.servers.values()
+            if record.id in node.raft_store.peers
+        ]
+        groups = [group for each in memberships for group in (each.voters, each.outgoing) if group]
+        groups.append(tuple(peer.id for peer in record.desired_peers))
+        intact = {peer.id for peer in record.peers if self._is_intact(record, peer, lost)}
+        return all(2 * len(intact.intersection(group)) > len(group) for group in groups)
+
+    def _is_intact(self, record: RegionRecord, peer: RegionPeer, lost: Collection[int]) -> bool:
+        """Return whether a peer has its data, or can get it without a leader of its region."""
+        disk = self._roster.disks[peer.node]
+        is_there = not self._roster.is_absent(peer.node) and (
+            server_of(peer.node, disk.member_state) == peer.store
+        )
+        if peer.id in lost or peer.id in disk.damaged or not is_there:
+            return False
+        if peer.id in disk.logs:
+            return peer.id in disk.states
+        parent = self._invariants.records.get(record.parent)
+        if parent is None or peer.id not in record.initial_peers:
+            return True
+        sources = (each for each in parent.peers if each.node == node_of(peer.id))
+        return any(self._is_intact(parent, each, lost) for each in sources)

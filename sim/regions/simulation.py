@@ -1,0 +1,81 @@
+"""One simulation of a sharded space, determined entirely by its seed."""
+
+from collections import Counter
+from contextlib import nullcontext
+from random import Random
+
+from ...messages.regions import Sharding
+from ..invariants.keys import KeyHistory
+from ..invariants.shards import CatalogInvariants
+from ..nodes.cluster import NodeCluster
+from ..nodes.limits import tiny_limits
+from ..timeline import Timeline
+from ..transcript import TICK, Transcript
+from .clerks import COUNTER, LOG, OPERATOR_LOGIN, SEPARATOR, ShardClerk, Workload, shard_keys
+from .healing import RegionHealing
+from .nemesis import RegionNemesis
+from .operator import RegionOperator
+from .swarm import draw_regions
+from .watchers import ShardWatcher
+
+SETUP_TICKS_MAX = 300
+"""How long to wait for the space to get its peers before the timed fault phase begins anyway."""
+
+OPERATOR_CLERK, WATCH_CLERK = 8, 9
+
+
+class RegionSimulation:
+    """Simulates nodes that host a sharded space, with clients, an operator and fault injection."""
+
+    def __init__(self, seed: int, transcript: Transcript) -> None:
+        random = Random(seed)
+        self.seed = seed
+        self.swarm, self.plan, plan = draw_regions(random)
+        self.timeline = Timeline(random, self.swarm, transcript)
+        for settings in self.swarm, self.plan, plan:
+            self.timeline.note(0, "configuration", settings)
+        shards = shard_keys(plan.shard_keys)
+        keys = [shard + name for shard in shards for name in (LOG, COUNTER)]
+        history = KeyHistory(keys, Sharding(SEPARATOR))
+        self.invariants = invariants = CatalogInvariants(self.timeline, history)
+        self.cluster = cluster = NodeCluster(self.timeline, self.plan, invariants, is_upgraded=True)
+        self.workload = Workload(cluster.env, invariants, shards)
+        admin, watching = (
+            ShardClerk(cluster.env, invariants, number, OPERATOR_LOGIN)
+            for number in (OPERATOR_CLERK, WATCH_CLERK)
+        )
+        self.operator = RegionOperator(cluster, invariants, admin, plan)
+        self.nemesis = RegionNemesis(cluster, self.workload.clerks, self.operator)
+        self.watchers = [
+            ShardWatcher(invariants, self.workload, watching) for _ in range(plan.watchers)
+        ]
+        self.healing = RegionHealing(cluster, invariants, self.workload)
+
+    def run(self) -> Counter[str]:
+        """Run with faults and then without, and return the event counts.
+
+        Raises:
+            AssertionError: An invariant was violated.
+        """
+        with tiny_limits() if self.plan.tiny_limits else nullcontext():
+            return self._run()
+
+    def _run(self) -> Counter[str]:
+        for _ in range(SETUP_TICKS_MAX):
+            if self.invariants.shards:
+                break
+            self.operator.create_space()
+            self.timeline.run(TICK)
+        self.workload.start()
+        self.nemesis.start()
+        self.operator.start_requests()
+        for watcher in self.watchers:
+            watcher.start()
+        self.timeline.run(self.swarm.fault_ticks * TICK)
+        self.nemesis.stop()
+        self.operator.stop_requests()
+        self.workload.stop()
+        self.cluster.heal()
+        self.healing.run(self.watchers)
+        self.timeline.stats["ticks"] += self.timeline.now // TICK
+        return self.timeline.stats
