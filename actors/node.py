@@ -15,11 +15,12 @@ from ..config import OLDER, Config, ConfigError, raft_config
 from ..kv.placement.replicas import StoreSetup
 from ..kv.placement.settings import PlacementSettings
 from ..kv.region.host import Limits
-from ..kv.region.region import RegionSetup
+from ..kv.region.region import RegionSetup, load_machine
 from ..kv.server.admin import NodeInfo
 from ..kv.server.flush import FlushLimits
 from ..kv.server.metrics import HostProbe
 from ..kv.server.server import Server
+from ..kv.state.machine import StateMachine
 from ..messages.access import digest_of as digest_of_secret
 from ..messages.access import operator_secret
 from ..messages.client import CounterList
@@ -29,6 +30,7 @@ from ..messages.peer import SYSTEM_REGION, HardState, Membership, Snapshot
 from ..raft.core import start
 from ..raft.replication import LogRegressionError
 from ..raft.state.record import PersistentState
+from ..raftstore.bootstrap import replay_base
 from ..raftstore.store import Store
 from ..storage.boot import load_region
 from ..storage.damage import crash_reports
@@ -38,7 +40,7 @@ from ..storage.identity import Identity, MemberFile
 from ..storage.lmdb_env import RESERVE, free_bytes
 from ..storage.log import EMPTY_LOG, LogStore
 from ..storage.log_writer import LogWriter
-from ..storage.peers import PeerDirectory
+from ..storage.peers import PeerDirectory, StoredPeer, check_state
 from ..storage.reserve import Reserve
 from ..storage.snapshot import SnapshotReader, SnapshotWriter
 from ..storage.state import StateStore
@@ -91,7 +93,8 @@ def run(config: Config, name: str, data: Path, partitioned: Event | None = None)
         code = FINISHED
         while code == FINISHED:
             member = lock_node(process.path, identity, create_member_key)
-            with closing(member), crash_reports(process.path, log.event):
+            check = partial(check_state, identity)
+            with closing(member), crash_reports(process.path, log.event, check):
                 code = _serve_or_repair(process, member)
     except OutOfSpace as error:
         log.event("disk_full", "error", reason=error)
@@ -153,7 +156,8 @@ class Node:
         self._peer_states = states = PeerDirectory(
             directory.path, directory.member.identity, config.storage.disk_reserve_bytes // 2
         )
-        self._peers = states.load(self._log_store, logs, self._log.event)
+        stored = states.load(self._log_store, logs, self._log.event)
+        self._peers = [self._check_metadata(peer) for peer in stored]
         loaded = {region: states.get(peer) for region, peer, saved in self._peers if saved}
         self._writer = StateWriter(
             {SYSTEM_REGION: self._state, **loaded},
@@ -181,6 +185,18 @@ class Node:
             if self._config.host.cpu_affinity:
                 cpu_affinity.start(self._address.node_id)
             return self._process.run_actors(self._plans())
+
+    def _check_metadata(self, stored: StoredPeer) -> StoredPeer:
+        """Set aside a peer that cannot be loaded, before an actor blames the system state."""
+        region, peer, saved = stored
+        try:
+            if saved:
+                load_machine(StateMachine, self._peer_states.get(peer), saved.base)
+        except CORRUPTION_ERRORS as error:
+            self._log.event("peer_damaged", "error", region=region, reason=error)
+            self._peer_states.set_aside(region, peer)
+            return stored._replace(saved=None)
+        return stored
 
     def _log_start(self) -> None:
         _, base, entries, applied = self._saved
@@ -312,8 +328,9 @@ class Node:
             watches_per_user=quotas.watches_per_user,
         )
         saved, data = self._saved, self._directory.path
+        base = replay_base(saved.base, self._directory.member.state)
         system = RegionSetup(
-            SYSTEM_REGION, self._server, self._state, saved.base, saved.hard_state.commit_index
+            SYSTEM_REGION, self._server, self._state, base, saved.hard_state.commit_index
         )
         states = self._peer_states
         regions = [

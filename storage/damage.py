@@ -1,6 +1,8 @@
 """Remembers across restarts that a node's log or state is damaged.
 
     log/damaged, state/damaged   why the node stopped using that environment
+    regions/*/damaged            the same for the state of a peer in a sharded space
+    regions/unexplained          the system region's state was blamed for a crash without proof
     crash.log                    the Python stacks, if the process was killed by a fatal signal
 
 A marker is inside the directory that it describes, so replacing the directory also clears it.
@@ -12,15 +14,18 @@ import re
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
+from typing import TextIO
 
-from .errors import LOG, STATE, Damaged
+from .errors import LOG, REGIONS, STATE, Damaged
 from .lmdb_env import sync_directory
 from .page_check import META_PAGES
 
 MARKER = "damaged"
 CRASH_REPORT = "crash.log"
+UNEXPLAINED = "unexplained"
 
 _FRAME = re.compile(r'^  File "(.*)", line \S+ in (\S+)$', re.MULTILINE)
+_CRASHED_CHECK = re.compile(r"^Checking (\S+)\nFatal Python error: (.*)$", re.MULTILINE)
 _LOG_MODULES = {"log", "log_writer", "tail"}
 
 
@@ -50,26 +55,72 @@ def check_usable(environment: Path) -> None:
 
 
 @contextmanager
-def crash_reports(node: Path, log_event: Callable[..., None]) -> Iterator[None]:
+def crash_reports(
+    node: Path, log_event: Callable[..., None], check_state: Callable[[Path], None]
+) -> Iterator[None]:
     """Write a stack trace on a fatal signal, and check whether the previous run left one.
 
     LMDB does not validate its pages, so a damaged page can kill the process with SIGSEGV, SIGBUS or
     SIGABRT. If the previous run crashed inside LMDB, the environment that it was using (the log or
-    the state) is marked as damaged.
+    a state) is marked as damaged.
+
+    Args:
+        node: The node's data directory.
+        log_event: Records an event, given its name, level and fields.
+        check_state: Reads the whole state in a directory, and raises `Damaged` if it is damaged.
     """
     with (node / CRASH_REPORT).open("a+", errors="replace") as file:
         file.seek(0)
-        if report := file.read():
-            log_event("crashed", "error", trace=report)
-            if damage := damage_behind(report):
-                mark_damaged(node, damage)
-            file.truncate(0)
-            os.fsync(file.fileno())  # an old report must not condemn the repaired data
+        report = file.read()
         faulthandler.enable(file)
         try:
+            if report:
+                log_event("crashed", "error", trace=report)
+                for damage in _diagnose(node, report, file, check_state):
+                    mark_damaged(node, damage)
+                file.truncate(0)
+                os.fsync(file.fileno())  # an old report must not condemn the repaired data
             yield
         finally:
             faulthandler.disable()
+
+
+def _diagnose(
+    node: Path, report: str, file: TextIO, check_state: Callable[[Path], None]
+) -> list[Damaged]:
+    """Return the environments to blame for a crash.
+
+    A stack shows that a state was in use, but not which. If the node has several, they are read one
+    by one. That may crash again, so each one's name is first appended to the report.
+    """
+    if crashed := _CRASHED_CHECK.search(report):
+        return [Damaged(crashed[1], f"it crashed the process inside LMDB ({crashed[2]})")]
+    damage = damage_behind(report)
+    directories = sorted(path for path in (node / REGIONS).glob("*-*") if not path.suffix)
+    peers = [f"{REGIONS}/{path.name}" for path in directories]
+    if damage is None or damage.part == LOG or not peers:
+        return [damage] if damage else []
+    found = []
+    for part in (STATE, *peers):
+        print(f"Checking {part}", file=file, flush=True)
+        try:
+            check_state(node / part)
+        except Damaged as error:
+            found.append(Damaged(part, error.detail))
+    print("Checked all states", file=file, flush=True)
+    return found or [Damaged(part, damage.detail) for part in _next_suspects(node, peers)]
+
+
+def _next_suspects(node: Path, peers: list[str]) -> list[str]:
+    """Blame the system state for a crash that no check explains, and the peers for the next one."""
+    marker = node / REGIONS / UNEXPLAINED
+    if marker.exists():
+        marker.unlink()
+        return peers
+    with suppress(OSError):
+        marker.touch()
+        sync_directory(marker.parent)
+    return [STATE]
 
 
 def damage_behind(report: str) -> Damaged | None:

@@ -4,6 +4,7 @@ member       the owner's identity and bootstrap state; locked while the director
 member.key   the node's secret key, from which its incarnation is derived
 log/         the LMDB environment of the Raft log, shared by all regions (storage/log.py)
 state/       the LMDB environment of the system region's state (storage/state.py)
+regions/     the states of the peers in sharded spaces (storage/peers.py)
 
 storage/damage.py describes the files that are added when the log or the state is damaged.
 """
@@ -19,7 +20,7 @@ import lmdb
 
 from ..messages.hello import INCARNATION_MAX, MemberStage, MemberState
 from .damage import check_usable
-from .errors import LOG, REBUILD_HINT, STATE, StorageUnusable
+from .errors import LOG, REBUILD_HINT, REGIONS, STATE, StorageUnusable
 from .identity import MEMBER_FILE, Identity, MemberFile
 from .lmdb_env import copy_environment, open_environment, open_log, sync_directory
 
@@ -179,6 +180,16 @@ def copy_node(
     with closing(MemberFile(path, identity)) as member:
         member.create(state)
     sync_directory(path)
+
+
+def copy_peer(environment: lmdb.Environment, node: Path, identity: Identity) -> None:
+    """Add a copy of a peer's state to a directory that `copy_node` has created."""
+    path = node / REGIONS / Path(environment.path()).name
+    path.parent.mkdir(mode=0o700, exist_ok=True)
+    path.mkdir()
+    copy_environment(environment, path, identity)
+    for directory in (path, path.parent, node):
+        sync_directory(directory)
 
 
 def _check_no_foreign_files(path: Path) -> None:

@@ -6,6 +6,9 @@ REBUILD_HINT = "run `kvorum member rebuild` to wipe the node and resync it from 
 LOG, STATE = "log", "state"
 """The two parts of a node's data. Each is an LMDB environment in the directory of that name."""
 
+REGIONS = "regions"
+"""The directory that holds one more state for each of a node's peers in sharded spaces."""
+
 
 class StorageUnusable(Exception):
     """The data on disk cannot be used. The message tells the user why, and what to do."""
@@ -15,7 +18,7 @@ class Damaged(StorageUnusable):
     """The log or the state is damaged, so the node has to replace it with data from its peers.
 
     Attributes:
-        part: LOG or STATE.
+        part: LOG, STATE, or the directory of a peer's state.
         detail: What is wrong with it.
     """
 

@@ -15,17 +15,16 @@ from pathlib import Path
 from typing import NamedTuple
 
 from ..messages.history import CorruptRecord
-from ..messages.meta import SHARD_DATABASES
+from ..messages.meta import ALL_DATABASES, SHARD_DATABASES
 from ..messages.peer import SYSTEM_REGION
 from .boot import RecoveredState, load_region
 from .damage import check_usable
-from .errors import Damaged, OutOfSpace
+from .errors import REGIONS, STATE, Damaged, OutOfSpace
 from .identity import Identity
 from .lmdb_env import FULL_BYTES, ReadFailed, free_bytes, open_environment, sync_directory
 from .log import LoadedLog, LogStore
-from .state import StateStore
-
-REGIONS = "regions"
+from .page_check import check_pages
+from .state import UNMAP_BYTES, StateStore
 
 MAP_BYTES = 1 << 38
 """The address space of one peer. A store's peers together take at most half of what Linux has."""
@@ -39,6 +38,24 @@ class StoredPeer(NamedTuple):
     region: int  # 0 if only its log is left
     peer: int
     saved: RecoveredState | None  # None if it is damaged
+
+
+def check_state(identity: Identity, path: Path) -> None:
+    """Read all pages and rows of a state that is not open, and raise `Damaged` at any fault.
+
+    `path` is the directory of a peer's state, or of the system region's.
+    """
+    check_usable(path)
+    numbers = ALL_DATABASES if path.name == STATE else SHARD_DATABASES
+    try:
+        with closing(open_environment(path, identity, must_exist=True)) as environment:
+            check_pages(path / "data.mdb", environment.stat()["psize"])
+            with closing(StateStore(environment, 0, numbers)) as state:
+                verifier = state.new_verifier()
+                while not verifier.is_done:
+                    state.verify(verifier, UNMAP_BYTES)
+    except (ValueError, CorruptRecord, ReadFailed) as error:
+        raise Damaged(path.name, error) from error
 
 
 class PeerDirectory:

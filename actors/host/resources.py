@@ -148,4 +148,9 @@ def _disk_bytes(data: Path) -> int:
         for file in os.scandir(folder):
             with suppress(FileNotFoundError):  # deleted since it was listed
                 used += file.stat().st_blocks * BLOCK_BYTES
+    # One call per peer, because a node has hundreds, and their other files are tiny.
+    with suppress(FileNotFoundError), os.scandir(data / "regions") as peers:
+        for peer in peers:
+            with suppress(FileNotFoundError, NotADirectoryError):
+                used += Path(peer.path, "data.mdb").stat().st_blocks * BLOCK_BYTES
     return used

@@ -30,6 +30,16 @@ def test_disk_usage_ignores_holes_in_sparse_files(data):
     assert after["open_files"] == before["open_files"] + 1
 
 
+def test_disk_usage_includes_the_peers_of_sharded_spaces(data):
+    before = dict(measure(data, 0))["disk_bytes"]
+    for name in ("1-65537", "2-131073.damaged"):
+        (data / "regions" / name).mkdir(parents=True)
+        (data / "regions" / name / "data.mdb").write_bytes(os.urandom(100_000))
+    (data / "regions" / "3-196609").mkdir()  # it is being created
+
+    assert dict(measure(data, 0))["disk_bytes"] - before >= 200_000
+
+
 def test_memory_is_reported_in_bytes(data):
     before = dict(measure(data, 0))["memory_bytes"]
     held = b"x" * 50_000_000

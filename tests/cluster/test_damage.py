@@ -8,18 +8,22 @@ import msgpack
 import pytest
 
 from kvorum import Clerk, op
+from kvorum.actors.net.keys import read_key
 from kvorum.backup.create import Backup
 from kvorum.messages.hello import DAMAGED_ROLE
+from kvorum.messages.meta import SHARD_DATABASES
 from kvorum.storage.directory import open_node
 from kvorum.storage.identity import Identity
 from kvorum.storage.mvcc.database import LongKeys
 from kvorum.storage.mvcc.table import Table
 from kvorum.storage.mvcc.tables import Tables
 from kvorum.storage.mvcc.version import POSITION, VALUE
+from kvorum.storage.peers import PeerDirectory
 from kvorum.storage.saved import read_slot
 from kvorum.storage.state import LAYOUT, LmdbDatabase, StateStore
 from tests.cluster.harness.clients import TIMEOUT_S, get, put
-from tests.cluster.harness.cluster import until
+from tests.cluster.harness.cluster import DEADLINE_S, until
+from tests.storage import fakes
 from tests.storage.pages import PAGE_BYTES, hide_rows
 
 REFUSED_CODE = 2
@@ -111,6 +115,70 @@ def test_a_node_that_crashes_inside_lmdb_repairs_itself_after_a_restart(make_clu
 
     assert_serves_everything(cluster, 1)
     assert cluster.has_logged(1, "part=state reason=it crashed the process inside LMDB")
+
+
+def fill_sharded(cluster, replicas):
+    """Write `VALUES` to a sharded space, and return the directory of its peer on some node."""
+    with Clerk(cluster.target(), timeout=DEADLINE_S) as clerk:
+        clerk.create_space("orders", sharded=True, replicas=replicas)
+        clerk.space("orders").batch(op.put(key, value) for key, value in VALUES.items())
+        node = clerk.admin.regions()[0].leader
+    (directory,) = cluster.data(node).glob("regions/*")
+    return node, directory
+
+
+def assert_serves_sharded(cluster):
+    with Clerk(cluster.target(), timeout=DEADLINE_S) as clerk:
+        until(lambda: clerk.admin.regions()[0].is_settled)
+        assert {item.key: item.value for item in clerk.space("orders").scan()} == VALUES
+
+
+@pytest.mark.nodes_may_fail
+def test_a_crash_inside_the_state_of_a_peer_replaces_only_that_peer(make_cluster):
+    cluster = make_cluster(3, flush_ms=3_600_000, verify_interval_ms=100)
+    node, directory = fill_sharded(cluster, replicas=3)
+    os.truncate(directory / "data.mdb", 2 * PAGE_BYTES)
+    assert cluster.nodes[node].wait() < 0
+
+    def is_replaced():
+        if node not in cluster.alive():  # the search for the damaged state may crash too
+            cluster.start(node)
+        return cluster.has_logged(node, "peer deleted")
+
+    until(is_replaced)
+    assert_serves_sharded(cluster)
+    assert not cluster.has_logged(node, "part=state")
+
+
+def test_a_node_keeps_its_peers_when_it_replaces_the_system_state(make_cluster):
+    """The rebuilt state starts with an empty catalog, and the peer is the region's only one."""
+    cluster = make_cluster(1)
+    node, directory = fill_sharded(cluster, replicas=1)
+    cluster.stop()
+    (cluster.data(node) / "state" / "data.mdb").unlink()
+
+    cluster.start()
+
+    assert_serves_sharded(cluster)
+    assert directory.exists()
+
+
+def test_a_peer_whose_keys_do_not_match_its_metadata_does_not_stop_the_node(make_cluster):
+    cluster = make_cluster(1)
+    node, directory = fill_sharded(cluster, replicas=1)
+    cluster.stop()
+    identity = Identity(read_key(directory.parents[2]).cluster, node)
+    with closing(PeerDirectory(cluster.data(node), identity, 0)) as peers:
+        state = peers.open(*map(int, directory.name.split("-")))
+        fakes.put(state, 10**6, {b"key": b"from the future"})
+        state.freeze(state.load()[1], state.last_included, dict.fromkeys(SHARD_DATABASES, 0))
+        state.flush()
+
+    cluster.start()
+
+    put(cluster, b"key", b"value")
+    assert directory.with_suffix(".damaged").exists()
+    assert not cluster.has_logged(node, "part=state")
 
 
 def test_a_node_with_a_damaged_log_rejoins_once_the_others_have_a_quorum(make_cluster):

@@ -285,7 +285,7 @@ from kvorum.storage.identity import Identity
 from kvorum.storage.log import LogStore
 from kvorum.storage.state import StateStore
 path, part = Path(sys.argv[1]), sys.argv[2]
-with crash_reports(path, lambda *_, **__: None):
+with crash_reports(path, lambda *_, **__: None, lambda _: None):
     node = open_node(path, Identity("test", 1))
     log, state = LogStore(node.log), StateStore(node.state)
     if part == "other":
