@@ -5,13 +5,13 @@ import sys
 
 import click
 
-from ...client import INTEGER_MAX, VALUE_BYTES_LIMIT, Consistency, leadership, op
+from ...client import INTEGER_MAX, VALUE_BYTES_LIMIT, Consistency, SpaceInfo, leadership, op
 from ...client.status import status_fields
 from ..commands import Command, Group
 from ..output import ExitCode, format_table
 from .output import Result, json_field, write_line
 from .ranges import consistency_option
-from .session import BYTES, WRITE_EXIT_CODES, Session, pass_session
+from .session import BYTES, WRITE_EXIT_CODES, Session, is_sharded, pass_session
 from .writes import rejected, write
 
 STATUS_TIMEOUT_S = 1.0
@@ -22,7 +22,13 @@ def space() -> None:
     """Create, list and drop spaces (separate sets of keys)."""
 
 
-@space.command(examples=["clerk space create jobs --history 1000"], exit_codes=WRITE_EXIT_CODES)
+@space.command(
+    examples=[
+        "clerk space create jobs --history 1000",
+        "clerk space create orders --sharded --shard-separator /",
+    ],
+    exit_codes=WRITE_EXIT_CODES,
+)
 @click.argument("name", type=BYTES)
 @click.option(
     "--history",
@@ -38,10 +44,44 @@ def space() -> None:
     metavar="N",
     help="Reject values larger than N bytes.",
 )
+@click.option("--sharded", is_flag=True, help="Spread the space over the nodes as it grows.")
+@click.option(
+    "--shard-separator",
+    type=BYTES,
+    metavar="TEXT",
+    help="With --sharded: keys that are equal up to the first TEXT stay together.",
+)
+@click.option(
+    "--replicas",
+    type=int,
+    metavar="N",
+    help="With --sharded: store each key on N nodes. Default: 3.",
+)
+@click.option("--no-split", is_flag=True, help="With --sharded: keep all keys together.")
 @pass_session
-def create(session: Session, name: bytes, history: int, value_bytes_max: int) -> None:
+def create(
+    session: Session,
+    name: bytes,
+    history: int,
+    value_bytes_max: int,
+    shard_separator: bytes | None,
+    replicas: int | None,
+    *,
+    sharded: bool,
+    no_split: bool,
+) -> None:
     """Create a space. Other commands select it with --space."""
-    request = op.create_space(name, history=history, value_bytes_max=value_bytes_max)
+    if not sharded and (no_split or (shard_separator, replicas) != (None, None)):
+        raise ValueError("--shard-separator, --replicas and --no-split need --sharded")
+    request = op.create_space(
+        name,
+        history=history,
+        value_bytes_max=value_bytes_max,
+        sharded=sharded,
+        shard_separator=shard_separator,
+        replicas=replicas,
+        splittable=False if no_split else None,
+    )
     failure = rejected(f"space {os.fsdecode(name)} already exists")
     write(session, request, json_field("space", name), failure)
 
@@ -55,7 +95,12 @@ def create(session: Session, name: bytes, history: int, value_bytes_max: int) ->
 def drop(session: Session, name: bytes) -> None:
     """Delete a space and all of its keys."""
     failure = rejected(f"space {os.fsdecode(name)} does not exist", ExitCode.NOT_FOUND)
-    write(session, op.drop_space(name), json_field("space", name), failure)
+    if session.branch is None and is_sharded(session.clerk, name):
+        session.clerk.drop_space(name)  # waits until the name is free again
+        fields = json_field("space", name) | {"ok": True, "revision": session.clerk.revision}
+        session.finish(Result(fields, b"ok\n" if session.is_nested else b""))
+    else:
+        write(session, op.drop_space(name), json_field("space", name), failure)
 
 
 @space.command("list", examples=["clerk space list"])
@@ -65,15 +110,35 @@ def list_spaces(session: Session, consistency: Consistency) -> None:
     """List the spaces. In a terminal, also show their limits."""
     spaces = session.clerk.spaces(consistency=consistency)
     if sys.stdout.isatty() and not session.as_json:
-        rows = [
-            (name, create_revision, "all" if history == INTEGER_MAX else history, value_bytes_max)
-            for name, create_revision, history, value_bytes_max, *_ in spaces
-        ]
-        write_line(format_table(("SPACE", "CREATED", "HISTORY", "MAX VALUE"), rows))
+        header = ["SPACE", "CREATED", "HISTORY", "MAX VALUE"]
+        if any(info.sharded for info in spaces):
+            header += ["REPLICAS", "SHARD KEY"]
+        write_line(format_table(header, [_space_row(info)[: len(header)] for info in spaces]))
         return
     for info in spaces:
-        fields = info._asdict()
-        session.finish(Result({"space": fields.pop("name"), **fields}, info.name.encode() + b"\n"))
+        session.finish(Result(_space_fields(info), info.name.encode() + b"\n"))
+
+
+def _space_row(info: SpaceInfo) -> tuple[object, ...]:
+    limits = "all" if info.history == INTEGER_MAX else info.history, info.value_bytes_max
+    if info.shard_separator is None:
+        return info.name, info.create_revision, *limits, "-", "-"
+    separator = info.shard_separator.decode(errors="backslashreplace")
+    shard_key = f"up to {separator!r}" if separator else "each key"
+    return info.name, "-", *limits, info.replicas, shard_key if info.splittable else "whole space"
+
+
+def _space_fields(info: SpaceInfo) -> dict[str, object]:
+    fields: dict[str, object] = {
+        "space": info.name,
+        "create_revision": info.create_revision,
+        "history": info.history,
+        "value_bytes_max": info.value_bytes_max,
+    }
+    if info.sharded:
+        fields |= {"sharded": True, **json_field("shard_separator", info.shard_separator)}
+        fields |= {"replicas": info.replicas, "splittable": info.splittable}
+    return fields
 
 
 @click.command(

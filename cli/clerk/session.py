@@ -12,6 +12,7 @@ from click.core import ParameterSource
 
 from ...client import (
     Clerk,
+    CrossShard,
     KvorumError,
     OutcomeUnknown,
     Request,
@@ -38,6 +39,11 @@ WRITE_EXIT_CODES = {
     ExitCode.UNKNOWN: "The request timed out, and may or may not have been applied.",
 }
 MISSING_KEY = {ExitCode.NOT_FOUND: "The key does not exist."}
+
+CROSS_SHARD = (
+    "in a sharded space, transactions, revisions and --prev-kv of a range are limited to one shard"
+    " key: select keys with the same shard key, or run one command for each"
+)
 
 CONNECTION_PARAMETERS = (*ConnectionOptions._fields, "config", "data", "timeout")
 
@@ -102,6 +108,11 @@ class Session(NamedTuple):
         root = click.get_current_context().find_root().command
         with root.make_context(root.name, list(words), obj=self._replace(is_nested=True)) as ctx:
             root.invoke(ctx)
+
+
+def is_sharded(clerk: Clerk, space: bytes) -> bool:
+    """Return whether a space exists and is sharded."""
+    return bool(space and clerk.call(op.regions(space)).spaces)
 
 
 def _parse_duration(text: str | float) -> float:
@@ -174,6 +185,8 @@ def _exit_codes() -> Iterator[None]:
         yield
     except OutcomeUnknown as error:
         raise CommandError(str(error), ExitCode.UNKNOWN) from None
+    except CrossShard:
+        raise CommandError(CROSS_SHARD, ExitCode.INVALID) from None
     except KvorumError as error:
         raise CommandError(str(error), ExitCode.FAILED) from None
     except ValueError as error:

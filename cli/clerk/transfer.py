@@ -16,13 +16,22 @@ from typing import Any, BinaryIO, NamedTuple
 
 import click
 
-from ...client import KEY_BYTES_LIMIT, VALUE_BYTES_LIMIT, Item, KvorumError, Request, op
+from ...client import (
+    KEY_BYTES_LIMIT,
+    VALUE_BYTES_LIMIT,
+    Clerk,
+    Consistency,
+    Item,
+    KvorumError,
+    Request,
+    op,
+)
 from ..commands import Command
 from ..files import FILE, STANDARD_STREAM, atomic_output, is_standard_output
 from ..output import ExitCode, print_json, warn
 from .output import encode_json, json_field
 from .ranges import Query, prefix_or_bounds, snapshot_options
-from .session import WRITE_EXIT_CODES, Session, pass_session
+from .session import WRITE_EXIT_CODES, Session, is_sharded, pass_session
 
 LINE_BYTES_MAX = 6 * (KEY_BYTES_LIMIT + VALUE_BYTES_LIMIT) + 1_024
 """The maximum length of an imported line. JSON escaping takes up to six characters per byte."""
@@ -67,8 +76,8 @@ def export_keys(
 ) -> None:
     """Export keys and values as JSON Lines.
 
-    All keys are read at one revision. A key with a TTL is exported with its remaining seconds.
-    Leases are not exported.
+    All keys are read at one revision, or in a sharded space, those of each shard key. A key with a
+    TTL is exported with its remaining seconds. Leases are not exported.
     """
     from ..progress import KeyCounter  # noqa: PLC0415 - slower to import than most commands run
 
@@ -86,9 +95,10 @@ def export_keys(
         if bar.is_visible:  # in the background, since counting a million keys takes a while
             Thread(target=count_keys, daemon=True).start()
         items = query.scan(clerk)
-        clock_ms = cache(lambda: clerk.call(op.clock(consistency=query.consistency)))
+        remaining_ms = _ttl_reader(clerk, query.consistency)
         while batch := list(islice(items, PROGRESS_KEYS)):
-            file.writelines(_format_line(item, clock_ms) for item in batch)
+            ttls = remaining_ms([item for item in batch if item.deadline_ms])
+            file.writelines(_format_line(item, ttls.get(item.key)) for item in batch)
             keys += len(batch)
             bar.advance(len(batch))
     _summarize(session, "exported", keys, started, stderr=is_stdout)
@@ -161,10 +171,29 @@ def _count(keys: int) -> str:
     return "1 key" if keys == 1 else f"{keys:,} keys"
 
 
-def _format_line(item: Item, clock_ms: Callable[[], int]) -> bytes:
+def _ttl_reader(clerk: Clerk, consistency: Consistency) -> Callable[[list[Item]], dict[bytes, int]]:
+    """Return a function that converts the deadlines of items to milliseconds from now, by key."""
+    clock_ms = cache(lambda: clerk.call(op.clock(consistency=consistency)))
+    has_region_clocks = cache(lambda: is_sharded(clerk, clerk.target.space))
+
+    def remaining_ms(items: list[Item]) -> dict[bytes, int]:
+        if not (items and has_region_clocks()):
+            return {item.key: item.deadline_ms - clock_ms() for item in items}
+        ttls = clerk.batch(op.ttl(item.key, consistency=consistency) for item in items)
+        remaining = {item.key: ttl for item, ttl in zip(items, ttls, strict=True)}
+        # A key without a TTL has since either expired or been made permanent.
+        unclear = [key for key, ttl in remaining.items() if ttl is None]
+        exist = clerk.batch(op.contains(key, consistency=consistency) for key in unclear)
+        expired = {key: 0 for key, exists in zip(unclear, exist, strict=True) if not exists}
+        return expired | {k: round(ttl * 1000) for k, ttl in remaining.items() if ttl is not None}
+
+    return remaining_ms
+
+
+def _format_line(item: Item, ttl_ms: int | None) -> bytes:
     fields = json_field("key", item.key) | json_field("value", item.value)
-    if item.deadline_ms:  # an overdue key that has not been deleted yet must still get a TTL
-        fields["ttl"] = max(1, item.deadline_ms - clock_ms()) / 1000
+    if ttl_ms is not None:  # an overdue key that has not been deleted yet must still get a TTL
+        fields["ttl"] = max(1, ttl_ms) / 1000
     return encode_json(fields).encode() + b"\n"
 
 

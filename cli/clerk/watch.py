@@ -9,7 +9,7 @@ from collections.abc import Iterator
 
 import click
 
-from ...client import Event, Watch, op
+from ...client import Clerk, CrossShard, Event, Watch, op
 from ..commands import Command, CommandError
 from ..output import ExitCode
 from .output import encode_json, json_field, write_line, write_row
@@ -36,6 +36,7 @@ VARIABLE_BYTES_MAX = 100_000
 @etcdctl_range
 @click.option("--rev", type=click.IntRange(0), metavar="N", help="Start at this revision.")
 @click.option("--after", type=click.IntRange(0), metavar="N", help="Start after this revision.")
+@click.option("--cursor", metavar="TEXT", help="Resume a watch on a sharded space.")
 @click.option(
     "previous", "--prev-kv", "--previous", is_flag=True, help="Also print the previous value."
 )
@@ -64,6 +65,7 @@ def watch(  # noqa: PLR0913
     from_key: bool,
     rev: int | None,
     after: int | None,
+    cursor: str | None,
     previous: bool,
     no_puts: bool,
     no_deletes: bool,
@@ -76,45 +78,75 @@ def watch(  # noqa: PLR0913
     """
     if rev and after is not None:
         raise ValueError("pass either --rev or --after, not both")
+    if rev:
+        after = rev - 1
     start, end = b"", end or b""
     if key is not None:
         bounds = select_range(key, end, prefix=prefix, from_key=from_key)
         start, end = bounds or (op.encode_key(key), key + b"\0")
-    # Fail at once if the cluster is unreachable. The watch itself would retry forever.
-    current = session.clerk.call(op.changes(start, end)).revision
-    if after is None:
-        after = rev - 1 if rev else current
+    after = _starting_revision(session.clerk, start, end, after, cursor)
     with session.clerk.watch(
         start=start,
         end=end,
         after=after,
+        cursor=cursor,
         previous=previous,
         puts=not no_puts,
         deletes=not no_deletes,
         progress=progress,
     ) as events:
         signal.signal(signal.SIGUSR1, lambda *_: events.request_progress())
-        for event in _until_pipe_closes(events):
-            if event.is_progress:
+        needs_cursors = after is None and command is not None
+        for event, resume_at in _until_pipe_closes(events, with_cursors=needs_cursors):
+            if event.is_progress and after is None:
+                _print_cursor(events.cursor, as_json=session.as_json)
+            elif event.is_progress:
                 _print_progress(event.revision, as_json=session.as_json)
             elif command is None:
                 _print_event(event, as_json=session.as_json, previous=previous)
             elif code := _run_command(command, event):
+                option = f"--cursor {resume_at}" if resume_at else f"--rev {event.revision}"
                 raise CommandError(
                     f"the command exited with code {code} at revision {event.revision};"
-                    f" resume with --rev {event.revision}",
+                    f" resume with {option}",
                     ExitCode.FAILED,
                 )
 
 
-def _until_pipe_closes(events: Watch) -> Iterator[Event]:
+def _starting_revision(
+    clerk: Clerk, start: bytes, end: bytes, after: int | None, cursor: str | None
+) -> int | None:
+    """Return the revision after which to start, or None if the watch has a cursor instead."""
+    if cursor is not None and after is not None:
+        raise ValueError("pass either a revision or --cursor, not both")
+    try:
+        # Fail at once if the cluster is unreachable. The watch itself would retry forever.
+        current = clerk.call(op.changes(start, end)).revision
+    except CrossShard:
+        if after is None:
+            return None
+        raise ValueError(
+            "keys with different shard keys have no common revision: resume with --cursor, or"
+            " watch a single shard key"
+        ) from None
+    return current if after is None and cursor is None else after
+
+
+def _until_pipe_closes(events: Watch, *, with_cursors: bool) -> Iterator[tuple[Event, str]]:
+    """Yield each event with the cursor from before it, or with "" unless `with_cursors` is set."""
     output = select.poll()
     output.register(sys.stdout, 0)  # reports only errors, such as a closed pipe
     while True:
+        cursor = events.cursor if with_cursors else ""
         if event := events.poll(PIPE_CHECK_S):
-            yield event
+            yield event, cursor
         elif output.poll(0):
             raise BrokenPipeError
+
+
+def _print_cursor(cursor: str, *, as_json: bool) -> None:
+    fields = {"event": "progress", "cursor": cursor}
+    write_line(encode_json(fields) if as_json else f"{cursor}\tprogress")  # never truncated
 
 
 def _print_progress(revision: int, *, as_json: bool) -> None:

@@ -1,0 +1,89 @@
+"""The `clerk` commands in a sharded space."""
+
+import json
+import subprocess
+import sys
+
+import pytest
+
+from kvorum import Clerk
+from kvorum.cli.output import ExitCode
+from tests.cluster.harness.cluster import until
+
+ORDERS = ("--space", "orders")
+
+
+@pytest.fixture(scope="module")
+def orders(cluster):
+    """A client for a space with two regions, of which the second starts at `m/`."""
+    with Clerk(cluster.endpoints, timeout=30) as clerk:
+        clerk.create_space("orders", sharded=True, shard_separator="/")
+        clerk.admin.split_region("orders", "m/")
+        yield clerk.space("orders")
+
+
+def test_sharding_options_are_listed_and_a_dropped_name_is_free_at_once(run, monkeypatch):
+    options = ("--shard-separator", ":", "--replicas", "5")
+    code, _, error = run("space", "create", "carts", *options)
+    assert (code, b"need --sharded" in error) == (ExitCode.INVALID, True)
+    assert run("space", "create", "carts", "--sharded", *options)[0] == ExitCode.OK
+    assert run("space", "create", "events", "--sharded", "--no-split")[0] == ExitCode.OK
+
+    listed = map(json.loads, run("space", "list", "--json")[1].splitlines())
+    spaces = {fields["space"]: fields for fields in listed}
+    assert (spaces["carts"]["shard_separator"], spaces["carts"]["replicas"]) == (":", 5)
+    assert (spaces["carts"]["splittable"], spaces["events"]["splittable"]) == (True, False)
+    with monkeypatch.context() as patch:
+        patch.setattr("sys.stdout.isatty", lambda: True)
+        table = run("space", "list")[1].decode()
+    assert all(text in table for text in ("SHARD KEY", "5  up to ':'", "3  whole space"))
+
+    assert run("space", "drop", "carts")[0] == ExitCode.OK
+    assert run("space", "create", "carts")[0] == ExitCode.OK
+
+
+def test_range_commands_span_regions_unless_they_need_one_revision(run, orders, stdin):
+    orders.put("l/1", "x")
+    orders.put("m/1", "y")
+    bounds = ("--start", "l/", "--end", "n/", *ORDERS)
+    assert run("scan", *bounds)[1] == b"l/1\tx\nm/1\ty\n"
+    assert run("count", *bounds)[1] == b"2\n"
+
+    stdin(b"\nput l/1 1\nput m/1 2\n")
+    for words in (("txn", *ORDERS), ("scan", "--rev", "1", *bounds), ("watch", "--rev=1", *ORDERS)):
+        code, _, error = run(*words)
+        assert (code, b"shard key" in error) == (ExitCode.INVALID, True)
+    assert run("delete-range", *bounds)[1] == b"2\n"
+
+
+def test_export_measures_a_ttl_on_the_clock_of_its_region(run, orders):
+    system = orders.space("")
+    system.put("tick", "", ttl=1.5)  # advances only the system region's clock
+    until(lambda: not system.exists("tick"))
+    orders.put("t/1", "x", ttl=1_000)
+
+    before = orders.ttl("t/1")
+    exported = json.loads(run("export", "t/", *ORDERS)[1])["ttl"]
+
+    assert orders.ttl("t/1") - 0.1 <= exported <= before + 0.1
+
+
+def test_watch_of_several_regions_resumes_at_the_event_that_failed(cluster, orders):
+    command = [sys.executable, "-m", "kvorum.cli.clerk.main", "watch", "a/", "o/", *ORDERS]
+    command += ["--endpoints", cluster.endpoints[0], "--progress", "0.05"]
+    pipe = subprocess.PIPE
+    with subprocess.Popen([*command, "--exec", "false"], stdout=pipe, stderr=pipe) as watch:
+        try:
+            assert watch.stdout.readline().endswith(b"\tprogress\n")
+            orders.put("n/1", "first")
+            option, cursor = watch.communicate(timeout=30)[1].decode().split()[-2:]
+        finally:
+            watch.kill()
+    orders.put("a/1", "second")
+
+    with subprocess.Popen([*command, option, cursor], stdout=pipe) as watch:
+        try:
+            events = (line for line in watch.stdout if b"\tput\t" in line)
+            assert {next(events).split()[-1] for _ in range(2)} == {b"first", b"second"}
+        finally:
+            watch.kill()
