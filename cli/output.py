@@ -59,6 +59,12 @@ def warn(message: str) -> None:
     print(f"{program}: {message}", file=sys.stderr)
 
 
+def format_bytes(size: int) -> str:
+    """Return a size such as "512 B" or "1.5 MiB"."""
+    exponent = min(max(size.bit_length() - 1, 0) // 10, 4)
+    return f"{size / 1024**exponent:.1f} {' KMGT'[exponent]}iB" if exponent else f"{size} B"
+
+
 def format_table(header: Sequence[str], rows: Iterable[Sequence[object]]) -> str:
     """Lay out a plain-text table. Integers get thousands separators and are right-aligned."""
     columns = []

@@ -13,6 +13,8 @@ from typing import NamedTuple, Protocol
 from ..client import Target
 from ..client.clerk import Clerk
 from ..client.errors import Unavailable
+from ..client.regions import RegionInfo
+from ..client.target import operator_target
 from ..config import (
     DAMAGED,
     LAG_MAX,
@@ -28,6 +30,7 @@ from .handle import ClusterHandle, OperationError
 from .members import CatchUpProgress, MembersPoller, MembersSnapshot
 from .network import is_free, is_local
 from .operations import apply_action
+from .regions import RegionMap, RegionProgress, RegionReader, poll_regions, wait_for_regions
 
 TRANSFER_TIMEOUT_S = 5.0
 REMOVAL_TIMEOUT_S = 60.0
@@ -50,6 +53,9 @@ class ChangeListener(Protocol):
     def on_progress(self, progress: CatchUpProgress) -> None:
         """Report how far the node has caught up."""
 
+    def on_regions(self, progress: RegionProgress) -> None:
+        """Report how many of the node's regions have been moved or repaired."""
+
 
 @contextmanager
 def change_members(
@@ -70,9 +76,14 @@ def change_members(
         ConfigError: The change is invalid or unsafe, or another one is in progress.
         OperationError: The cluster has no leader.
     """
-    with membership_lock(cluster.data), MembersPoller(cluster) as poller:
+    operator = operator_target(cluster.config)  # another login might see only some of the regions
+    with (
+        membership_lock(cluster.data),
+        MembersPoller(cluster) as poller,
+        RegionReader(lambda: operator if operator.credentials else target) as regions,
+    ):
         try:
-            yield MemberChanges(cluster, target, poller, listener, force=force)
+            yield MemberChanges(cluster, target, poller, regions, listener, force=force)
         except Unavailable:
             raise OperationError(
                 "cannot change the membership without a leader, even with --force: start a"
@@ -92,6 +103,7 @@ class MemberChanges:
         cluster: ClusterHandle,
         target: Target,
         poller: MembersPoller,
+        regions: RegionReader,
         listener: ChangeListener,
         *,
         force: bool,
@@ -99,6 +111,7 @@ class MemberChanges:
         self._cluster = cluster
         self._target = target
         self._poller = poller
+        self._regions = regions
         self._listener = listener
         self._force = force
         self._snapshot = poller.poll_all()
@@ -122,14 +135,17 @@ class MemberChanges:
         return self._make_voter(self._member(name))
 
     def remove(self, name: str) -> ChangeResult:
-        """Remove a member, given by name or ID."""
+        """Remove a member, given by name or ID, once its regions have moved to other nodes."""
         node_id = self._node_id(name)
         node = self._snapshot.nodes.get(node_id)
-        if not self._snapshot.voters - {node_id}:
+        if not self._snapshot.voters - self._snapshot.draining - {node_id}:
             raise ConfigError(f"{name} is the last voter and cannot be removed")
         self._check(partial(safety.removal_risk, node_id=node_id, name=name))
         with self._clerk(excluding=node_id) as clerk:
             clerk.admin.remove_member(node_id)
+        if obstacle := self._wait_for_regions(name, lambda regions: regions.hosted_by(node_id)):
+            message = f"{name} will be removed once it has no regions, but {obstacle}"
+            return ChangeResult(message, node, done=False)
         for snapshot in self._poller.poll_for(REMOVAL_TIMEOUT_S):
             # Also wait for the supervisor to release the node, so that its data can be deleted.
             if not (snapshot.is_member(node_id) or (node and node.name in self._cluster.reports())):
@@ -176,6 +192,7 @@ class MemberChanges:
                 " restore a backup"
             )
         self._check(partial(safety.rebuild_risk, node_id=node.node_id, name=name))
+        self._check_regions(safety.region_rebuild_risk, node)
         if directory.exists() and not was_interrupted:
             self._move_aside(name, old_data)
         elif not old_data.exists():
@@ -186,6 +203,9 @@ class MemberChanges:
         apply_action(cluster, "start", name)
         self._poller.discard_responses()
         result = self._make_learner(node) if kind == "learner" else self._make_voter(node)
+        unrepaired = partial(_unrepaired, node.node_id)
+        if result.done and (obstacle := self._wait_for_regions(name, unrepaired)):
+            result = ChangeResult(f"{result.message}, but {obstacle}", node, done=False)
         return result._replace(message=result.message + note)
 
     def move(self, name: str, address: str) -> ChangeResult:
@@ -199,6 +219,7 @@ class MemberChanges:
         self._check_address(node)
         self._check_ports_free(node, before)
         self._check(partial(safety.restart_risk, node_id=node.node_id, name=name))
+        self._check_regions(safety.region_stop_risk, node)
         self._register(node, voter=self._snapshot.kind(node.node_id) != "learner")
 
         def has_moved(snapshot: MembersSnapshot) -> bool:
@@ -241,7 +262,8 @@ class MemberChanges:
         return _pending(node)
 
     def _make_voter(self, node: NodeAddress) -> ChangeResult:
-        if self._snapshot.kind(node.node_id) != "voter":
+        # Registering a node that is being drained cancels its removal.
+        if node.node_id not in self._snapshot.voters - self._snapshot.draining:
             self._check(partial(safety.promotion_risk, node=node))
             self._register(node, voter=True)
 
@@ -289,6 +311,15 @@ class MemberChanges:
     def _check(self, risk: Callable[[MembersSnapshot], str]) -> None:
         if not self._force and (description := self._poller.persistent(risk)):
             raise ConfigError(description)
+
+    def _check_regions(self, risk: Callable[[RegionMap, int, str], str], node: NodeAddress) -> None:
+        self._check(lambda snapshot: risk(self._regions.read(snapshot), node.node_id, node.name))
+
+    def _wait_for_regions(
+        self, name: str, find_pending: Callable[[RegionMap], list[RegionInfo]]
+    ) -> str:
+        maps = poll_regions(self._poller, self._regions)
+        return wait_for_regions(maps, name, find_pending, self._listener.on_regions)
 
     def _is_down(self, node_id: int) -> bool:
         return bool(
@@ -393,6 +424,15 @@ class MemberChanges:
             apply_action(self._cluster, "stop", name)
         elif has_running_node(self._cluster.data, name):
             raise ConfigError(f"{name} is running without a supervisor: stop it first")
+
+
+def _unrepaired(node_id: int, regions: RegionMap) -> list[RegionInfo]:
+    """Return the regions whose peer on a wiped node has not been replaced with a voter yet."""
+    return [
+        region
+        for region in regions.serving
+        if any(peer.node == node_id and peer.state != "voter" for peer in region.peers)
+    ]
 
 
 def _pending(node: NodeAddress) -> ChangeResult:

@@ -18,7 +18,7 @@ from ..config import DAMAGED, LAUNCHER_RECORD, OLDER, ConfigError
 LOCK = "launcher.lock"
 SOCKET = "launcher.ipc"
 
-NODE_FILES = {"member", "member.key", "creating", "log", "state"}
+NODE_FILES = {"member", "member.key", "creating", "log", "state", "regions"}
 """The names of the files and directories that a node creates in its own directory."""
 
 SOCKET_PATH_MAX = 100

@@ -1,7 +1,7 @@
 """Polls the nodes for the current membership, and waits for a node to catch up."""
 
 import time
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import suppress
 from typing import NamedTuple, Self
 
@@ -81,6 +81,16 @@ class MembersSnapshot(NamedTuple):
         return next((node for node, status in self.statuses.items() if status.name == name), 0)
 
     @property
+    def has_regions(self) -> bool:
+        """Whether any node knows of a sharded space."""
+        return any(status.regions for status in self.statuses.values())
+
+    @property
+    def draining(self) -> set[int]:
+        """The IDs of the removed nodes that stay members until their regions have moved."""
+        return draining_nodes(self.statuses.values())
+
+    @property
     def commit_index(self) -> int:
         """The highest commit index that any node reported."""
         return max((status.commit_index for status in self.statuses.values()), default=0)
@@ -92,6 +102,12 @@ class MembersSnapshot(NamedTuple):
     def is_member(self, node: int) -> bool:
         """Return whether the node is a voter, a learner or joining."""
         return self.kind(node) not in {"", "removed"}
+
+
+def draining_nodes(statuses: Iterable[Status]) -> set[int]:
+    """Return the removed nodes that still host regions, according to the most up-to-date node."""
+    latest = max(statuses, key=lambda status: status.applied_index, default=None)
+    return {node for kind, node in latest.members if kind == "draining"} if latest else set()
 
 
 class CatchUpProgress(NamedTuple):

@@ -9,13 +9,16 @@ from functools import partial
 from pathlib import Path
 
 from ..actors.net.curve import NoPublicKey
+from ..client.regions import RegionInfo
+from ..client.target import operator_target
 from ..config import ConfigError
 from . import data_directory, safety
 from .child import ChildState
 from .control import Report
 from .handle import ClusterHandle, NoSupervisorError, OperationError
 from .members import CatchUpProgress, MembersPoller, MembersSnapshot
-from .view import STATUS_TIMEOUT_S, query_nodes
+from .regions import RegionMap, RegionProgress, RegionReader, poll_regions, wait_for_regions
+from .view import STATUS_TIMEOUT_S, query_nodes, query_running_nodes
 
 ACTION_TIMEOUT_S = 30.0
 POLL_INTERVAL_S = 0.05
@@ -74,28 +77,52 @@ def describe_failure(name: str, report: Report) -> str:
     return f"{name} {summary}: {reason}" if reason else f"{name} {summary}"
 
 
+def check_regions_can_spare(cluster: ClusterHandle, name: str) -> None:
+    """Raise `ConfigError` if a region of a sharded space would lose its quorum without a node."""
+    if not any(each.status.regions for each in query_running_nodes(cluster).values()):
+        return
+    node_id = cluster.config.node(name).node_id
+    with MembersPoller(cluster) as poller, _region_reader(cluster) as regions:
+        poller.poll_all()
+        if risk := poller.persistent(
+            lambda snapshot: safety.region_stop_risk(regions.read(snapshot), node_id, name)
+        ):
+            raise ConfigError(risk)
+
+
 def rolling_restart(
-    cluster: ClusterHandle, on_progress: Callable[[CatchUpProgress], None], *, force: bool
+    cluster: ClusterHandle,
+    on_progress: Callable[[CatchUpProgress], None],
+    on_regions: Callable[[RegionProgress], None],
+    *,
+    force: bool,
 ) -> Iterator[str]:
     """Restart this machine's nodes one at a time. Yield each node's name once it has caught up.
 
     The leader goes last, so that leadership changes only once.
 
     Raises:
-        ConfigError: Other nodes are down, so a restart would lose the quorum. `force` skips this
-            check.
+        ConfigError: Other nodes are down, so a restart would lose the quorum of the cluster or of a
+            region. `force` skips this check.
         OperationError: A node did not restart or did not catch up.
     """
-    for name in _restart_order(cluster, force=force):
+    names, is_checked = _restart_order(cluster, force=force)
+    for name in names:
+        if is_checked:  # again, because regions move during the restart
+            check_regions_can_spare(cluster, name)
         apply_action(cluster, "restart", name)
         node = cluster.config.node(name)
-        with MembersPoller(cluster) as poller:
+        with MembersPoller(cluster) as poller, _region_reader(cluster) as regions:
             has_caught_up = partial(_has_applied, node.node_id, poller.poll_all().commit_index)
             if not poller.wait_for(node, has_caught_up, on_progress):
                 raise OperationError(
                     f"{name} is not catching up, so the remaining nodes were not restarted:"
                     f" see `kvorum logs {name}`"
                 )
+            lagging = partial(_lagging, node.node_id, regions.read(poller.poll()))
+            maps = poll_regions(poller, regions)
+            if obstacle := wait_for_regions(maps, name, lagging, on_regions):
+                raise OperationError(f"the nodes after {name} were not restarted: {obstacle}")
         yield name
 
 
@@ -138,18 +165,41 @@ def cluster_files(cluster: ClusterHandle) -> list[Path]:
     return data_directory.cluster_files(cluster.data, dict.fromkeys(node.name for node in nodes))
 
 
-def _restart_order(cluster: ClusterHandle, *, force: bool) -> list[str]:
+def _region_reader(cluster: ClusterHandle) -> RegionReader:
+    return RegionReader(partial(operator_target, cluster.config))
+
+
+def _restart_order(cluster: ClusterHandle, *, force: bool) -> tuple[list[str], bool]:
+    """Return the nodes to restart, and whether the restarts have to preserve every quorum."""
     names = list(cluster.request("report"))
     with MembersPoller(cluster) as poller:
         snapshot = poller.poll_all()
         # With one or two voters, every restart loses the quorum, so the check could never pass.
-        if len(snapshot.voters) > 2 and not force:
+        if is_checked := len(snapshot.voters) > 2 and not force:
             for node_id, node in snapshot.nodes.items():
                 check = partial(safety.restart_risk, node_id=node_id, name=node.name)
                 if node.name in names and (risk := poller.persistent(check)):
                     raise ConfigError(risk)
+    for name in names if is_checked and snapshot.has_regions else ():
+        check_regions_can_spare(cluster, name)
     leader = snapshot.nodes[snapshot.leader].name if snapshot.leader else ""
-    return sorted(names, key=lambda name: name == leader)
+    return sorted(names, key=lambda name: name == leader), is_checked
+
+
+def _lagging(node_id: int, earlier: RegionMap, regions: RegionMap) -> list[RegionInfo]:
+    """Return the regions whose peer on a node is behind where the other peers were `earlier`."""
+    goals = {
+        region.id: max((peer.applied_index for peer in region.peers), default=0)
+        for region in earlier.serving
+    }
+    return [
+        region
+        for region in regions.serving
+        if any(
+            peer.node == node_id and peer.votes and peer.applied_index < goals.get(region.id, 0)
+            for peer in region.peers
+        )
+    ]
 
 
 def _has_applied(node_id: int, index: int, snapshot: MembersSnapshot) -> bool:

@@ -3,6 +3,7 @@
 import shutil
 from contextlib import closing
 from pathlib import Path
+from typing import NamedTuple
 
 from ..actors.host.members_file import KnownMembers, read_members_file, write_members_file
 from ..actors.net.keys import make_key, read_key
@@ -26,6 +27,7 @@ from ..messages.payload import (
 )
 from ..messages.peer import COMMAND, MEMBERSHIP, SYSTEM_REGION, Entry, Membership
 from ..raft.membership import memberships_in
+from ..raftstore.bootstrap import replay_base
 from ..storage.boot import RecoveredState, load_region
 from ..storage.directory import NodeDirectory, copy_node, open_node
 from ..storage.errors import REBUILD_HINT, Damaged, DiskFailed, OutOfSpace, StorageUnusable
@@ -33,6 +35,7 @@ from ..storage.identity import Identity
 from ..storage.lmdb_env import ReadFailed, sync_directory
 from ..storage.log import LogStore
 from ..storage.state import UNMAP_BYTES, StateStore
+from .salvage import RegionPlan, copy_peers, intact_peers, plan_regions
 
 REVISIONS_SKIPPED = 10**9
 """How far a recovery advances the revision, so that revisions of lost writes are never reused."""
@@ -43,17 +46,22 @@ SESSION = 1
 """An arbitrary client session ID for the write that recovery appends to the Raft log."""
 
 
-def recover_cluster(data: Path, name: str, node: int, into: Path | None) -> tuple[int, int]:
+class Recovery(NamedTuple):
+    """What a recovery from one node keeps."""
+
+    index: int  # of the last entry in the node's log
+    term: int  # of the same
+    regions: RegionPlan
+
+
+def recover_cluster(data: Path, name: str, node: int, into: Path | None) -> Recovery:
     """Copy a node's data into a new data directory, as the only voter of a new cluster.
 
     Args:
         data: The old cluster's data directory.
         name: The name of the surviving node.
         node: The ID of the surviving node.
-        into: The new data directory, or None to only inspect the node's log.
-
-    Returns:
-        The index and term of the last entry in the node's log.
+        into: The new data directory, or None to only inspect the node's data.
 
     Raises:
         ConfigError: The node has no usable data, or the copy failed.
@@ -65,9 +73,14 @@ def recover_cluster(data: Path, name: str, node: int, into: Path | None) -> tupl
             stage = directory.member.state.stage
             if stage is MemberStage.WAITING or (end := _last_position(_load(directory))) == (0, 0):
                 raise ConfigError(f"{name} has no data in {data}")
+            catalog = _replay(
+                directory, StateStore(directory.state), _load(directory)
+            ).catalog.regions
+            held = intact_peers(directory, catalog)
+            plan = plan_regions(catalog, node, held)
             if into is not None:
-                _copy(directory, name, node, into, read_members_file(data))
-            return end
+                _copy(directory, name, into, read_members_file(data), plan)
+            return Recovery(*end, plan)
     except (Damaged, CorruptRecord, ReadFailed) as error:
         raise ConfigError(
             f"{data / name} cannot be copied: {error}. If it is damaged, {RECOVERY_HINT}"
@@ -86,8 +99,11 @@ def _last_position(saved: RecoveredState) -> tuple[int, int]:
     return base.last_included_index + len(entries), term
 
 
-def _copy(directory: NodeDirectory, name: str, node: int, into: Path, known: KnownMembers) -> None:
+def _copy(
+    directory: NodeDirectory, name: str, into: Path, known: KnownMembers, plan: RegionPlan
+) -> None:
     """Copy a node's data for recovery, using a temporary name until the copy is complete."""
+    node = directory.member.identity.node
     temporary = into.with_name(f"{into.name}.part")
     if temporary.exists():  # only the operator knows whether it is safe to delete
         raise ConfigError(f"{temporary} is left over from an interrupted recovery: remove it")
@@ -96,8 +112,9 @@ def _copy(directory: NodeDirectory, name: str, node: int, into: Path, known: Kno
         identity = Identity(make_key(temporary).cluster, node)
         write_members_file(temporary, known._replace(cluster_id=identity.cluster))
         copy_node(directory, temporary / name, identity, create_member_key)
+        copy_peers(directory, temporary / name, identity, plan)
         with closing(open_node(temporary / name, identity)) as copy:
-            _force_single_voter(copy, server_of(node, copy.member.state))
+            _force_single_voter(copy, server_of(node, copy.member.state), plan)
     except BaseException:
         shutil.rmtree(temporary)
         raise
@@ -107,7 +124,7 @@ def _copy(directory: NodeDirectory, name: str, node: int, into: Path, known: Kno
     sync_directory(into.parent)
 
 
-def _force_single_voter(copy: NodeDirectory, server: int) -> None:
+def _force_single_voter(copy: NodeDirectory, server: int, plan: RegionPlan) -> None:
     """Rewrite a copy of a node's Raft log so that the node can form a cluster on its own.
 
     All entries are marked as committed, and the node becomes the only voter. The other members
@@ -125,7 +142,7 @@ def _force_single_voter(copy: NodeDirectory, server: int) -> None:
         sorted(other for other in members.servers() if node_of(other) != node_of(server))
     )
     membership = Membership((server,), learners=learners)
-    write = _recovery_write(state, saved, node_of(server))
+    write = _recovery_write(_replay(copy, state, saved), node_of(server), plan)
     requests = (SessionOpen(SESSION, INTEGER_MAX), write)
     payload = Payload(INITIAL_FEATURE_LEVEL, 0, 0, requests, ends_sessions=True)
     term, (last_index, _) = hard_state.current_term, _last_position(saved)
@@ -137,18 +154,23 @@ def _force_single_voter(copy: NodeDirectory, server: int) -> None:
     log.write(SYSTEM_REGION, committed, None, last_index + 1, added)
 
 
-def _recovery_write(state: StateStore, saved: RecoveredState, node: int) -> SessionWrite:
+def _replay(directory: NodeDirectory, state: StateStore, saved: RecoveredState) -> StateMachine:
+    """Apply the whole log in memory, including the entries that are not known to be committed."""
+    machine = load_machine(StateMachine, state, replay_base(saved.base, directory.member.state))
+    for entry in saved.entries[machine.applied_index - saved.base.last_included_index :]:
+        machine.apply(machine.applied_index + 1, entry)
+    return machine
+
+
+def _recovery_write(machine: StateMachine, node: int, plan: RegionPlan) -> SessionWrite:
     """Build the first write of a cluster that is recovered from a single node.
 
     The write makes that node a voter. It also advances the revision by a large step, so that the
-    revisions of lost writes are never reused.
+    revisions of lost writes are never reused, and starts the recovery of the node's regions.
     """
-    # Replay the log in memory to find the current revision.
-    machine = load_machine(StateMachine, state, saved.base)
-    for entry in saved.entries[machine.applied_index - saved.base.last_included_index :]:
-        machine.apply(machine.applied_index + 1, entry)
     operations = [encode(RaiseRevision(machine.revision + REVISIONS_SKIPPED))]
     if member := machine.catalog.members.get(node):
         operations.append(encode(set_member(node, member.name, member.client, member.peer).command))
+    operations += map(encode, plan.commands)
     # Write as the administrator, in case authentication is enabled.
     return SessionWrite(SESSION, 1, 1, tuple(operations), OPERATOR)

@@ -1,10 +1,11 @@
-"""Checks whether an operation could cost the cluster its quorum.
+"""Checks whether an operation could cost the cluster, or one of its regions, the quorum.
 
 Each function returns a description of the risk, or "" if the operation is safe.
 """
 
 from ..config import NodeAddress
 from .members import MembersSnapshot
+from .regions import RegionMap, has_quorum, is_running, name_regions
 
 
 def promotion_risk(snapshot: MembersSnapshot, node: NodeAddress) -> str:
@@ -27,7 +28,7 @@ def promotion_risk(snapshot: MembersSnapshot, node: NodeAddress) -> str:
 
 def removal_risk(snapshot: MembersSnapshot, node_id: int, name: str) -> str:
     """Return a warning if removing this node would lose the quorum, or "" if removal is safe."""
-    remaining = snapshot.voters - {node_id}
+    remaining = snapshot.voters - snapshot.draining - {node_id}
     healthy = remaining & snapshot.active
     if node_id not in snapshot.voters or 2 * len(healthy) > len(remaining):
         return ""
@@ -63,3 +64,46 @@ def rebuild_risk(snapshot: MembersSnapshot, node_id: int, name: str) -> str:
         f"too few voters are healthy to continue without {name}, and the quorum is lost"
         " permanently unless the others return with their data: start them first, or use --force"
     )
+
+
+def region_stop_risk(regions: RegionMap, node_id: int, name: str) -> str:
+    """Return a warning if stopping this node would cost a region its quorum, or ""."""
+    if regions.error:
+        return _unknown_regions(regions)
+    others = regions.members.active - {node_id}
+    at_risk = [
+        region
+        for region in regions.serving
+        if any(peer.node == node_id and is_running(peer) for peer in region.peers)
+        if (region.leader or has_quorum(region)) and not has_quorum(region, others)
+    ]
+    if not at_risk:
+        return ""
+    return (
+        f"{name_regions(at_risk)} would have no quorum while {name} is down (see `kvorum region"
+        " list`): start the nodes of the other peers first, or use --force to accept the downtime"
+    )
+
+
+def region_rebuild_risk(regions: RegionMap, node_id: int, name: str) -> str:
+    """Return a warning if a region could not be repaired after wiping this node, or ""."""
+    if regions.error:
+        return _unknown_regions(regions)
+    others = regions.members.active - {node_id}
+    at_risk = [
+        region
+        for region in regions.serving
+        if any(peer.node == node_id and not regions.is_lost(peer) for peer in region.peers)
+        if not has_quorum(region, others)
+    ]
+    if not at_risk:
+        return ""
+    return (
+        f"{name_regions(at_risk)} would have no quorum without the data of {name}, and could lose"
+        " acknowledged writes (see `kvorum region list`): start the nodes of the other peers, wait"
+        f" for their repair, move the peers off {name}, or use --force"
+    )
+
+
+def _unknown_regions(regions: RegionMap) -> str:
+    return f"cannot check the regions ({regions.error}): use --force to skip the check"

@@ -20,6 +20,8 @@ from ..messages.client import ListedMember
 from .child import SERVING_STATES, ChildState
 from .control import Report
 from .handle import ClusterHandle, OperationError
+from .members import MembersSnapshot
+from .regions import RegionMap
 
 STATUS_TIMEOUT_S = 1.0
 
@@ -44,6 +46,7 @@ class ClusterView(NamedTuple):
     leadership: Leadership
     nodes: tuple[NodeView, ...]
     configured: Nodes = ()  # the nodes in this machine's config file; empty means all nodes
+    regions: RegionMap | None = None  # None if they were not read
 
     @property
     def listed(self) -> tuple[ListedMember, ...]:
@@ -62,6 +65,15 @@ class ClusterView(NamedTuple):
         """
         kinds = {member.node: member.kind for member in self.listed}
         return kinds.get(node.address.node_id, NON_MEMBER) if kinds else ""
+
+    @property
+    def snapshot(self) -> MembersSnapshot:
+        """The same information, keyed by node ID."""
+        return MembersSnapshot(
+            {node.address.node_id: node.address for node in self.nodes},
+            {member.node: member for member in self.listed},
+            {node.address.node_id: node.response.status for node in self.nodes if node.response},
+        )
 
     def lag(self, node: NodeView) -> int | None:
         """Return how many committed entries a node has not applied, or None if it is down."""
@@ -192,6 +204,12 @@ def query_nodes(
     return poll_once(
         _endpoints(cluster.config.nodes, {}), timeout_s, configured_encryption(cluster.config)
     )
+
+
+def query_running_nodes(cluster: ClusterHandle) -> dict[str, NodeReport]:
+    """Like `query_nodes`, but do not wait for nodes that the supervisor knows to be down."""
+    endpoints = _endpoints(cluster.config.nodes, cluster.reports())
+    return poll_once(endpoints, STATUS_TIMEOUT_S, configured_encryption(cluster.config))
 
 
 def check_identity(cluster: ClusterHandle) -> None:

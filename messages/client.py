@@ -231,7 +231,8 @@ class Status(NamedTuple):
     pid: int
     cluster_id: str = ""  # unique, unlike the cluster's name
     reason: str = ""  # why the node is not participating; empty if it is
-    members: CounterList = ()  # ("voter" or "learner", node ID), as far as this node knows
+    members: CounterList = ()  # ("voter", "learner" or "draining", node ID), as this node knows
+    regions: int = 0  # in this node's catalog; 0 unless a sharded space exists
 
 
 class MembersRequest(NamedTuple):

@@ -4,7 +4,8 @@ from collections.abc import Callable
 
 from ...cluster.handle import ClusterHandle, Selector
 from ...cluster.members import CatchUpProgress
-from ...cluster.operations import apply_action, rolling_restart
+from ...cluster.operations import apply_action, check_regions_can_spare, rolling_restart
+from ...cluster.regions import RegionProgress
 from ..output import report, warn
 from ..progress import spinner, status_bar
 from .selection import report_node
@@ -26,12 +27,21 @@ class CatchUpDisplay:
             amount = f"{snapshot_bytes / 1e6:,.1f} MB of the snapshot"
         self._update(f"{name}: {amount}", applied, committed)
 
+    def on_regions(self, progress: RegionProgress) -> None:
+        name, done, total = progress
+        self._update(f"{name}: {done:,} of {total:,} regions", done, total)
 
-def run_action(selector: Selector, action: str, name: str) -> None:
-    """Apply an action such as stop, kill or pause to a node, and print its new state."""
+
+def run_action(selector: Selector, action: str, name: str, *, is_checked: bool = False) -> None:
+    """Apply an action such as stop, kill or pause to a node, and print its new state.
+
+    With `is_checked`, refuse if a region needs the node for its quorum.
+    """
     cluster = ClusterHandle.select(selector)
     node = cluster.config.node(name)
     with spinner(f"Waiting to {action} {name}"):
+        if is_checked:
+            check_regions_can_spare(cluster, name)
         state = apply_action(cluster, action, name)
     was_killed = action in {"kill", "crash"}
     report_node(f"{name} was killed" if was_killed else f"{name} is {state.value}", node)
@@ -40,5 +50,6 @@ def run_action(selector: Selector, action: str, name: str) -> None:
 def restart_all(cluster: ClusterHandle, *, force: bool) -> None:
     """Do a rolling restart and print which nodes were restarted."""
     with status_bar("Restarting the nodes") as update:
-        names = list(rolling_restart(cluster, CatchUpDisplay(update).on_progress, force=force))
+        display = CatchUpDisplay(update)
+        names = list(rolling_restart(cluster, display.on_progress, display.on_regions, force=force))
     report(f"restarted {', '.join(names)}", nodes=names)

@@ -12,6 +12,7 @@ from ...cluster.child import REFUSED_CODE, ChildState
 from ...cluster.handle import ClusterHandle, OperationError, Selector
 from ...cluster.logs import LogTail, log_path, merge_tails
 from ...cluster.members import MembersPoller
+from ...cluster.regions import RegionReader
 from ...cluster.supervisor import Observer, StartupWaiter, Supervisor
 from ...cluster.view import StatusReader
 from ...config import ConfigError, seconds
@@ -20,7 +21,7 @@ from ..options import ConnectionOptions, connection_options
 from ..output import ExitCode, print_json, report, wants_json, warn
 from ..progress import spinner
 from . import screen
-from .connection import status_reader
+from .connection import region_reader, status_reader
 from .selection import (
     cluster_options,
     node_argument,
@@ -98,7 +99,10 @@ def down(selector: Selector) -> None:
 @click.command(
     cls=Command,
     examples=["kvorum status", "kvorum status --watch", "kvorum status --json | jq .leader"],
-    exit_codes={ExitCode.OK: "The cluster has a leader.", ExitCode.FAILED: "It has no leader."},
+    exit_codes={
+        ExitCode.OK: "The cluster has a leader.",
+        ExitCode.FAILED: "It has no leader, or a part of a sharded space has none.",
+    },
 )
 @click.option("-w", "--watch", is_flag=True, help="Refresh until Ctrl-C.")
 @cluster_options
@@ -106,10 +110,12 @@ def down(selector: Selector) -> None:
 def status(selector: Selector, connection: ConnectionOptions, *, watch: bool) -> None:
     """Show cluster status."""
     reader = status_reader(selector, connection)
-    if watch:
-        _watch(reader)
-        return
-    view = reader.read()
+    with region_reader(selector, connection) as regions:
+        if watch:
+            _watch(reader, regions)
+            return
+        view = reader.read()
+        view = view._replace(regions=regions.read_steady(view.snapshot))
     if wants_json():
         print_json(screen.status_object(view))
     elif any(node.state or node.response for node in view.nodes):
@@ -117,7 +123,7 @@ def status(selector: Selector, connection: ConnectionOptions, *, watch: bool) ->
     else:
         endpoints = ", ".join(node.address.client for node in view.nodes)
         raise OperationError(f"no node responded at {endpoints}: start them with `kvorum up`")
-    if not view.leadership.leader:
+    if not view.leadership.leader or (view.regions and view.regions.leaderless):
         raise click.exceptions.Exit(ExitCode.FAILED)
 
 
@@ -264,13 +270,18 @@ def _page_url(cluster: ClusterHandle) -> str:
     return next((f"http://{address}/" for address in addresses), "")
 
 
-def _watch(reader: StatusReader) -> None:
-    if sys.stdout.isatty() and not wants_json():
+def _watch(reader: StatusReader, regions: RegionReader) -> None:
+    is_live = sys.stdout.isatty() and not wants_json()
+    views = (
+        view._replace(regions=regions.read(view.snapshot))
+        for view in reader.watch(WATCH_INTERVAL_S, with_counters=is_live)
+    )
+    if is_live:
         with screen.LiveScreen("Press Ctrl-C to exit.", "") as live:
-            for view in reader.watch(WATCH_INTERVAL_S, with_counters=True):
+            for view in views:
                 live.on_view(view)
         return
-    for view in reader.watch(WATCH_INTERVAL_S, with_counters=False):
+    for view in views:
         if wants_json():
             print_json(screen.status_object(view))
         else:

@@ -1,11 +1,14 @@
 """Connects the commands that act as clients, either by config file or by --endpoints."""
 
+from functools import partial
+
 import click
 from click.core import ParameterSource
 
 from ...client import Target
 from ...client.target import operator_target
 from ...cluster.handle import ClusterHandle, Selector
+from ...cluster.regions import RegionReader
 from ...cluster.view import StatusReader, check_identity
 from ..options import ConnectionOptions
 from .selection import select_existing
@@ -35,6 +38,11 @@ def client_target(selector: Selector, connection: ConnectionOptions) -> Target:
         return operator_target(cluster.config)
 
     return effective(connection).target(local_target)
+
+
+def region_reader(selector: Selector, connection: ConnectionOptions) -> RegionReader:
+    """Return a reader for the regions. It logs in only if a sharded space exists."""
+    return RegionReader(partial(client_target, selector, connection))
 
 
 def status_reader(selector: Selector, connection: ConnectionOptions) -> StatusReader:

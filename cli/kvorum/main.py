@@ -26,6 +26,7 @@ MODULES = {
     "wipe": "cluster",
     "node": "node",
     "member": "member",
+    "region": "region",
     "fault": "fault",
     "backup": "backup",
     "user": "auth",

@@ -84,7 +84,8 @@ def add(
 def remove(selector: Selector, connection: ConnectionOptions, name: str, *, force: bool) -> None:
     """Remove a node from the cluster.
 
-    NODE is a name or an ID. Its data directory is not deleted.
+    NODE is a name or an ID. Its data directory is not deleted. If it hosts parts of sharded spaces,
+    they are first moved to other nodes.
     """
     _change(selector, connection, lambda changes: changes.remove(name), force=force)
 
@@ -190,9 +191,12 @@ def _rows(view: ClusterView) -> list[MemberRow]:
         )
         for listed in view.listed
     }
+    draining = view.snapshot.draining
     for node in view.nodes:
         name, node_id, role = node.address.name, node.address.node_id, view.membership(node)
         note = "" if node.response else "not responding"
+        if node_id in draining:
+            note = ", ".join(filter(None, ["draining", note]))
         if role == NON_MEMBER:
             note = f"run `kvorum member add {name}` to add it"
         elif name == view.leadership.leader:

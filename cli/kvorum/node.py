@@ -90,22 +90,23 @@ def start(selector: Selector, name: str) -> None:
 
 @node.command(examples=["kvorum node stop node2"])
 @node_argument()
+@click.option("--force", is_flag=True, help="Stop it even if a sharded space needs it.")
 @cluster_options
-def stop(selector: Selector, name: str) -> None:
+def stop(selector: Selector, name: str, *, force: bool) -> None:
     """Stop a node gracefully.
 
     A leader transfers leadership first. The node stays down until `kvorum node start`.
     """
     from .actions import run_action  # noqa: PLC0415
 
-    run_action(selector, "stop", name)
+    run_action(selector, "stop", name, is_checked=not force)
 
 
 @node.command(
     examples=["kvorum node restart node2", "kvorum node restart        # rolling restart"]
 )
 @node_argument(required=False)
-@click.option("--force", is_flag=True, help="Do a rolling restart even if the quorum is lost.")
+@click.option("--force", is_flag=True, help="Restart even if a quorum is lost meanwhile.")
 @cluster_options
 def restart(selector: Selector, name: str | None, *, force: bool) -> None:
     """Restart one node, or all nodes one at a time.
@@ -116,6 +117,6 @@ def restart(selector: Selector, name: str | None, *, force: bool) -> None:
     from .actions import restart_all, run_action  # noqa: PLC0415
 
     if name:
-        run_action(selector, "restart", name)
+        run_action(selector, "restart", name, is_checked=not force)
     else:
         restart_all(ClusterHandle.select(selector), force=force)

@@ -1,6 +1,7 @@
 """`kvorum recover`: build a new cluster from one node after the quorum was lost permanently."""
 
 import shlex
+from collections.abc import Iterator
 from pathlib import Path
 
 import click
@@ -9,11 +10,14 @@ from ...actors.net.keys import FILE, client_port_keys, read_key
 from ...client.status import leadership
 from ...cluster.handle import ClusterHandle, Selector
 from ...cluster.recovery import recover_cluster
+from ...cluster.regions import show_range
+from ...cluster.salvage import RegionPlan
 from ...cluster.view import query_nodes
 from ...config import ConfigError
 from ..commands import Command
+from ..output import report
 from ..progress import spinner
-from .selection import cluster_options, node_argument, report_node, selector_arguments
+from .selection import cluster_options, node_argument, node_fields, selector_arguments
 
 
 @click.command(
@@ -43,21 +47,54 @@ def recover(selector: Selector, name: str, into: Path | None, *, yes: bool) -> N
     into = (into or data.with_name(f"{data.name}-recovered")).absolute()
     _check(cluster, name, into)
     with spinner(f"Reading the data of {name}"):
-        index, term = recover_cluster(data, name, node.node_id, into if yes else None)
+        index, term, plan = recover_cluster(data, name, node.node_id, into if yes else None)
+    regions = "".join(f"\n{line}" for line in _describe_regions(cluster, name, plan))
     if not yes:
         raise ConfigError(
             f"the log of {name} ends at index {index} in term {term}, and any later writes will be"
             " lost. Run this for each surviving node, then add --yes for the one with the highest"
-            " term (or, in a tie, the highest index)"
+            " term (or, in a tie, the highest index)" + regions
         )
     options = shlex.join(selector_arguments(cluster.selector._replace(data=into)))
     public_key = client_port_keys(read_key(into)).public.hex()
-    report_node(
+    report(
         f"recovered the data of {name} into a new cluster\n"
         f"Start it with `kvorum up {options}`. The other nodes will rejoin with empty disks.\n"
-        f"Other hosts need its {FILE}, and remote clients its public key: {public_key}",
-        node,
+        f"Other hosts need its {FILE}, and remote clients its public key: {public_key}{regions}",
+        node=node_fields(node),
+        **({"regions": _region_fields(plan)} if plan.kept or plan.lost else {}),
     )
+
+
+def _describe_regions(cluster: ClusterHandle, name: str, plan: RegionPlan) -> Iterator[str]:
+    if not (plan.kept or plan.lost):
+        return
+    yield (
+        f"{name} has {len(plan.kept)} of the {len(plan.kept) + len(plan.lost)} regions of sharded"
+        " spaces. In those, too, writes that it had not received are lost."
+    )
+    for record in plan.deferred:
+        yield (
+            f"Region {record.id} is kept, but must wait until the others have spread over more"
+            f" nodes. Then run `kvorum region recover {record.id} {name}`."
+        )
+    names = {node.node_id: node.name for node in cluster.config.nodes}
+    for record in plan.lost:
+        keys = show_range(record.space.decode(errors="replace"), record.start, record.end)
+        nodes = sorted({names.get(peer.node, str(peer.node)) for peer in record.peers})
+        yield f"LOST: region {record.id}, {keys}, which was on {', '.join(nodes)}"
+    if plan.lost:
+        yield (
+            "A lost region is unavailable until you replace it with `kvorum region recover ID NODE"
+            " --empty`. Then restore its keys from a backup. If one of its nodes has survived, keep"
+            " that node's data: recover it --into another directory, and copy the keys from there"
+            " with `clerk export` and `clerk import`."
+        )
+
+
+def _region_fields(plan: RegionPlan) -> dict[str, list[int]]:
+    groups = {"kept": plan.kept, "deferred": plan.deferred, "lost": plan.lost}
+    return {group: [record.id for record in records] for group, records in groups.items()}
 
 
 def _check(cluster: ClusterHandle, name: str, into: Path) -> None:

@@ -19,6 +19,7 @@ from ...actors.host.logging import stamp
 from ...client.status import status_fields
 from ...cluster.child import ChildState
 from ...cluster.view import ClusterView, NodeView
+from . import region_status
 from .trends import Trends, samples_by_node
 
 FRAME_INTERVAL_S = 0.25
@@ -153,6 +154,8 @@ def overview(view: ClusterView) -> RenderableType:
         if node.startup_error
     ]
     warnings = [Text(line, "yellow") for line in (*waiting, *failures, *view.config_differences())]
+    if view.regions:
+        warnings += region_status.warnings(view.regions)
     return Group(headline(view), table(view), *warnings)
 
 
@@ -171,7 +174,10 @@ def headline(view: ClusterView) -> Text:
     state = (f"leader {leader}, term {term}", "green") if leader else ("no leader", "yellow")
     up = sum(1 for node in view.members if node.response)
     count = f"{up} of {len(view.members)} nodes up"
-    return Text.assemble((view.cluster, "bold"), "   ", state, "   ", count)
+    parts = [Text.assemble((view.cluster, "bold"), "   ", state, "   ", count)]
+    if view.regions and view.regions.regions:
+        parts.append(region_status.summary(view.regions))
+    return Text("   ").join(parts)
 
 
 class FirstThatFits:
@@ -190,15 +196,23 @@ class FirstThatFits:
 
 def table(view: ClusterView) -> RenderableType:
     """Render one row per node, with as many columns as fit."""
-    counts = range(len(OPTIONAL_COLUMNS), 0, -1)
-    return FirstThatFits(*(_table(view, OPTIONAL_COLUMNS[:count]) for count in counts))
+    columns: tuple[str, ...] = OPTIONAL_COLUMNS
+    if view.regions and view.regions.regions:
+        columns = (*region_status.COLUMNS, *columns)
+    return FirstThatFits(*(_table(view, columns[:count]) for count in range(len(columns), 0, -1)))
 
 
 def status_object(view: ClusterView) -> dict[str, object]:
     """Build the output of `kvorum status --json`. Unknown values are None."""
     leader, term = view.leadership
     nodes = [_node_object(node, view.membership(node)) for node in view.nodes]
-    return {"cluster": view.cluster, "leader": leader, "term": term, "nodes": nodes}
+    status: dict[str, object] = {"cluster": view.cluster, "leader": leader, "term": term}
+    status["nodes"] = nodes
+    if not (view.regions and view.regions.members.has_regions):
+        return status
+    for node, fields in zip(view.nodes, nodes, strict=True):
+        fields.update(region_status.node_fields(view.regions, node.address.node_id))
+    return status | {"regions": region_status.summary_fields(view.regions)}
 
 
 def _table(view: ClusterView, columns: Sequence[str]) -> Table:
@@ -209,6 +223,8 @@ def _table(view: ClusterView, columns: Sequence[str]) -> Table:
         grid.add_column(column, no_wrap=True, justify="left" if column == "client" else "right")
     for node in view.nodes:
         role, cells = _role(node, view.membership(node)), _cells(node)
+        if view.regions and view.regions.regions:
+            cells |= region_status.node_cells(view.regions, node.address.node_id)
         name = Text(node.address.name, role.style if node.response else "default")
         grid.add_row(name, role, *(cells.get(column, "") for column in columns))
     return grid

@@ -141,13 +141,12 @@ def subprocess_command(cluster: ClusterHandle, *words: str) -> list[str]:
 
 def report_node(message: str, node: NodeAddress | None, *, done: bool = True) -> None:
     """Print the result of a command that concerns one node."""
-    fields = node and {
-        "name": node.name,
-        "id": node.node_id,
-        "client": node.client,
-        "peer": node.peer,
-    }
-    report(message, done=done, node=fields)
+    report(message, done=done, node=node and node_fields(node))
+
+
+def node_fields(node: NodeAddress) -> dict[str, object]:
+    """Return the JSON object that identifies a node in a command's result."""
+    return {"name": node.name, "id": node.node_id, "client": node.client, "peer": node.peer}
 
 
 def _node_names(ctx: click.Context, _: click.Parameter, incomplete: str) -> list[str]:

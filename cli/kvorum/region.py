@@ -1,0 +1,402 @@
+"""`kvorum region`: list, split, move and recover the regions of sharded spaces."""
+
+import os
+import time
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from functools import cache, partial, wraps
+from typing import Any, NamedTuple
+
+import click
+
+from ...client import Clerk, Target
+from ...client.async_admin import REGION_TIMEOUT_S
+from ...client.regions import PeerInfo, RegionInfo
+from ...cluster.handle import OperationError, Selector
+from ...cluster.members import GRACE_S
+from ...cluster.region_recovery import describe_loss, log_ends, recovery_obstacle, survivors
+from ...cluster.regions import (
+    READ_INTERVAL_S,
+    RegionMap,
+    RegionReader,
+    has_lost_quorum,
+    show_key,
+    with_all_statuses,
+)
+from ...cluster.view import StatusReader
+from ...config import ConfigError, seconds
+from ...messages.peer import SYSTEM_REGION
+from ..clerk.output import json_field
+from ..commands import Group
+from ..options import ConnectionOptions, connection_options
+from ..output import ExitCode, format_bytes, format_table, report, warn
+from ..progress import spinner
+from .connection import client_target, status_reader
+from .selection import cluster_options, node_argument
+
+KEY_COLUMNS_MAX = 24
+
+CHANGE_EXIT_CODES = {ExitCode.FAILED: "The change failed, or is still in progress."}
+
+region_argument = click.argument("region_id", type=click.IntRange(0), metavar="ID")
+
+timeout_option = click.option(
+    "--timeout",
+    default=REGION_TIMEOUT_S,
+    callback=lambda _, __, value: seconds("--timeout", value),
+    metavar="SECONDS",
+    show_default=True,
+    help="How long to wait. The change continues after a timeout.",
+)
+
+
+class Regions(NamedTuple):
+    """The connections of a `kvorum region` command."""
+
+    clerk: Clerk
+    status: StatusReader
+    reader: RegionReader
+
+    def read(self) -> RegionMap:
+        """Return the current regions, or raise `OperationError` if they cannot be read."""
+        members = self.status.read().snapshot
+        if not members.listed:
+            raise OperationError("no node is responding: see `kvorum status`")
+        regions = self.reader.read_steady(with_all_statuses(self.clerk, members))
+        if regions.error:
+            raise OperationError(regions.error)
+        return regions
+
+    def read_to_change(self) -> RegionMap:
+        """Like `read`, but also fail if the catalog of regions cannot be changed."""
+        regions = self.read()
+        if not regions.members.leader:
+            raise OperationError(
+                "cannot change a region while the cluster has no leader: start a majority of the"
+                " voters, or run `kvorum recover` if they are permanently lost"
+            )
+        return regions
+
+
+def with_regions(command: Callable[..., None]) -> Callable[..., None]:
+    """Add the connection options, and pass the command `Regions` as its first argument."""
+
+    @cluster_options
+    @connection_options
+    @wraps(command)
+    def wrapper(selector: Selector, connection: ConnectionOptions, **kwargs: Any) -> None:  # noqa: ANN401
+        target: Callable[[], Target] = cache(partial(client_target, selector, connection))
+        with Clerk(target()) as clerk, RegionReader(target) as reader:
+            command(Regions(clerk, status_reader(selector, connection), reader), **kwargs)
+
+    return wrapper
+
+
+@click.group(cls=Group)
+def region() -> None:
+    """List, split and move the regions of sharded spaces."""
+
+
+@region.command(
+    "list", examples=["kvorum region list", "kvorum region list --json | jq '.regions[].leader'"]
+)
+@click.option("--all", "show_all", is_flag=True, help="Include sealed and pending regions.")
+@with_regions
+def list_regions(cluster: Regions, *, show_all: bool) -> None:
+    """List the regions, with their ranges, leaders, peers and sizes.
+
+    Region 0 is the system region, which holds everything except the sharded spaces.
+    """
+    regions = cluster.read()
+    if not regions.members.leader or regions.is_stale:
+        warn("the system region has no leader, so this list may be out of date")
+    listed = [_system_region(regions), *(regions.regions if show_all else regions.serving)]
+    header = ("ID", "SPACE", "START", "END", "STATE", "LEADER", "PEERS", "KEYS", "SIZE", "")
+    report(
+        format_table(header, [_row(regions, each) for each in listed]),
+        regions=[_fields(regions, each) for each in listed],
+        stale=regions.is_stale or not regions.members.leader,
+    )
+
+
+@region.command(examples=["kvorum region split orders user5000/"], exit_codes=CHANGE_EXIT_CODES)
+@click.argument("space")
+@click.argument("key", type=click.types.FuncParamType(os.fsencode))
+@timeout_option
+@with_regions
+def split(cluster: Regions, space: str, key: bytes, timeout: float) -> None:
+    """Split a sharded space so that a region starts at KEY.
+
+    KEY is rounded down to its shard key.
+    """
+    regions = cluster.read_to_change()
+    _check_splittable(cluster.clerk, space)
+    if not key:
+        raise ConfigError("KEY must not be empty")
+    if (parent := _region_with(regions, space, key)) is not None:
+        _check_has_quorum(parent)
+    with spinner(f"Splitting {space}"), _invalid_arguments():
+        is_new = cluster.clerk.admin.split_region(space, key, timeout=timeout)
+    child = _region_with(cluster.read(), space, key)
+    if child is None:
+        raise OperationError(f"space {space} was dropped during the split")
+    where = f"region {child.id} starts at '{show_key(child.start)}'"
+    report(f"split {space}: {where}" if is_new else f"{where} already", region=child.id)
+
+
+@region.command(examples=["kvorum region move 7 node1 node4"], exit_codes=CHANGE_EXIT_CODES)
+@region_argument
+@click.argument("source", metavar="FROM")
+@click.argument("target", metavar="TO")
+@timeout_option
+@with_regions
+def move(cluster: Regions, region_id: int, source: str, target: str, timeout: float) -> None:
+    """Move a region's peer from one node to another.
+
+    The new peer catches up before the old one is removed. Automatic balancing then leaves the
+    region alone for ten minutes.
+    """
+    regions = cluster.read_to_change()
+    info = _serving_region(regions, region_id, "every member has a peer of it")
+    old, new = _node_id(regions, source), _node_id(regions, target)
+    staying = {peer.node for peer in info.peers if peer.state == "voter"}
+    nodes = {peer.node for peer in info.peers}
+    if old == new or {old, new} <= staying:
+        raise ConfigError(f"{target} already has a peer of region {region_id}")
+    if not nodes & {old, new}:
+        raise ConfigError(f"{source} has no peer of region {region_id}: {_where(regions, info)}")
+    _check_has_quorum(info)
+    _check_can_host(regions, new)
+    with spinner(f"Moving region {region_id} to {target}"):
+        is_new = cluster.clerk.admin.move_region(region_id, old, new, timeout=timeout)
+    moved = f"moved region {region_id} from {source} to {target}"
+    report(moved if is_new else f"region {region_id} is on {target}", region=region_id)
+
+
+@region.command(examples=["kvorum region transfer 7 node2"], exit_codes=CHANGE_EXIT_CODES)
+@region_argument
+@node_argument()
+@timeout_option
+@with_regions
+def transfer(cluster: Regions, region_id: int, name: str, timeout: float) -> None:
+    """Transfer a region's leadership to a node.
+
+    Automatic balancing then leaves the region alone for ten minutes.
+    """
+    regions = cluster.read_to_change()
+    info = _serving_region(regions, region_id, "use `kvorum member transfer`")
+    node = _node_id(regions, name)
+    if all(peer.node != node for peer in info.peers):
+        raise ConfigError(f"{name} has no peer of region {region_id}: {_where(regions, info)}")
+    _check_has_quorum(info)
+    _check_can_host(regions, node)
+    with spinner(f"Transferring region {region_id} to {name}"):
+        cluster.clerk.admin.transfer_region(region_id, node, timeout=timeout)
+    report(f"{name} leads region {region_id}", region=region_id)
+
+
+@region.command(
+    examples=[
+        "kvorum region recover 7 node1                # show which writes would be lost",
+        "kvorum region recover 7 node1 --yes",
+        "kvorum region recover 7 node2 --empty --yes  # no peer is left",
+    ],
+    exit_codes=CHANGE_EXIT_CODES,
+)
+@region_argument
+@node_argument()
+@click.option("--empty", is_flag=True, help="Give up the keys of a region that has no peer left.")
+@click.option("--yes", is_flag=True, help="Recover, instead of only showing what would be lost.")
+@timeout_option
+@with_regions
+def recover(
+    cluster: Regions, region_id: int, name: str, timeout: float, *, empty: bool, yes: bool
+) -> None:
+    """Recover a region from the permanent loss of its quorum.
+
+    Replaces it with a new region that has the keys of its peer on NODE. Writes that this peer had
+    not received are lost. The nodes of the other peers must have been removed or wiped.
+    """
+    deadline = time.monotonic() + GRACE_S
+    while True:  # a node that has just started may not run its peers yet
+        regions = cluster.read_to_change()
+        node = _node_id(regions, name)
+        if successor := _successor(regions, region_id):
+            _wait_for_leader(cluster, successor, timeout)
+            report(f"region {region_id} was recovered as region {successor}", region=successor)
+            return
+        info = _serving_region(regions, region_id, "use `kvorum recover`")
+        if obstacle := recovery_obstacle(regions, info, node, is_empty=empty):
+            raise ConfigError(obstacle)
+        if not yes or time.monotonic() >= deadline:
+            break
+        time.sleep(READ_INTERVAL_S)
+    loss = describe_loss(regions, info, node, log_ends(cluster.clerk.admin, regions, info))
+    if not yes:
+        raise ConfigError(f"{loss}. Add --yes to recover it on {name}")
+    warn(loss)
+    with spinner(f"Recovering region {region_id}"):
+        successor = cluster.clerk.admin.recover_region(
+            region_id, node, empty=empty, timeout=timeout
+        )
+    report(f"recovered region {region_id} as region {successor} on {name}", region=successor)
+
+
+@region.command(hidden=True, examples=["kvorum region merge 7 8"])
+@click.argument("_regions", nargs=-1, metavar="ID ID")
+@cluster_options
+@connection_options
+def merge(**_: object) -> None:
+    """Refuse to merge regions, which is not supported."""
+    raise ConfigError(
+        "regions cannot be merged. An idle region costs little; to get fewer, copy the keys to a"
+        " new space with `clerk export` and `clerk import`, and drop the old space"
+    )
+
+
+@contextmanager
+def _invalid_arguments() -> Iterator[None]:
+    try:
+        yield
+    except ValueError as error:
+        raise ConfigError(str(error)) from None
+
+
+def _node_id(regions: RegionMap, name: str) -> int:
+    members = list(filter(regions.members.is_member, regions.members.listed))
+    for key in (regions.name, str):
+        if matches := [node for node in members if key(node) == name]:
+            return matches[0]
+    raise ConfigError(
+        f"unknown node {name}: the members are {', '.join(map(regions.name, members))}"
+    )
+
+
+def _serving_region(regions: RegionMap, region_id: int, system_hint: str) -> RegionInfo:
+    if region_id == SYSTEM_REGION:
+        raise ConfigError(f"region 0 is the system region: {system_hint}")
+    info = regions.find(region_id)
+    if info is None:
+        raise ConfigError(f"there is no region {region_id}: see `kvorum region list`")
+    if not info.is_serving:
+        raise ConfigError(f"region {region_id} is {info.state}: see `kvorum region list`")
+    return info
+
+
+def _region_with(regions: RegionMap, space: str, key: bytes) -> RegionInfo | None:
+    before = [each for each in regions.serving if each.space == space and each.start <= key]
+    return before[-1] if before else None
+
+
+def _successor(regions: RegionMap, region_id: int) -> int:
+    """Return the region that has replaced a recovered one or is about to, or 0."""
+    info = regions.find(region_id)
+    if info is None or len(info.children) != 1:  # a split has two
+        return 0
+    return info.children[0] if info.state == "sealed" or survivors(info) else 0
+
+
+def _wait_for_leader(cluster: Regions, region_id: int, timeout: float) -> None:
+    deadline = time.monotonic() + timeout
+    while (info := cluster.read().find(region_id)) and not (info.leader or info.children):
+        if time.monotonic() >= deadline:
+            raise OperationError(f"region {region_id} has no leader: see `kvorum region list`")
+        time.sleep(READ_INTERVAL_S)
+
+
+def _where(regions: RegionMap, info: RegionInfo) -> str:
+    return f"its peers are on {', '.join(regions.name(peer.node) for peer in info.peers)}"
+
+
+def _check_splittable(clerk: Clerk, name: str) -> None:
+    space = next((each for each in clerk.spaces() if each.name == name), None)
+    if space is None:
+        raise ConfigError(f"space {name} does not exist: see `clerk space list`")
+    if not space.sharded:
+        raise ConfigError(f"space {name} is not sharded: see `clerk space create --help`")
+    if not space.splittable:
+        raise ConfigError(f"space {name} was created with --no-split, so it has one region")
+
+
+def _check_has_quorum(info: RegionInfo) -> None:
+    if has_lost_quorum(info):
+        raise OperationError(
+            f"region {info.id} has no quorum: start the nodes of its peers, or see `kvorum region"
+            " recover`"
+        )
+
+
+def _check_can_host(regions: RegionMap, node: int) -> None:
+    if node in regions.members.draining:
+        raise ConfigError(f"{regions.name(node)} is being removed: choose another node")
+    if node not in regions.reporting:
+        raise ConfigError(f"{regions.name(node)} is not responding: start it first")
+
+
+def _system_region(regions: RegionMap) -> RegionInfo:
+    members, leader = regions.members, regions.members.leader
+    peers = tuple(
+        PeerInfo(node, "voter" if node in members.statuses else "down")
+        for node in filter(members.is_member, members.listed)
+    )
+    return RegionInfo(
+        *(SYSTEM_REGION, "", b"", b"", "active", leader, leader, peers, len(peers)),
+        size=0,
+        keys=0,
+        load=0,
+        is_hot=False,
+        is_indivisible=False,
+        parent=0,
+        children=(),
+    )
+
+
+def _is_measured(info: RegionInfo) -> bool:
+    return any(peer.applied_index for peer in info.peers)
+
+
+def _row(regions: RegionMap, info: RegionInfo) -> tuple[object, ...]:
+    peers = [
+        f"{regions.name(peer.node)}({_peer_state(regions, info, peer)})".removesuffix("(voter)")
+        for peer in sorted(info.peers)
+    ]
+    notes = ["hot"] * info.is_hot + ["too large, but one shard key"] * info.is_indivisible
+    return (
+        str(info.id),
+        "(system)" if info.id == SYSTEM_REGION else _cell(info.space.encode()),
+        _cell(info.start),
+        _cell(info.end),
+        info.state,
+        regions.name(info.leader) if info.leader else "-",
+        ",".join(peers) or "-",
+        info.keys if _is_measured(info) else "-",
+        format_bytes(info.size) if _is_measured(info) else "-",
+        ", ".join(notes),
+    )
+
+
+def _peer_state(regions: RegionMap, info: RegionInfo, peer: PeerInfo) -> str:
+    if info.id == SYSTEM_REGION and peer.state != "down":
+        return regions.members.kind(peer.node)
+    return "missing" if peer.state == "down" and regions.is_lost(peer) else peer.state
+
+
+def _cell(key: bytes) -> str:
+    text = show_key(key) or "-"
+    return text if len(text) <= KEY_COLUMNS_MAX else text[: KEY_COLUMNS_MAX - 1] + "…"
+
+
+def _fields(regions: RegionMap, info: RegionInfo) -> dict[str, object]:
+    peers = sorted(info.peers)
+    return {
+        "id": info.id,
+        "space": None if info.id == SYSTEM_REGION else info.space,
+        **json_field("start", info.start),
+        **json_field("end", info.end),
+        "leader": regions.name(info.leader) if info.leader else None,
+        "peers": [regions.name(peer.node) for peer in peers],
+        "bytes": info.size if _is_measured(info) else None,
+        "keys": info.keys if _is_measured(info) else None,
+        "state": info.state,
+        "peer_states": [_peer_state(regions, info, peer) for peer in peers],
+    }

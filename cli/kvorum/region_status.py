@@ -1,0 +1,72 @@
+"""The parts of `kvorum status` that appear only if a sharded space exists."""
+
+from collections.abc import Iterator
+
+from rich.text import Text
+
+from ...client.regions import RegionInfo
+from ...cluster.regions import RegionMap, has_lost_quorum, name_regions
+from ..output import format_bytes
+
+COLUMNS = ("regions", "leaders", "size")
+
+
+def summary(regions: RegionMap) -> Text:
+    """Render the number of regions, and how many of them are unavailable."""
+    total, leaderless = len(regions.serving), len(regions.leaderless)
+    count = f"{total:,} region{'s' * (total != 1)}"
+    return Text(f"{leaderless:,} of {count} unavailable", "red") if leaderless else Text(count)
+
+
+def warnings(regions: RegionMap) -> Iterator[Text]:
+    """Yield a line for each problem that regions have."""
+    if regions.error:
+        yield Text(f"the regions are unknown: {regions.error}", "yellow")
+    lost = list(filter(has_lost_quorum, regions.leaderless))
+    problems = (
+        ("no quorum", lost, "start the nodes that are down, or see `kvorum region recover`"),
+        ("no leader", [each for each in regions.leaderless if each not in lost], ""),
+        ("too few replicas", regions.under_replicated, "see `kvorum region list`"),
+        ("too large", _indivisible(regions), "a single shard key cannot be split"),
+    )
+    for problem, affected, advice in problems:
+        if affected:
+            line = f"{name_regions(affected)}: {problem}" + (f"; {advice}" if advice else "")
+            yield Text(line, "yellow" if affected[0].leader else "red")
+    for node in sorted(regions.members.draining):
+        if hosted := regions.hosted_by(node):
+            line = f"{regions.name(node)} is being removed, and still has {name_regions(hosted)}"
+            yield Text(line, "yellow")
+
+
+def node_fields(regions: RegionMap, node: int) -> dict[str, int | None]:
+    """Return how many regions a node hosts and leads, and their size."""
+    hosted = [each for each in regions.hosted_by(node) if each.is_serving]
+    fields = {
+        "regions": len(hosted),
+        "leaders": sum(region.leader == node for region in hosted),
+        "region_bytes": sum(region.size for region in hosted),
+    }
+    return {name: None if regions.error else value for name, value in fields.items()}
+
+
+def node_cells(regions: RegionMap, node: int) -> dict[str, str]:
+    """Return a node's cells for `COLUMNS`."""
+    count, leaders, size = node_fields(regions, node).values()
+    return dict(zip(COLUMNS, (str(count), str(leaders), format_bytes(size or 0)), strict=True))
+
+
+def summary_fields(regions: RegionMap) -> dict[str, object] | None:
+    """Build the `regions` field of `kvorum status --json`. It is None if they are unknown."""
+    if regions.error:
+        return None
+    return {
+        "count": len(regions.serving),
+        "leaderless": [each.id for each in regions.leaderless],
+        "under_replicated": [each.id for each in regions.under_replicated],
+        "indivisible": [each.id for each in _indivisible(regions)],
+    }
+
+
+def _indivisible(regions: RegionMap) -> list[RegionInfo]:
+    return [region for region in regions.serving if region.is_indivisible]

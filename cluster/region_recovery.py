@@ -1,0 +1,80 @@
+"""Decides whether a region that has lost its quorum may be recovered, and what that would lose."""
+
+from contextlib import suppress
+
+from ..client import Admin, NotApplied
+from ..client.regions import RegionInfo
+from .regions import RegionMap, client_address, has_quorum, is_running, show_range
+
+LogEnd = tuple[int, int]
+"""The term and the index of a log's last entry. The greater one belongs to the more recent log."""
+
+
+def survivors(region: RegionInfo) -> list[int]:
+    """Return the nodes whose peer is running and has the region's keys."""
+    oldest = {peer.node: peer for peer in reversed(region.peers)}  # a recovery uses that one
+    return sorted(node for node, peer in oldest.items() if is_running(peer) and peer.applied_index)
+
+
+def recovery_obstacle(regions: RegionMap, region: RegionInfo, node: int, *, is_empty: bool) -> str:
+    """Return why a region must not be recovered on `node`, or "" if it may be."""
+    if region.leader or has_quorum(region):
+        return (
+            f"region {region.id} does not need recovery: a majority of its peers is running, and"
+            " the cluster replaces the others by itself"
+        )
+    # Two returning peers could elect a leader, and accept writes that the new region never sees.
+    silent = {peer.node for peer in region.peers} - regions.reporting - regions.members.draining
+    if names := [regions.name(each) for each in sorted(silent)]:
+        return (
+            f"{' and '.join(names)} may still have the latest writes of region {region.id}: start"
+            f" {'them' if names[1:] else 'it'}, or run `kvorum member remove` for each node that is"
+            " permanently lost"
+        )
+    left = survivors(region)
+    names = list(map(regions.name, left))
+    if left and (is_empty or node not in left):
+        return f"the keys of region {region.id} survive on {' and '.join(names)}: recover it there"
+    if not (left or is_empty):
+        return (
+            f"no running node has the keys of region {region.id}: add --empty to replace it with an"
+            " empty region, and then restore the keys from a backup"
+        )
+    if node not in regions.reporting:
+        return f"{regions.name(node)} is not responding: choose a node that is running"
+    return ""
+
+
+def log_ends(admin: Admin, regions: RegionMap, region: RegionInfo) -> dict[int, LogEnd]:
+    """Return where the log of each surviving peer ends, by node."""
+    ends = {peer.node: (0, peer.applied_index) for peer in region.peers if is_running(peer)}
+    for node in ends:
+        with suppress(NotApplied):
+            view = admin.raft_view(client_address(regions.members, node), region=region.id)
+            state = dict(view.state)
+            # A log that is compacted to its end shows no term, but all of it is committed.
+            term = max((row[0] for row in view.terms), default=state.get("term", 0))
+            ends[node] = term, state.get("last", ends[node][1])
+    return {node: ends[node] for node in survivors(region)}
+
+
+def describe_loss(
+    regions: RegionMap, region: RegionInfo, node: int, ends: dict[int, LogEnd]
+) -> str:
+    """Say which writes a recovery on `node` loses, and whether another survivor has more."""
+    keys = show_range(region.space, region.start, region.end)
+    if node not in ends:
+        return f"region {region.id} has no peer left, so {keys} are lost"
+    term, index = ends[node]
+    loss = (
+        f"the log of region {region.id} on {regions.name(node)} ends at index {index} in term"
+        f" {term}, and any later writes to {keys} are lost, even if they were acknowledged"
+    )
+    best = max(ends, key=ends.__getitem__)
+    if ends[best] > ends[node]:
+        term, index = ends[best]
+        loss += (
+            f". {regions.name(best)} is further ahead, at index {index} in term {term}, so a"
+            " recovery there loses less"
+        )
+    return loss

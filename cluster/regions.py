@@ -1,0 +1,295 @@
+"""Reads the condition of the regions of sharded spaces, and waits for their repair."""
+
+import time
+from collections.abc import Callable, Collection, Iterator, Mapping
+from contextlib import suppress
+from typing import NamedTuple, Self
+
+from ..client import Clerk, Consistency, NotApplied, PermissionDenied, Target, op
+from ..client.regions import PeerInfo, RegionInfo, describe_region
+from ..messages.regions import PeerReport, RegionRecord, ShardedSpace
+from .members import GRACE_S, STALL_TIMEOUT_S, MembersPoller, MembersSnapshot
+
+CATALOG_TIMEOUT_S = 2.0
+
+READ_INTERVAL_S = 0.2
+
+ELECTION_WAIT_S = 2.0
+"""How long a region that has a quorum may be without a leader before that is reported."""
+
+NAMED_MAX = 5
+"""The most regions that one message names."""
+
+NO_ACCESS = "this login may not list the regions: pass --user or --login"
+
+
+class RegionMap(NamedTuple):
+    """The regions of all sharded spaces at one moment. It is empty if there is no such space.
+
+    Attributes:
+        members: The members of the cluster, which are the stores.
+        regions: All regions, including pending and sealed ones, ordered by space and key.
+        reporting: The nodes that have listed their peers. A peer that is "down" on one of them does
+            not exist there, for example because the node was wiped.
+        is_stale: Whether the catalog was read without a quorum of the system region.
+        error: Why the regions are unknown, or "".
+    """
+
+    members: MembersSnapshot
+    regions: tuple[RegionInfo, ...] = ()
+    reporting: frozenset[int] = frozenset()
+    is_stale: bool = False
+    error: str = ""
+
+    @property
+    def serving(self) -> list[RegionInfo]:
+        """The regions that currently hold keys, including a new space's unplaced region."""
+        return [each for each in self.regions if each.is_serving or not _is_related(each)]
+
+    @property
+    def leaderless(self) -> list[RegionInfo]:
+        """The regions whose keys are unavailable."""
+        return [each for each in self.serving if not each.leader]
+
+    @property
+    def under_replicated(self) -> list[RegionInfo]:
+        """The regions that have a leader, but fewer running voters than they should."""
+        stores = set(filter(self.members.is_member, self.members.listed)) - self.members.draining
+        return [
+            each
+            for each in self.serving
+            if each.leader
+            if sum(peer.votes for peer in each.peers) < min(each.replicas, len(stores))
+        ]
+
+    def name(self, node: int) -> str:
+        """Return a node's name, or its ID if no name is known."""
+        nodes, listed, statuses = self.members
+        names = (source[node].name for source in (statuses, nodes, listed) if node in source)
+        return next(filter(None, names), str(node))
+
+    def find(self, region: int) -> RegionInfo | None:
+        """Return the region with this ID, if there is one."""
+        return next((each for each in self.regions if each.id == region), None)
+
+    def hosted_by(self, node: int) -> list[RegionInfo]:
+        """Return the regions, in any state, that have a peer on a node."""
+        return [each for each in self.regions if any(peer.node == node for peer in each.peers)]
+
+    def is_lost(self, peer: PeerInfo) -> bool:
+        """Return whether a peer's data is known to be damaged or gone."""
+        return peer.state == "damaged" or (peer.state == "down" and peer.node in self.reporting)
+
+
+def _is_related(region: RegionInfo) -> bool:
+    return bool(region.parent or region.children or region.state == "sealed")
+
+
+def has_quorum(region: RegionInfo, among: Collection[int] | None = None) -> bool:
+    """Return whether a majority of a region's voters is running, on the nodes `among` if given.
+
+    A peer that is down counts as a voter, because only the peer itself could say otherwise.
+    """
+    voters = [peer for peer in region.peers if peer.votes or not is_running(peer)]
+    running = [peer for peer in voters if peer.votes and (among is None or peer.node in among)]
+    return 2 * len(running) > len(voters)
+
+
+def has_lost_quorum(region: RegionInfo) -> bool:
+    """Return whether a region can neither serve nor be repaired with the peers that are running."""
+    return region.is_serving and not region.leader and not has_quorum(region)
+
+
+def is_running(peer: PeerInfo) -> bool:
+    """Return whether a peer takes part in its Raft group."""
+    return peer.state not in ("down", "damaged")
+
+
+def name_regions(regions: Collection[RegionInfo]) -> str:
+    """Return a phrase such as "region 4" or "regions 4, 5"."""
+    ids = sorted(region.id for region in regions)
+    others = f" and {len(ids) - NAMED_MAX} more" if len(ids) > NAMED_MAX else ""
+    return f"region{'s' * (len(ids) > 1)} {', '.join(map(str, ids[:NAMED_MAX]))}{others}"
+
+
+def show_key(key: bytes) -> str:
+    """Return a region boundary as text that is safe to print."""
+    text = key.decode(errors="backslashreplace")
+    return "".join(c if c.isprintable() else c.encode("unicode_escape").decode() for c in text)
+
+
+def show_range(space: str, start: bytes, end: bytes) -> str:
+    """Describe the keys of a region in words."""
+    bounds = f" from '{show_key(start)}'" if start else ""
+    bounds += f" {'up to' if start else 'before'} '{show_key(end)}'" if end else ""
+    return f"{'the' if bounds else 'all'} keys of space {show_key(space.encode())}{bounds}"
+
+
+class RegionProgress(NamedTuple):
+    """How many of a node's regions have been moved or repaired."""
+
+    node: str
+    done: int
+    total: int
+
+
+class RegionReader:
+    """A context manager that reads the regions. It connects only if a sharded space exists.
+
+    Args:
+        target: Returns the login and encryption. Its endpoints are ignored.
+    """
+
+    def __init__(self, target: Callable[[], Target]) -> None:
+        self._new_target = target
+        self._target: Target | None = None
+        self._clerk: Clerk | None = None
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        if self._clerk:
+            self._clerk.close()
+
+    def read(self, members: MembersSnapshot) -> RegionMap:
+        """Read the catalog, and ask the nodes that are up about their peers."""
+        if not members.has_regions:
+            return RegionMap(members)
+        clerk = self._connect(members)
+        members = with_all_statuses(clerk, members)
+        try:
+            spaces, records, is_stale = _read_catalog(clerk, has_leader=bool(members.leader))
+        except NotApplied as error:
+            reason = NO_ACCESS if isinstance(error, PermissionDenied) else str(error)
+            return RegionMap(members, error=reason)
+        if not records and _has_regions_now(clerk, members):
+            return RegionMap(members, error=NO_ACCESS)
+        reports: dict[int, list[PeerReport]] = {}
+        for node in members.statuses:
+            with suppress(NotApplied):
+                reports[node] = clerk.admin.peers(client_address(members, node))
+        by_peer = {report.peer: report for each in reports.values() for report in each}
+        regions = [describe_region(each, spaces[each.space], by_peer) for each in records]
+        regions.sort(key=lambda region: (region.space, region.start, region.id))
+        return RegionMap(members, tuple(regions), frozenset(reports), is_stale)
+
+    def read_steady(self, members: MembersSnapshot) -> RegionMap:
+        """Like `read`, but wait out the elections that are part of every split and transfer."""
+        deadline = time.monotonic() + ELECTION_WAIT_S
+        while True:
+            regions = self.read(members)
+            is_electing = any(
+                2 * sum(peer.node in regions.reporting for peer in each.peers) > len(each.peers)
+                or not each.peers
+                for each in regions.leaderless
+            )
+            if not is_electing or time.monotonic() >= deadline:
+                return regions
+            time.sleep(READ_INTERVAL_S)
+
+    def _connect(self, members: MembersSnapshot) -> Clerk:
+        # A stale read should come from the node that knows the most.
+        statuses = members.statuses
+        node = members.leader or max(statuses, key=lambda each: statuses[each].applied_index)
+        endpoints = [client_address(members, node)]
+        if self._clerk is None or self._target is None or self._target.endpoints != endpoints:
+            self.__exit__()
+            self._target = (self._target or self._new_target())._replace(endpoints=endpoints)
+            self._clerk = Clerk(self._target, timeout=CATALOG_TIMEOUT_S)
+        return self._clerk
+
+
+def client_address(members: MembersSnapshot, node: int) -> str:
+    """Return the `host:port` on which a member serves clients."""
+    return members.nodes[node].client if node in members.nodes else members.listed[node].client
+
+
+def with_all_statuses(clerk: Clerk, members: MembersSnapshot) -> MembersSnapshot:
+    """Add the statuses of the members that were not polled because their names are unknown."""
+    unknown = {
+        member.client: node
+        for node, member in members.listed.items()
+        if member.client and members.is_member(node)
+        if node not in members.nodes and node not in members.statuses
+    }
+    found = clerk.admin.statuses(unknown).items()
+    statuses = {unknown[endpoint]: status for endpoint, status in found if status}
+    return members._replace(statuses={**members.statuses, **statuses})
+
+
+def _has_regions_now(clerk: Clerk, members: MembersSnapshot) -> bool:
+    """Tell a catalog that is hidden from the user from one whose last space was just dropped."""
+    statuses = clerk.admin.statuses(clerk.target.endpoints).values()
+    return all(status.regions if status else members.has_regions for status in statuses)
+
+
+def _read_catalog(
+    clerk: Clerk, *, has_leader: bool
+) -> tuple[Mapping[bytes, ShardedSpace], list[RegionRecord], bool]:
+    if has_leader:
+        with suppress(NotApplied):
+            return *_read_pages(clerk, "linearizable"), False
+    return *_read_pages(clerk, "stale"), True
+
+
+def _read_pages(
+    clerk: Clerk, consistency: Consistency
+) -> tuple[Mapping[bytes, ShardedSpace], list[RegionRecord]]:
+    spaces: dict[bytes, ShardedSpace] = {}
+    records: list[RegionRecord] = []
+    while True:
+        after = records[-1].id if records else 0
+        page = clerk.call(op.regions(after=after, consistency=consistency))
+        spaces |= {space.name: space for space in page.spaces}
+        records += page.regions
+        if not page.has_more:
+            return spaces, records
+
+
+def poll_regions(poller: MembersPoller, reader: RegionReader) -> Iterator[RegionMap]:
+    """Yield the current regions a few times per second, forever."""
+    while True:
+        yield reader.read(poller.poll())
+        for _ in poller.poll_for(READ_INTERVAL_S):
+            pass  # keeps the statuses current
+
+
+def wait_for_regions(
+    maps: Iterator[RegionMap],
+    name: str,
+    find_pending: Callable[[RegionMap], list[RegionInfo]],
+    on_progress: Callable[[RegionProgress], None],
+) -> str:
+    """Wait until `find_pending` finds no more regions of the node `name`.
+
+    Returns:
+        "" on success. Otherwise, why the remaining regions make no progress, and what to do.
+    """
+    total, seen, progressed_at = 0, None, time.monotonic()
+    for regions in maps:
+        pending = find_pending(regions)
+        if not (pending or regions.error):
+            break
+        total = max(total, len(pending))
+        on_progress(RegionProgress(name, total - len(pending), total))
+        now = time.monotonic()
+        if seen != (peers := [[peer[:2] for peer in each.peers] for each in pending]):
+            seen, progressed_at = peers, now
+        stuck = list(filter(has_lost_quorum, pending))
+        is_stuck = stuck and len(stuck) == sum(each.is_serving for each in pending)
+        if now - progressed_at >= (GRACE_S if is_stuck else STALL_TIMEOUT_S):
+            return regions.error or _explain_stall(pending, stuck)
+    return ""
+
+
+def _explain_stall(pending: list[RegionInfo], stuck: list[RegionInfo]) -> str:
+    if stuck:
+        return (
+            f"{name_regions(stuck)} lost the quorum. Start the nodes that `kvorum region list`"
+            " shows as down or, if they are permanently lost, run `kvorum region recover`"
+        )
+    return (
+        f"{name_regions(pending)} made no progress for {STALL_TIMEOUT_S:g} s. A new peer needs a"
+        " running node with free disk space: see `kvorum region list --all`"
+    )

@@ -1,0 +1,115 @@
+"""Finds the regions of sharded spaces that `kvorum recover` can keep from one node's data."""
+
+from collections.abc import Container
+from contextlib import closing, suppress
+from pathlib import Path
+from typing import NamedTuple
+
+from ..kv.commands.command import Command, Rejected
+from ..kv.commands.regions import AdvanceRegion, DropPeer, RecoverRegion
+from ..kv.region.region import load_machine
+from ..kv.state.machine import StateMachine
+from ..kv.state.regions import CatalogEditor
+from ..messages.hello import NODE_IDS
+from ..messages.history import CorruptRecord
+from ..messages.peer import Membership
+from ..messages.regions import RegionCatalog, RegionRecord, RegionState, peer_id
+from ..storage.boot import load_region
+from ..storage.directory import NodeDirectory, copy_peer
+from ..storage.errors import Damaged
+from ..storage.identity import Identity
+from ..storage.log import LogStore
+from ..storage.peers import PeerDirectory, check_state
+
+_SERVING = RegionState.ACTIVE, RegionState.SPLITTING, RegionState.SEALING
+
+
+class RegionPlan(NamedTuple):
+    """What becomes of each region. All of its lists are empty if there is no sharded space.
+
+    Attributes:
+        kept: The regions of which the node has an intact peer.
+        deferred: Those of `kept` that must be recovered later, because each recovery needs a second
+            peer for a while, and the node has too many.
+        lost: The other regions. They stay in the catalog, so that their keys never look deleted.
+        peers: The region and the ID of each peer to copy.
+        commands: The changes to the catalog that start the recoveries.
+    """
+
+    kept: list[RegionRecord]
+    deferred: list[RegionRecord]
+    lost: list[RegionRecord]
+    peers: list[tuple[int, int]]
+    commands: list[Command]
+
+
+def intact_peers(directory: NodeDirectory, catalog: RegionCatalog) -> set[int]:
+    """Verify a stopped node's peers, and return the IDs of those that have a usable state."""
+    identity, log = directory.member.identity, LogStore(directory.log)
+    logs = log.load_all() if catalog.regions else {}
+    states, intact = PeerDirectory(directory.path, identity, 0), set()
+    for region, peer, is_damaged in states.listing():
+        if is_damaged or peer not in logs or catalog.has_dropped(region, peer):
+            continue
+        with suppress(Damaged, CorruptRecord), closing(states):
+            check_state(identity, states.path(region, peer))  # there will be no other copy
+            state = states.open(region, peer)
+            base = load_region(log, state, peer, logs[peer]).base
+            if load_machine(StateMachine, state, base).shard:  # a new peer may still be empty
+                intact.add(peer)
+    return intact
+
+
+def plan_regions(catalog: RegionCatalog, node: int, intact: Container[int]) -> RegionPlan:
+    """Decide which regions to recover on `node`, whose usable peers are `intact`."""
+    plan = RegionPlan([], [], [], [], [])
+    # The copy will be a new store. Any server ID that no peer is bound to can stand in for it.
+    editor = CatalogEditor(catalog, Membership((_unused_store(catalog, node),)))
+
+    def own_peer(record: RegionRecord) -> int:
+        return max((peer.id for peer in record.peers if peer.id in intact), default=0)
+
+    for region in catalog.regions:  # parents come before their children
+        record = editor.catalog.regions.get(region)
+        if record is None or record.state not in _SERVING:
+            continue
+        children = [editor.catalog.regions[child] for child in record.children]
+        if record.state is RegionState.SEALING and children and all(map(own_peer, children)):
+            # The children have started, and may have writes that the parent lacks.
+            editor.advance(region, 0, RegionState.SEALED)
+            plan.commands.append(AdvanceRegion(region, 0, RegionState.SEALED))
+        elif peer := own_peer(record):
+            _keep(plan, editor, record, node, peer)
+        else:
+            plan.lost.append(record)
+    return plan
+
+
+def _keep(
+    plan: RegionPlan, editor: CatalogEditor, record: RegionRecord, node: int, peer: int
+) -> None:
+    plan.kept.append(record)
+    plan.peers.append((record.id, peer))
+    for other in record.peers:
+        if other.node == node and other.id != peer and other.is_leaving:  # a damaged predecessor
+            editor.drop_peer(record.id, other.id)
+            plan.commands.append(DropPeer(record.id, other.id))
+    try:
+        editor.recover(record.id, node, is_empty=False)
+    except Rejected:
+        plan.deferred.append(record)
+    else:
+        plan.commands.append(RecoverRegion(record.id, node))
+
+
+def _unused_store(catalog: RegionCatalog, node: int) -> int:
+    stores = [peer.store for record in catalog.regions.values() for peer in record.peers]
+    return peer_id(node, max(stores, default=0) // NODE_IDS + 1)
+
+
+def copy_peers(source: NodeDirectory, path: Path, identity: Identity, plan: RegionPlan) -> None:
+    """Copy the states of the peers that a plan keeps into the node directory at `path`."""
+    states = PeerDirectory(source.path, source.member.identity, 0)
+    for region, peer in plan.peers:
+        with closing(states):
+            copy_peer(states.open(region, peer).disk.environment, path, identity)

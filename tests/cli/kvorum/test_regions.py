@@ -1,0 +1,176 @@
+"""How commands judge the regions, and `kvorum region` against a remote cluster."""
+
+import json
+from itertools import count, repeat
+
+import pytest
+
+from kvorum import Cluster
+from kvorum.cli.kvorum import region_status
+from kvorum.cli.kvorum.main import main
+from kvorum.client.regions import PeerInfo, RegionInfo, describe_region
+from kvorum.cluster import regions as region_reading
+from kvorum.cluster import safety
+from kvorum.cluster.region_recovery import describe_loss, recovery_obstacle
+from kvorum.cluster.regions import RegionMap, wait_for_regions
+from kvorum.messages.regions import RegionRecord, RegionState, ShardedSpace, Sharding
+from tests.cli.kvorum.test_members import snapshot
+
+SPACE = ShardedSpace(b"orders", 0, 0, Sharding(b"/"), 3)
+
+
+def region(*states: str, leader: int = 1) -> RegionInfo:
+    """Build region 7, with a peer in each state on the nodes 1, 2, and so on."""
+    peers = tuple(
+        PeerInfo(node, state, 1, 9 * (state in ("voter", "leaving")), state in ("voter", "leaving"))
+        for node, state in enumerate(states, 1)
+    )
+    record = RegionRecord(7, b"orders", b"a/", b"m/", RegionState.ACTIVE)
+    return describe_region(record, SPACE, {})._replace(peers=peers, leader=leader)
+
+
+def cluster_with(info: RegionInfo, down=(), draining=()) -> RegionMap:
+    """Build a cluster of seven nodes, whose system region can spare any of them."""
+    members = snapshot(7, *(node for node in range(1, 8) if node not in down))
+    listed = tuple(("draining", node) for node in draining)
+    statuses = {node: each._replace(members=listed) for node, each in members.statuses.items()}
+    return RegionMap(members._replace(statuses=statuses), (info,), frozenset(statuses))
+
+
+@pytest.mark.parametrize(
+    ("info", "down", "may_stop", "may_wipe"),
+    [
+        (region("voter", "voter", "voter"), (), True, True),
+        (region("voter"), (), False, False),
+        (region("voter", "voter", "down"), (3,), False, False),
+        (region("voter", "voter", "down", "joining"), (), False, False),
+        (region("voter", "voter", "leaving", "joining"), (), True, True),
+        (region("voter", "voter", "voter", "voter", "down"), (5,), True, True),
+        (region("voter", "down", "down", leader=0), (2, 3), True, False),
+        (region("down", "voter", "down", leader=0), (1, 3), True, False),
+        (region("damaged", "voter", "down", leader=0), (3,), True, True),
+    ],
+    ids=[
+        *("healthy", "only replica", "another is down", "being repaired", "being moved", "five"),
+        *("last survivor", "needed once it is back", "its data is useless"),
+    ],
+)
+def test_node_that_a_region_needs_is_protected(info, down, may_stop, may_wipe):
+    regions = cluster_with(info, down)
+    assert (safety.region_stop_risk(regions, 1, "node1") == "") is may_stop
+    assert (safety.region_rebuild_risk(regions, 1, "node1") == "") is may_wipe
+    assert safety.region_rebuild_risk(regions, 7, "node7") == ""
+
+
+def test_partitioned_peer_does_not_count():
+    regions = cluster_with(region("voter", "voter", "voter"))
+    statuses = dict(regions.members.statuses)
+    statuses |= {2: statuses[2]._replace(role="leader"), 3: statuses[3]._replace(leader=0)}
+    regions = regions._replace(members=regions.members._replace(statuses=statuses))
+
+    assert "region 7" in safety.region_stop_risk(regions, 1, "node1")
+
+
+def test_unknown_regions_are_never_taken_for_healthy_ones():
+    unknown = RegionMap(snapshot(3, 1, 2, 3), error="no response")
+    assert "no response" in safety.region_stop_risk(unknown, 1, "node1")
+    assert "no response" in safety.region_rebuild_risk(unknown, 1, "node1")
+    maps = iter([unknown, unknown._replace(error="")])
+    assert wait_for_regions(maps, "node1", lambda _: [], lambda _: None) == ""
+    assert list(maps) == []
+
+
+def test_waiting_ends_once_no_region_makes_progress(monkeypatch):
+    monkeypatch.setattr(region_reading.time, "monotonic", count().__next__)
+    maps, seen = repeat(cluster_with(region("leaving", "voter", "voter"))), []
+
+    obstacle = wait_for_regions(maps, "node1", lambda each: each.hosted_by(1), seen.append)
+
+    assert obstacle.startswith("region 7 made no progress")
+    assert set(seen) == {("node1", 0, 1)}
+
+
+LAST = region("voter", "down", "down", leader=0)
+NONE = region("damaged", "down", "down", leader=0)
+
+
+@pytest.mark.parametrize(
+    ("regions", "node", "is_empty", "obstacle"),
+    [
+        (cluster_with(region("voter", "voter", "down", leader=0)), 1, False, "does not need"),
+        (cluster_with(LAST, down=(2, 3), draining=(2,)), 1, False, "node3 may still have"),
+        (cluster_with(LAST, down=(2, 3), draining=(2, 3)), 1, False, ""),
+        (cluster_with(LAST), 1, False, ""),  # the others were wiped
+        (cluster_with(LAST), 2, False, "survive on node1"),
+        (cluster_with(LAST), 1, True, "survive on node1"),
+        (cluster_with(region("joining", "down", "down", leader=0)), 1, False, "add --empty"),
+        (cluster_with(NONE, down=(4,)), 4, True, "node4 is not responding"),
+        (cluster_with(NONE), 4, True, ""),
+    ],
+)
+def test_recovery_is_the_last_resort(regions, node, is_empty, obstacle):
+    found = recovery_obstacle(regions, regions.regions[0], node, is_empty=is_empty)
+    assert obstacle in found and bool(found) is bool(obstacle)
+
+
+def test_survivor_with_a_more_recent_log_is_pointed_out():
+    info = region("voter", "voter", "down", "down", "down", leader=0)
+    regions, ends = cluster_with(info), {1: (3, 90), 2: (4, 80)}
+
+    behind = describe_loss(regions, info, 1, ends)
+
+    assert "later writes to the keys of space orders from 'a/' up to 'm/' are lost" in behind
+    assert "node2 is further ahead, at index 80 in term 4" in behind
+    assert "further ahead" not in describe_loss(regions, info, 2, ends)
+
+
+@pytest.mark.parametrize(
+    ("info", "warnings"),
+    [
+        (region("voter", "voter", "leaving", "joining"), []),
+        (region("voter", "voter", "damaged"), ["region 7: too few replicas"]),
+        (region("voter", "voter", "voter", leader=0), ["region 7: no leader"]),
+        (LAST, ["region 7: no quorum"]),
+        (region("voter", "voter", "voter")._replace(is_indivisible=True), ["region 7: too large"]),
+        (LAST._replace(state="sealed"), []),
+    ],
+)
+def test_status_names_each_problem(info, warnings):
+    lines = region_status.warnings(cluster_with(info))
+    assert [line.plain.partition(";")[0] for line in lines] == warnings
+
+
+def test_regions_appear_with_the_first_sharded_space_and_only_to_users_with_access(
+    tmp_path, monkeypatch, capsys
+):
+    def run(*words: str, code: int = 0):
+        assert main([*words, "--json"]) == code
+        return json.loads(capsys.readouterr().out)
+
+    monkeypatch.chdir(tmp_path)
+    with Cluster(1) as cluster, cluster.clerk(timeout=30) as clerk:
+        monkeypatch.setenv("KVORUM_ENDPOINTS", cluster.endpoints[0])
+        assert "region" not in json.dumps(run("status"))
+        clerk.create_space("plain")
+        assert "is not sharded" in run("region", "split", "plain", "m", code=2)["message"]
+        assert "clerk export" in run("region", "merge", "1", "2", code=2)["message"]
+
+        clerk.create_space("orders", sharded=True, shard_separator="/")
+        first, again = (run("region", "split", "orders", "m/7") for _ in range(2))
+        assert first["region"] == again["region"] and "already" in again["message"]
+        listed = run("region", "list")["regions"]
+        assert [(each["space"], each["start"], each["end"]) for each in listed] == [
+            (None, "", ""),
+            ("orders", "", "m/"),
+            ("orders", "m/", ""),
+        ]
+        assert listed[2]["peers"] == [listed[2]["leader"]] == ["node1"]
+        assert run("region", "list", "--all")["regions"][1]["state"] == "sealed"
+        assert run("status")["nodes"][0]["regions"] == 2
+
+        clerk.admin.grant_permission("reader", "read")
+        clerk.admin.add_user("ann", "secret", roles=["reader"])
+        clerk.admin.enable_auth()
+        assert run("status")["regions"] is None
+        assert "--user" in run("region", "list", code=1)["message"]
+        assert run("status", "--user", "ann:secret")["regions"]["count"] == 2

@@ -1,0 +1,160 @@
+"""Operating a cluster that has a sharded space, through the `kvorum` command."""
+
+import json
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from kvorum import Clerk, Unavailable, op
+from kvorum.cli.kvorum import region as region_command
+from kvorum.cluster import members
+from tests.cluster.harness.cluster import until
+from tests.cluster.test_members import COMMAND_S, Deployment
+
+VALUES = {b"%c/%d" % (letter, number): b"%d" % number for letter in b"az" for number in range(50)}
+
+
+class Sharded(Deployment):
+    """Three nodes that move no region unless they have to."""
+
+    def up(self) -> None:
+        self.configure(1, 2, 3)
+        with (self.directory / "config.yaml").open("a") as config:
+            config.write("regions: {balance: false}\nweb: {access: none}\n")
+        self.run("up", "--detach")
+
+    def clerk(self, timeout: float = COMMAND_S) -> Clerk:
+        return Clerk([f"127.0.0.1:{self.base_port + node}" for node in (1, 2, 3)], timeout=timeout)
+
+    def fill(self, space: str, replicas: int) -> None:
+        with self.clerk() as clerk:
+            clerk.create_space(space, sharded=True, shard_separator="/", replicas=replicas)
+            clerk.space(space).batch(op.put(*item) for item in VALUES.items())
+
+    def read(self, space: str) -> dict[bytes, bytes]:
+        with self.clerk() as clerk:
+            return {item.key: item.value for item in clerk.space(space).scan()}
+
+    def regions(self, space: str, *options: str) -> list[dict]:
+        listed = json.loads(self.run("region", "list", "--json", *options))["regions"]
+        return [region for region in listed if region["space"] == space]
+
+    def place(self, space: str, *nodes: str) -> str:
+        """Move the only region of a space to these nodes, and return its ID."""
+        (region,) = self.regions(space)
+        sources, targets = set(region["peers"]) - set(nodes), set(nodes) - set(region["peers"])
+        for source, target in zip(sources, targets, strict=True):
+            self.run("region", "move", str(region["id"]), source, target)
+        return str(region["id"])
+
+
+@pytest.fixture
+def sharded(tmp_path: Path) -> Iterator[Sharded]:
+    deployment = Sharded(tmp_path)
+    try:
+        deployment.up()
+        yield deployment
+    finally:
+        deployment.run("down")
+        deployment.run("down", "--data", str(tmp_path / "data-recovered"))
+
+
+def test_regions_survive_changes_of_the_members(sharded):
+    sharded.fill("orders", replicas=3)
+    sharded.run("region", "split", "orders", "m/")
+    sharded.run("member", "add", "node4")  # it replays the placement of the regions from the log
+    region = str(sharded.regions("orders")[0]["id"])
+    assert "moved" in sharded.run("region", "move", region, "node1", "node4")
+    assert "moved" not in sharded.run("region", "move", region, "node1", "node4")
+    sharded.run("region", "transfer", region, "node4")
+    assert "node1 has no peer" in sharded.run("region", "transfer", region, "node1", code=2)
+
+    for name in ("node2", "node3"):  # together, they are a majority of both regions
+        sharded.run("member", "rebuild", name)
+        assert all("missing" not in each["peer_states"] for each in sharded.regions("orders"))
+    assert "removed node4" in sharded.run("member", "remove", "node4")
+    sharded.run("node", "restart")
+
+    assert [each["peers"] for each in sharded.regions("orders")] == [
+        ["node1", "node2", "node3"]
+    ] * 2
+    assert sharded.read("orders") == VALUES
+    assert "damaged" not in sharded.run("logs", "--lines", "10000")
+
+
+def test_regions_without_a_quorum_are_reported_and_recovered(sharded, monkeypatch):
+    sharded.fill("pair", replicas=2)
+    sharded.fill("single", replicas=1)
+    pair, single = sharded.place("pair", "node1", "node3"), sharded.place("single", "node3")
+    assert "does not need recovery" in sharded.run("region", "recover", pair, "node1", code=2)
+    with monkeypatch.context() as patch:  # a refusal need not wait for late responses
+        patch.setattr(members, "GRACE_S", 0.3)
+        assert f"regions {pair}, {single}" in sharded.run("node", "stop", "node3", code=2)
+        assert f"region {pair} would" in sharded.run("member", "rebuild", "node1", code=2)
+        assert f"region {pair} would" in sharded.run("node", "restart", code=2)
+
+    sharded.run("node", "stop", "node3", "--force")
+    until(lambda: sharded.regions("pair")[0]["leader"] is None, COMMAND_S)
+    status = json.loads(sharded.run("status", "--json", code=1))
+    assert status["regions"]["leaderless"] == [int(pair), int(single)]
+    assert "member remove" in sharded.run("region", "recover", pair, "node1", "--yes", code=2)
+    removal = json.loads(sharded.run("member", "remove", "node3", "--json", code=1))
+    assert "kvorum region recover" in removal["message"]
+    assert "draining" in sharded.run("member", "list")
+
+    monkeypatch.setattr(region_command, "GRACE_S", 0)
+    assert "Add --yes" in sharded.run("region", "recover", pair, "node1", code=2)
+    sharded.run("region", "recover", pair, "node1", "--yes")
+    assert "was recovered" in sharded.run("region", "recover", pair, "node1", "--yes")
+    assert "--empty" in sharded.run("region", "recover", single, "node2", "--yes", code=2)
+    sharded.run("region", "recover", single, "node2", "--empty", "--yes")
+
+    assert (sharded.read("pair"), sharded.read("single")) == (VALUES, {})
+    assert "removed node3" in sharded.run("member", "remove", "node3")
+
+
+def test_recovered_cluster_keeps_the_survivors_regions_and_names_the_others(sharded, monkeypatch):
+    sharded.fill("orders", replicas=3)
+    sharded.run("region", "split", "orders", "m/")
+    sharded.fill("single", replicas=1)
+    single = sharded.place("single", "node3")
+    with sharded.clerk() as clerk:
+        clerk.space("orders").put("z/0", "0")  # a write that may be only in the logs
+        goal = {each.id: each.peers for each in clerk.admin.regions("orders")}
+        until(
+            lambda: all(
+                each.applied_index >= max(peer.applied_index for peer in goal[each.region])
+                for each in clerk.admin.peers("node1")
+                if each.region in goal
+            )
+        )
+        applied = max(each.applied_index for each in clerk.admin.statuses().values())
+        until(lambda: clerk.admin.status("node1").applied_index >= applied)
+    for name in ("node2", "node3", "node1"):
+        sharded.run("fault", "crash", name)
+
+    sharded.run("node", "start", "node1")
+    states = [each["peer_states"] for each in sharded.regions("orders")]
+    assert [each[1:] for each in states] == [["down", "down"]] * 2
+    assert all(each[0] in ("voter", "joining") for each in states)
+    assert json.loads(sharded.run("region", "list", "--json"))["stale"]
+    sharded.run("down")
+
+    lost = f"LOST: region {single}, all keys of space single, which was on node3"
+    assert lost in sharded.run("recover", "node1", code=2)
+    assert lost in sharded.run("recover", "node1", "--yes")
+    monkeypatch.setenv("KVORUM_DATA", str(sharded.directory / "data-recovered"))
+    sharded.run("up", "--detach")
+
+    assert sharded.read("orders") == VALUES
+    with sharded.clerk(timeout=0.5) as clerk, pytest.raises(Unavailable):
+        clerk.space("single").get("a/0")
+    sharded.wait_for_voters(3)
+    until(
+        lambda: [each["peer_states"] for each in sharded.regions("orders")] == [["voter"] * 3] * 2,
+        COMMAND_S,
+    )
+    monkeypatch.setattr(region_command, "GRACE_S", 0)
+    sharded.run("region", "recover", single, "node1", "--empty", "--yes")
+    assert sharded.read("single") == {}

@@ -1,0 +1,65 @@
+"""Which regions `kvorum recover` keeps, if the node was stopped in the middle of a change."""
+
+import pytest
+
+from kvorum.cluster.salvage import plan_regions
+from kvorum.kv.commands.regions import AdvanceRegion, DropPeer, RecoverRegion
+from kvorum.kv.state.regions import CatalogEditor
+from kvorum.messages.peer import Membership
+from kvorum.messages.regions import (
+    NO_REGIONS,
+    STORE_PEERS_MAX,
+    RegionState,
+    ShardedSpace,
+    Sharding,
+)
+
+
+def new_catalog(spaces: int = 1) -> CatalogEditor:
+    editor = CatalogEditor(NO_REGIONS, Membership((1, 2, 3)))
+    for region in range(1, spaces + 1):
+        editor.create_space(ShardedSpace(b"%d" % region, 0, 0, Sharding(b"/"), 3), 0)
+        editor.place(region, (1, 2, 3))
+    return editor
+
+
+def plan_for(editor: CatalogEditor, *held: int):
+    """Plan a recovery from node 1, whose newest peers of the regions `held` are intact."""
+    records = map(editor.catalog.regions.__getitem__, held)
+    intact = {max(peer.id for peer in record.peers if peer.node == 1) for record in records}
+    return plan_regions(editor.catalog, 1, intact)
+
+
+@pytest.mark.parametrize(
+    ("held", "commands", "lost"),
+    [
+        ((1,), [RecoverRegion(1, 1)], []),
+        ((1, 2), [RecoverRegion(1, 1)], []),
+        ((1, 2, 3), [AdvanceRegion(1, 0, 4), RecoverRegion(2, 1), RecoverRegion(3, 1)], []),
+        ((), [], [1]),
+    ],
+)
+def test_split_is_completed_only_if_both_children_have_started(held, commands, lost):
+    editor = new_catalog()
+    editor.split(b"1", b"m/", 0)
+    editor.advance(1, 0, RegionState.SEALING)
+
+    plan = plan_for(editor, *held)
+
+    assert (plan.commands, [record.id for record in plan.lost]) == (commands, lost)
+
+
+def test_replacement_of_a_damaged_peer_is_the_one_that_is_kept():
+    editor = new_catalog()
+    record = editor.catalog.regions[1]
+    editor.move(1, record.generation, 1, 1)
+
+    assert plan_for(editor, 1).commands == [DropPeer(1, record.peers[0].id), RecoverRegion(1, 1)]
+
+
+def test_regions_beyond_the_limit_on_peers_are_kept_for_later():
+    count = STORE_PEERS_MAX // 2 + 2
+
+    plan = plan_for(new_catalog(count), *range(1, count + 1))
+
+    assert (len(plan.peers), len(plan.deferred), plan.lost) == (count, 2, [])
