@@ -146,7 +146,9 @@ class Store:
             self._to_peers += self._idle.on_heartbeat_due(self.servers())
         for region, trace in list(self._traces.items()):
             trace.on_tick(self.peers[region].raft)
-            if region != SYSTEM_REGION and not trace.is_watched:
+            if trace.is_watched:
+                self._idle.wake(self.peers[region])  # so that there are heartbeats to look at
+            elif region != SYSTEM_REGION:
                 del self._traces[region]
         self._ticks += 1
         if self._ticks % JOIN_TICKS == 0:
@@ -252,7 +254,6 @@ class Store:
             return RaftView(request.request_id, self._clock_us(), (), (), (), ())
         if peer.region not in self._traces:
             self._traces[peer.region] = MessageTrace(self._clock_us, peer.region)
-        self._idle.wake(peer)  # so that there are heartbeats to look at
         return self._traces[peer.region].view(request, peer.raft)
 
     def _on_region_message(self, message: PeerMessage) -> None:

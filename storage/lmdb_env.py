@@ -227,7 +227,7 @@ def open_environment(
     readers_max: int = READERS_MAX,
     must_exist: bool = False,
     metasync: bool = True,
-    map_bytes: int = MAP_BYTES,
+    map_bytes: int | None = None,
 ) -> lmdb.Environment:
     """Open an LMDB environment and check its owner, or create it.
 
@@ -237,7 +237,8 @@ def open_environment(
         readers_max: The limit on concurrent read transactions.
         must_exist: Fail instead of initializing an empty environment.
         metasync: Whether LMDB syncs the meta page on every commit.
-        map_bytes: The address space to reserve, which limits the size of the file.
+        map_bytes: The address space to reserve, which limits the size of the file. The default is
+            MAP_BYTES.
 
     Raises:
         Damaged: The environment is damaged.
@@ -251,7 +252,7 @@ def open_environment(
         raise StorageUnusable(f"cannot use {path}: {error.strerror}") from error
     if is_foreign:
         raise StorageUnusable(f"{path} is not empty, and does not contain Kvorum data")
-    environment = _open(path, readers_max, map_bytes, metasync=metasync)
+    environment = _open(path, readers_max, map_bytes or MAP_BYTES, metasync=metasync)
     try:
         _check_length(environment)
         environment.reader_check()  # a killed reader would pin its pages forever

@@ -51,6 +51,7 @@ CHOICES: dict[Any, Sequence[Any]] = {
     Bound: (b"", *KEYS),
     Value: (b"", b"1", b"\xff", b"host:1"),
     Name: SPACES,
+    tuple[int, ...]: ((), (1,), (1, 2, 3), (1, 1), (9,)),
     SpaceName: (None, None, *SPACES),
 }
 UNKNOWN = 99  # an opcode from a future version

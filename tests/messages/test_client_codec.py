@@ -24,6 +24,8 @@ from kvorum.messages.client import (
     MemberList,
     MembersRequest,
     OpenSession,
+    PeerList,
+    PeersRequest,
     RaftView,
     RaftViewRequest,
     ReadRequest,
@@ -31,6 +33,7 @@ from kvorum.messages.client import (
     Result,
     Samples,
     SamplesRequest,
+    Sealed,
     SessionOpened,
     Status,
     StatusRequest,
@@ -65,6 +68,7 @@ REQUESTS: list[ClientRequest] = [
     Login(8, "ann", "00ff"),
     SamplesRequest(9),
     ClientsRequest(9),
+    PeersRequest(9),
     CancelRead(5, region=7),
 ]
 REPLIES: list[ClientReply] = [
@@ -94,6 +98,8 @@ REPLIES: list[ClientReply] = [
     LoginResponse(8, "ann", ""),
     Samples(9, ((1_000, 3, 1),)),
     ClientList(9, ((17, 1_000, 5),), (WatchedRange(b"", b"a", b"b", 2),)),
+    Sealed(3, 5, 77, (BatchResult(5, 77, ()),)),
+    PeerList(9, ((7, 65_537, 3, 2, 2, 1, 40, 900, 9, 0),)),
     Busy(5, 7),
 ]
 GOLDEN = [

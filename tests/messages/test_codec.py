@@ -51,6 +51,8 @@ from kvorum.messages.peer import (
     StateHashReply,
     StateHashRequest,
     StateRequest,
+    StoreHeartbeat,
+    StoreReport,
     SupportedLevel,
     TimeoutNow,
     TransferLeader,
@@ -90,6 +92,8 @@ GOLDEN: list[tuple[PeerMessage, str]] = [
         StateChunk(0, 1, 2, 3, 4, Membership((1,)), 5, b"a", True),
         "9a150001020304 95910190909090 05c40161c3",
     ),
+    (StoreReport(0, 1, 2, b"a"), "9516000102 c40161"),
+    (StoreHeartbeat(0, 1, 2, b"a"), "9517000102 c40161"),
 ]
 MESSAGES = [message for message, _ in GOLDEN]
 

@@ -19,6 +19,7 @@ from kvorum.messages.peer import (
     StateHashReply,
     StateHashRequest,
     StateRequest,
+    StoreReport,
     SupportedLevel,
 )
 
@@ -26,6 +27,7 @@ MEMBERSHIP = Membership((1, 2), (3,), (4,), (), (5,))
 SNAPSHOT = Snapshot(7, 2, MEMBERSHIP)
 CHUNK = InstallSnapshot(0, 1, 2, 3, *SNAPSHOT, 9, b"data", done=True)
 ENTRIES = (Entry(1, NOOP, b""), Entry(2, COMMAND, b"x"))
+INITIAL = local.InitialState(SNAPSHOT, b"meta", 5)
 
 MESSAGES = [
     local.Propose(SYSTEM_REGION, 1, b"batch"),
@@ -61,6 +63,19 @@ MESSAGES = [
     SupportedLevel(0, 1, 2, 3),
     StateRequest(0, 1, 2, 3, 4),
     StateChunk(0, 1, 2, 3, 4, Membership((1,)), 5, b"a", True),
+    StoreReport(0, 1, 2, b"status"),
+    local.CreateState(7, 9, None),
+    local.CreateState(7, 9, INITIAL),
+    local.CopyState(7, (local.ChildCopy(8, 9, b"a", b"b", INITIAL),)),
+    local.CopyPrepared(7, (9,)),
+    local.StateCreated(7, 9),
+    local.DeleteState(7, 9, is_damaged=True),
+    local.StateDeleted(7, 9),
+    local.StateDamaged(7, "a row is missing"),
+    local.StartPeer(7, 9, SNAPSHOT, campaigns=True),
+    local.StopPeer(7, 9, deletes_log=True),
+    local.PeerStopped(7, 9),
+    local.DesiredPeers(7, (9,), (8,), 1),
     RaftViewRequest(1, 2, 3),
     RaftView(1, 2, (("role", 3),), ((2, 1),), (), ()),
 ]

@@ -7,6 +7,7 @@ from kvorum.messages.meta import (
     Meta,
     decode_meta,
     encode_meta,
+    expiry_key,
     extend_hash,
 )
 
@@ -36,3 +37,9 @@ def test_decoding_restores_the_nested_records():
 
 def test_different_hashes_stay_different_when_extended_with_the_same_values():
     assert len({extend_hash(state_hash, (b"key", 1)) for state_hash in range(1_000)}) == 1_000
+
+
+def test_index_keys_order_deadlines_by_time_and_apart_from_leases():
+    keys = [expiry_key(expiry, 1, b"k") for expiry in (5, 300, -5, -300)]
+
+    assert keys == sorted(keys)

@@ -18,10 +18,10 @@ FEATURE_LEVEL = 3
 PUT = (1, b"k", b"v")
 
 GOLDEN = [
-    (Payload(FEATURE_LEVEL, 0, 0, ()), "9a030000 90 ce01000000 c2 c2 00 93000000 90"),
+    (Payload(FEATURE_LEVEL, 0, 0, ()), "9b030000 90 ce01000000 c2 c2 00 93000000 90 90"),
     (
         Payload(FEATURE_LEVEL, 60_000, 300, (SessionOpen(INTEGER_MAX, 9),)),
-        "9a03cdea60cd012c 91 9401cf7fffffffffffffff09c0 ce01000000 c2 c2 00 93000000 90",
+        "9b03cdea60cd012c 91 9401cf7fffffffffffffff09c0 ce01000000 c2 c2 00 93000000 90 90",
     ),
     (
         Payload(
@@ -34,8 +34,9 @@ GOLDEN = [
             lease_grace_ms=4,
             quotas=Quotas(1, 2, 3),
             renewed=(8,),
+            operations=((43,),),
         ),
-        "9a030500 91 9602070201 92 9301c4016bc40176 9100 c40175 09 c3 c2 04 93010203 9108",
+        "9b030500 91 9602070201 92 9301c4016bc40176 9100 c40175 09 c3 c2 04 93010203 9108 91912b",
     ),
 ]
 

@@ -3,8 +3,8 @@
 import pytest
 
 from kvorum.kv.client import op
-from kvorum.kv.commands import COMMANDS, FEATURE_LEVEL, LARGE_RESULTS_MAX, decode, encode
-from kvorum.kv.commands.command import Noop
+from kvorum.kv.commands import COMMANDS, FEATURE_LEVEL, LARGE_RESULTS_MAX, decode, encode, regions
+from kvorum.kv.commands.command import Key, Name, Noop
 from kvorum.kv.commands.validate import SizeLimits, UnknownOperation, Validator
 from kvorum.messages.client import Operation
 from kvorum.messages.codec import INTEGER_MAX, CodecError
@@ -59,6 +59,21 @@ GOLDEN = [
     (op.expire("k", 8), (29, b"k", 8_000, None)),
     (op.ttl("k"), (30, b"k", None)),
     (op.clock(), (31,)),
+    (
+        op.create_space("s", history=5, value_bytes_max=6, sharded=True, shard_separator="/"),
+        (32, b"s", 5, 6, b"/", 3, 1, 0),
+    ),
+    (op.regions("s", 5), (33, b"s", 5)),
+    (op.Request(regions.SplitRegion(Name(b"s"), Key(b"k"), 5)), (34, b"s", b"k", 5)),
+    (op.Request(regions.MovePeer(7, 5, 1, 2)), (35, 7, 5, 1, 2)),
+    (op.Request(regions.SetRegionLeader(7, 5, 1)), (36, 7, 5, 1)),
+    (op.Request(regions.RecoverRegion(7, 2, 1)), (37, 7, 2, 1)),
+    (op.Request(regions.PlaceRegion(7, (1, 2))), (38, 7, (1, 2), ())),
+    (op.Request(regions.AdvanceRegion(7, 5, 3)), (39, 7, 5, 3)),
+    (op.Request(regions.DropPeer(7, 9)), (40, 7, 9)),
+    (op.Request(regions.DropRegion(7)), (41, 7)),
+    (op.Request(regions.SetSpaceFull(Name(b"s"), 1)), (42, b"s", 1)),
+    (op.Request(regions.Seal()), (43,)),
 ]
 """An example of every command. Logs on disk and clients in other languages rely on this format."""
 

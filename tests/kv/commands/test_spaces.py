@@ -55,7 +55,7 @@ def test_create_of_an_existing_space_changes_nothing(do):
     assert do(create_space("jobs", history=5, value_bytes_max=10))
     assert not do(create_space("jobs"))
 
-    assert do(spaces()) == [("jobs", 2, 5, 10)]
+    assert do(spaces()) == [("jobs", 2, 5, 10, None, 0, False)]
 
 
 def test_recreated_space_is_empty(do):

@@ -4,62 +4,225 @@ import pytest
 
 from kvorum.kv.commands import encode as encode_operation
 from kvorum.kv.commands.alarms import SetAlarm
-from kvorum.kv.commands.command import Command, Key, Signed, Value
+from kvorum.kv.commands.command import Bound, Command, Key, Name, Signed, Value
 from kvorum.kv.commands.delete import Delete
+from kvorum.kv.commands.get import Get
 from kvorum.kv.commands.leases import Grant
-from kvorum.kv.commands.put import Append, Put
+from kvorum.kv.commands.put import Append, Put, PutWithOptions
+from kvorum.kv.commands.regions import Seal
+from kvorum.kv.commands.transaction import Transaction
+from kvorum.kv.commands.watch import Changes
+from kvorum.kv.placement.placement import CONFIRMATION
+from kvorum.kv.placement.replicas import StoreSetup
+from kvorum.kv.placement.reports import HOT_REPORTS
+from kvorum.kv.placement.settings import PlacementSettings
 from kvorum.kv.region.region import LeaderClock, RegionSetup
 from kvorum.kv.server.flush import FlushLimits
 from kvorum.kv.server.server import Server
-from kvorum.messages.client import STALE, CancelRead, ErrorResponse, Hello, Login, WriteRequest
+from kvorum.kv.state.regions import initial_state
+from kvorum.messages.client import (
+    LINEARIZABLE,
+    STALE,
+    WAIT,
+    CancelRead,
+    ErrorResponse,
+    Hello,
+    Login,
+    ReadRequest,
+    WriteRequest,
+)
 from kvorum.messages.client_codec import encode
 from kvorum.messages.errors import ErrorCode
-from kvorum.messages.local import Committed, FlushState, Propose, RoleChanged, StateFlushed
+from kvorum.messages.local import (
+    Committed,
+    FlushState,
+    Propose,
+    ReadIndexResponse,
+    RoleChanged,
+    StateFlushed,
+)
 from kvorum.messages.meta import NOSPACE, QUOTA_ALARM
+from kvorum.messages.payload import Payload, encode_payload
 from kvorum.messages.peer import COMMAND, NOOP, SYSTEM_REGION, Entry, Membership, Snapshot
+from kvorum.messages.regions import (
+    HOT,
+    INDIVISIBLE,
+    RegionCatalog,
+    RegionPeer,
+    RegionRecord,
+    RegionState,
+    ShardedSpace,
+    Sharding,
+    peer_id,
+)
 from kvorum.sim.nodes.store import SimulatedStore, StateDisk
+from kvorum.storage.split import finish
 from tests.kv.conftest import FOLLOWER, LIMITS, NODE_INFO, Node, get, open_session, put, values_of
 
-KEY = Key(b"k")
+KEY, SPACE, PEER = Key(b"k"), Name(b"s"), peer_id(1, 1)
+RECORD = RegionRecord(
+    7,
+    SPACE,
+    b"",
+    b"x",
+    RegionState.ACTIVE,
+    1,
+    (RegionPeer(PEER, 1),),
+    (PEER,),
+    1,
+    revision_offset=1,
+)
+ELSEWHERE = RECORD._replace(id=6, start=b"x", end=b"", peers=(RegionPeer(peer_id(2, 2), 2),))
+CATALOG = RegionCatalog(
+    {SPACE: ShardedSpace(SPACE, 99, 1_000, Sharding(b"/"), 1)}, {6: ELSEWHERE, 7: RECORD}, 7, 2
+)
 
 
 @pytest.fixture
 def server():
     """Return a server that leads regions 0 and 7."""
+    state = SimulatedStore(StateDisk())
+    finish(state, initial_state(CATALOG, RECORD, None))
     base = Snapshot(0, 0, Membership((1, 2, 3)))
-    regions = [RegionSetup(each, 1, SimulatedStore(StateDisk()), base, 0) for each in (0, 7)]
-    server = Server(NODE_INFO, LIMITS, FlushLimits(1_000, 100, 5.0), regions, now_s=0)
+    regions = [
+        RegionSetup(0, 1, SimulatedStore(StateDisk()), base, 0),
+        RegionSetup(7, PEER, state, base, 0),
+    ]
+    store = StoreSetup(settings=PlacementSettings(region_bytes_max=100, region_load_max=2))
+    server = Server(NODE_INFO, LIMITS, FlushLimits(1_000, 100, 5.0), regions, now_s=0, store=store)
+    machine = server.system.machine
+    machine.catalog = machine.catalog._replace(regions=CATALOG)
     for region in server.regions:
         server.on_raft(RoleChanged(region, "leader", 1, 3))
+    confirm(server, 0)
     return server
+
+
+def confirm(server, now_ms):
+    """Confirm that the server's replica of the system region is current."""
+    server.turn(now_ms)
+    server.on_raft(ReadIndexResponse(SYSTEM_REGION, CONFIRMATION, 0))
+    server.turn(now_ms)
+
+
+def write(session, sequence, key=b"k", value=b"v"):
+    """Build a put for region 7."""
+    return WriteRequest(session, sequence, 1, (encode_operation(Put(key, value, SPACE)),), 7)
+
+
+def commit(server, *commands: Command):
+    """Apply commands in region 7."""
+    payload = encode_payload(
+        Payload(1, 0, 0, (), operations=tuple(map(encode_operation, commands)))
+    )
+    index = server.regions[7].machine.applied_index + 1
+    server.on_raft(Committed(7, index, (Entry(3, COMMAND, payload),)))
+
+
+def read(server, command, consistency=STALE, now_ms=0):
+    """Send a read to region 7, and return the responses."""
+    server.on_frame(b"clerk", encode(ReadRequest(1, consistency, (encode_operation(command),), 7)))
+    return [reply for _, reply in server.turn(now_ms).replies]
 
 
 def test_a_write_changes_only_its_own_region(server):
     server.on_frame(b"clerk", encode(open_session(1, 5)._replace(region=7)))
-    server.on_frame(b"clerk", encode(put(5, 1)._replace(region=7)))
+    server.on_frame(b"clerk", encode(write(5, 1)))
 
     (proposal,) = [each for each in server.turn(0).to_raft if isinstance(each, Propose)]
-    server.on_raft(Committed(proposal.region, 1, (Entry(3, COMMAND, proposal.payload),)))
+    server.on_raft(Committed(proposal.region, 2, (Entry(3, COMMAND, proposal.payload),)))
 
     stored = {each.id: values_of(each.machine.keyspaces[0]) for each in server.regions.values()}
     assert stored == {0: {}, 7: {b"k": b"v"}}
     assert len(server.system.machine.sessions) == 0
 
 
-def test_requests_for_a_region_that_is_not_hosted_are_refused(server):
+@pytest.mark.parametrize(
+    ("region", "code", "hint"),
+    [
+        (5, ErrorCode.REGION_GONE, ""),
+        (6, ErrorCode.REGION_NOT_FOUND, "two:2"),
+        (8, ErrorCode.REGION_NOT_FOUND, ""),  # this node's catalog may be outdated
+    ],
+)
+def test_requests_for_a_region_that_is_not_hosted_are_refused(server, region, code, hint):
     for request in (put(5, 2), get(3, b"k", consistency=STALE), Hello(4, 1), CancelRead(6)):
-        server.on_frame(b"clerk", encode(request._replace(region=8)))
+        server.on_frame(b"clerk", encode(request._replace(region=region)))
 
     assert [reply for _, reply in server.turn(0).replies] == [
-        ErrorResponse(session, number, ErrorCode.REGION_NOT_FOUND, "")
-        for session, number in ((5, 2), (0, 3), (0, 4))
+        ErrorResponse(session, number, code, hint) for session, number in ((5, 2), (0, 3), (0, 4))
     ]
+
+
+@pytest.mark.parametrize(
+    ("command", "code"),
+    [
+        (Put(Key(b"y"), Value(b""), SPACE), ErrorCode.WRONG_REGION),
+        (PutWithOptions(KEY, Value(b""), 5, 0, 0, SPACE), ErrorCode.LEASE_UNSUPPORTED),
+        (
+            Transaction((), (Delete(Key(b"a/"), SPACE), Delete(Key(b"b/"), SPACE)), ()),
+            ErrorCode.CROSS_SHARD,
+        ),
+        (Seal(), ErrorCode.CROSS_SHARD),
+    ],
+    ids=["other key", "lease", "two shard keys", "seal"],
+)
+def test_a_region_does_not_rely_on_clients_to_route_writes(server, command, code):
+    server.on_frame(b"clerk", encode(WriteRequest(5, 1, 1, (encode_operation(command),), 7)))
+
+    assert [reply.code for _, reply in server.turn(0).replies] == [code]
+
+
+def test_a_sealed_region_ends_its_watches_and_serves_only_its_history(server):
+    commit(server, Put(KEY, Value(b"v"), SPACE))
+    assert read(server, Changes(Bound(b""), Bound(b"x"), 2, 0, 0, SPACE), WAIT) == []
+
+    commit(server, Seal())
+    commit(server, Put(KEY, Value(b"late"), SPACE))
+
+    sealed = ((ErrorCode.REGION_SEALED, 0),)
+    assert [reply.values for _, reply in server.turn(0).replies] == [sealed]
+    assert read(server, Get(KEY, 0, 0, SPACE))[0].values == sealed
+    assert read(server, Get(KEY, 2, 0, SPACE), LINEARIZABLE)[0].values == (b"v",)
+
+
+@pytest.mark.parametrize(
+    ("keys", "split_key"),
+    [
+        ([b"a/1", b"b/1", b"b/2", b"c/1"], b"b/"),
+        ([b"a/1", b"a/2", b"a/3", b"c/1"], b"c/"),
+        ([b"a/1", b"a/2", b"a/3", b"a/4"], b""),
+    ],
+)
+def test_a_large_region_reports_a_shard_key_boundary_near_its_middle(server, keys, split_key):
+    commit(server, *(Put(key, Value(bytes(50)), SPACE) for key in keys))
+    server.regions[7].flush()
+    server.regions[7].state.flush()
+    server.on_state_writer(StateFlushed(7))
+
+    server.turn(1_000)
+
+    (report,) = server.placement.reports()
+    assert (report.split_key, bool(report.flags & INDIVISIBLE)) == (split_key, not split_key)
+
+
+@pytest.mark.parametrize(
+    ("drift", "split_keys"), [(0, {b"001/", b"002/"}), (4, {b""})], ids=["even", "ascending"]
+)
+def test_a_busy_region_is_split_only_if_that_divides_its_load(server, drift, split_keys):
+    for second in range(HOT_REPORTS + 3):
+        for number in range(4):
+            key = Key(b"%03d/k" % (second * drift + number))
+            read(server, Get(key, 0, 0, SPACE), now_ms=second * 1_000 + 1)
+
+    (report,) = server.placement.reports()
+    assert report.flags & HOT and report.split_key in split_keys
 
 
 def test_regions_share_the_budget_for_pending_writes(server):
     for number in range(5):
-        write = put(5, 1, value=bytes(990))._replace(region=7 * (number % 2))
-        server.on_frame(bytes([number]), encode(write))
+        request = (write if number % 2 else put)(5, 1, value=bytes(990))
+        server.on_frame(bytes([number]), encode(request))
 
     assert server.turn(0).replies == [(b"\4", ErrorResponse(5, 1, ErrorCode.OVERLOADED, "one:1"))]
 
@@ -67,17 +230,17 @@ def test_regions_share_the_budget_for_pending_writes(server):
 def test_a_region_that_holds_the_whole_budget_does_not_block_the_others(server):
     for number in range(5):
         server.on_frame(bytes([number]), encode(put(5, 1, value=bytes(990))))
-    server.on_frame(b"clerk", encode(put(5, 1, value=bytes(990))._replace(region=7)))
+    server.on_frame(b"clerk", encode(write(5, 1, value=bytes(990))))
 
     to_raft, _, replies = server.turn(0)
 
     assert [client for client, _ in replies] == [b"\4"]
-    assert [each.region for each in to_raft if isinstance(each, Propose)] == [0, 7]
+    assert {each.region for each in to_raft if isinstance(each, Propose)} == {0, 7}
 
 
 def test_the_largest_region_is_flushed_when_all_together_exceed_the_limit(server):
     for region, size in ((0, 400), (7, 600)):
-        server.on_raft(Committed(region, 1, (Entry(3, NOOP, bytes(size)),)))
+        server.on_raft(Committed(region, 1 + bool(region), (Entry(3, NOOP, bytes(size)),)))
 
     server.tick(0)
 

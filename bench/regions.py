@@ -1,0 +1,244 @@
+"""Measures what sharding costs and gains: splits, CPU per store, rebalancing and idle regions."""
+
+import argparse
+import os
+import statistics
+import sys
+import tempfile
+import time
+from collections import Counter
+from collections.abc import Callable, Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, contextmanager
+from pathlib import Path
+from random import Random
+from threading import Event
+
+from .. import Clerk, Cluster, KvorumError, RegionInfo
+from ..client import op
+from ..cluster.testing import free_base_port
+from .limits import anonymous_bytes
+from .machine import describe_machine
+from .systems.base import cpu_seconds, run_command, until
+from .systems.kvorum import CHECKOUT
+
+SPACE, SHARDS = "bench", 12_000
+TIMEOUT_S, SETTLE_S = 60.0, 600.0
+BATCH_PUTS, VALUE_BYTES = 200, 256
+
+CONFIG = """
+host: {cpu_affinity: false}
+storage: {history_ms: 5000}
+regions: {region_bytes_max: 1073741824, region_load_max: 0}
+"""
+"""Regions split only on request, and sealed ones are dropped soon."""
+
+
+def main() -> int:
+    """Run the selected measurements, and return the exit code."""
+    parser = argparse.ArgumentParser(prog="python -m kvorum.bench.regions", description=__doc__)
+    parser.add_argument("rows", nargs="*", metavar="ROW", help=f"any of {', '.join(ROWS)}")
+    parser.add_argument("--rounds", type=int, default=3)
+    arguments = parser.parse_args()
+    if unknown := set(arguments.rows) - ROWS.keys():
+        parser.error(f"unknown row {min(unknown)}")
+    print(*describe_machine(), sep="\n")
+    with tempfile.TemporaryDirectory(prefix="bench-regions-") as directory:
+        config = Path(directory) / "config.yaml"
+        config.write_text(CONFIG)
+        for row in arguments.rows or ROWS:
+            ROWS[row](config, arguments.rounds)
+    return 0
+
+
+def split_pause(config: Path, rounds: int) -> None:
+    """Split a region of 256 MiB while one client writes to each half."""
+    for _ in range(rounds):
+        with Cluster(3, config=config) as cluster, cluster.clerk(TIMEOUT_S) as clerk:
+            _fill(_create(clerk, 1), 256 * 2**20, 1_024)
+            time.sleep(6)  # until the fill has been flushed
+            with _writers(cluster.clerk, [0, SHARDS - 1]) as latencies:
+                started = time.monotonic()
+                clerk.admin.split_region(SPACE, _key(SHARDS // 2))
+                split_s = time.monotonic() - started
+                time.sleep(1)
+        print(f"split of 256 MiB: took {split_s:.1f} s, longest write {max(latencies):.3f} s")
+
+
+def cpu_per_put(config: Path, rounds: int) -> None:
+    """Compare the busiest store's CPU per put, with log entries of equal size."""
+    with ExitStack() as stack:
+        setups = {}
+        for stores, regions in ((3, 1), (6, 12)):
+            cluster = stack.enter_context(Cluster(stores, config=config))
+            clerk = stack.enter_context(cluster.clerk(TIMEOUT_S))
+            setups[regions] = _create(clerk, regions), _pids(clerk)
+        results: dict[int, list[list[float]]] = {regions: [] for regions in setups}
+        for _ in range(rounds):
+            for regions, (space, pids) in setups.items():
+                results[regions].append(_cpu_us_per_put(space, regions, pids))
+    busiest = {regions: statistics.median(map(max, rows)) for regions, rows in results.items()}
+    for regions, rows in results.items():
+        total = statistics.median(map(sum, rows))
+        print(
+            f"{regions} regions: {busiest[regions]:.1f} us on the busiest store, {total:.1f} in all"
+        )
+    print(f"CPU per put on the busiest store: {busiest[12] / busiest[1]:.2f} times")
+
+
+def added_store(config: Path, _rounds: int) -> None:
+    """Add a fifth store to a cluster with 20 regions and 200 MiB, while clients write."""
+    base_port = free_base_port(5)
+    options = "--config", str(config), "--data", str(config.with_name("data"))
+
+    def kvorum(*words: str) -> None:
+        run_command(sys.executable, str(CHECKOUT / "launcher.py"), *words, *options)
+
+    def connect(timeout: float) -> Clerk:
+        return Clerk(f"127.0.0.1:{base_port + 1}", timeout=timeout)
+
+    kvorum("up", "--detach", "--nodes", "4", "--base-port", str(base_port))
+    try:
+        with connect(TIMEOUT_S) as clerk:
+            _fill(_create(clerk, 20), 200 * 2**20, 1_024)
+            with _writers(connect, range(0, SHARDS, SHARDS // 4)) as latencies:
+                started = time.monotonic()
+                kvorum("member", "add", "node5")
+                regions, settled_at = _settle(clerk, nodes=5)
+    finally:
+        kvorum("down")
+    sizes = Counter[int]()
+    for region in regions:
+        sizes.update({peer.node: region.size for peer in region.peers})
+    leaders = Counter(region.leader for region in regions)
+    print(
+        f"added store: balanced after {settled_at - started:.0f} s, bytes within"
+        f" {_spread(sizes, 5):.0%} and leaders within {_spread(leaders, 5):.0%} of even;"
+        f" {len(latencies):,} writes, none failed, longest {max(latencies):.2f} s"
+    )
+
+
+def idle_regions(config: Path, _rounds: int) -> None:
+    """Measure three idle stores that each host 100 regions, and then a write to all of them."""
+    with Cluster(3, config=config) as cluster, cluster.clerk(TIMEOUT_S) as clerk:
+        for regions in (0, 100):
+            if regions:
+                space = _create(clerk, regions)
+                space.batch(op.put(_key(shard), "") for shard in range(SHARDS))
+            time.sleep(10)  # until the last flush and state hash check are over
+            pids = _pids(clerk)
+            before = list(map(cpu_seconds, pids))
+            time.sleep(20)
+            cpu = max(cpu_seconds(pid) - start for pid, start in zip(pids, before, strict=True))
+            memory = max(anonymous_bytes([pid]) for pid in pids)
+            files = max(len(os.listdir(f"/proc/{pid}/fd")) for pid in pids)  # noqa: PTH208
+            print(
+                f"{regions} idle regions: {cpu / 20:.1%} of a core, {memory / 1e6:.0f} MB and"
+                f" {files} open files per store"
+            )
+        with cluster.clerk(TIMEOUT_S) as other:
+            started = time.monotonic()
+            cluster.kill(cluster.names[0])
+            other.space(SPACE).batch(op.put(_key(shard), "") for shard in range(0, SHARDS, 60))
+            print(f"after a kill, all 100 accept writes within {time.monotonic() - started:.2f} s")
+
+
+ROWS: dict[str, Callable[[Path, int], None]] = {
+    "split": split_pause,
+    "cpu": cpu_per_put,
+    "add": added_store,
+    "idle": idle_regions,
+}
+
+
+def _key(shard: int, number: int = 0) -> bytes:
+    return b"%05d/%d" % (shard, number)
+
+
+def _create(clerk: Clerk, regions: int) -> Clerk:
+    """Create a space with regions of equal width, and wait until they are balanced."""
+    clerk.create_space(SPACE, sharded=True, shard_separator="/")
+    for number in range(1, regions):
+        clerk.admin.split_region(SPACE, _key(number * SHARDS // regions))
+    _settle(clerk)
+    return clerk.space(SPACE)
+
+
+def _settle(clerk: Clerk, nodes: int = 0) -> tuple[list[RegionInfo], float]:
+    """Wait until nothing has moved for five seconds. Return the regions, and since when."""
+    placement, since = None, 0.0
+
+    def poll() -> list[RegionInfo] | None:
+        nonlocal placement, since
+        time.sleep(0.2)
+        regions = clerk.admin.regions(include_sealed=True)
+        current = [(each.leader, [peer.node for peer in each.peers]) for each in regions]
+        hosts = {peer.node for region in regions for peer in region.peers}
+        if current != placement or len(hosts) < nodes or not all(r.is_settled for r in regions):
+            placement, since = current, time.monotonic()
+        return regions if time.monotonic() > since + 5 else None
+
+    return until(poll, "the regions have settled", SETTLE_S), since
+
+
+def _fill(space: Clerk, size: int, value_bytes: int) -> None:
+    random = Random(0)
+    for number in range(-(-size // (SHARDS * value_bytes))):
+        space.batch(
+            op.put(_key(shard, number), random.randbytes(value_bytes)) for shard in range(SHARDS)
+        )
+
+
+@contextmanager
+def _writers(connect: Callable[[float], Clerk], shards: Sequence[int]) -> Iterator[list[float]]:
+    """Keep incrementing a counter in each shard, and collect the latencies. Errors are fatal."""
+    latencies: list[float] = []
+    stop = Event()
+
+    def write(shard: int) -> None:
+        with connect(5.0) as clerk:
+            space, count = clerk.space(SPACE), 0
+            while not stop.wait(0.002):
+                started, count = time.monotonic(), count + 1
+                if space.increment(_key(shard, -1)) != count:
+                    raise KvorumError("an increment was lost or repeated")
+                latencies.append(time.monotonic() - started)
+
+    with ThreadPoolExecutor(len(shards)) as pool:
+        writers = [pool.submit(write, shard) for shard in shards]
+        try:
+            yield latencies
+        finally:
+            stop.set()
+        for writer in writers:
+            writer.result()
+
+
+def _pids(clerk: Clerk) -> list[int]:
+    return [status.pid for status in clerk.admin.statuses().values() if status]
+
+
+def _cpu_us_per_put(space: Clerk, regions: int, pids: list[int]) -> list[float]:
+    """Write one batch to each region in turn for two flush intervals, and measure each store."""
+    random, puts, width = Random(), 0, SHARDS // regions
+    value = random.randbytes(VALUE_BYTES)
+    before, deadline = list(map(cpu_seconds, pids)), time.monotonic() + 10
+    while time.monotonic() < deadline:
+        for first in range(0, SHARDS, width):
+            shards = random.sample(range(first, first + width), BATCH_PUTS)
+            space.batch(op.put(_key(shard, random.randrange(8)), value) for shard in shards)
+            puts += BATCH_PUTS
+    time.sleep(6)  # includes the last flush
+    return [
+        (cpu_seconds(pid) - start) * 1e6 / puts for pid, start in zip(pids, before, strict=True)
+    ]
+
+
+def _spread(counts: Counter[int], nodes: int) -> float:
+    """Return the largest relative deviation of a node's count from the mean."""
+    mean = counts.total() / nodes
+    return max(abs(counts[node] - mean) for node in range(1, nodes + 1)) / mean
+
+
+if __name__ == "__main__":
+    sys.exit(main())

@@ -1,0 +1,452 @@
+"""The controller and the catalog, against stores that carry out every decision at once.
+
+A comment names the case of TinyKV's project 3C that a test corresponds to. TinyKV's scheduler
+learns its regions from heartbeats and orders them by epoch. Here the catalog is authoritative, so
+the corresponding property is that no report, however outdated, can corrupt it.
+"""
+
+from collections import Counter
+from contextlib import contextmanager, suppress
+from types import SimpleNamespace
+
+import pytest
+
+from kvorum.kv.commands.command import Rejected
+from kvorum.kv.commands.regions import AdvanceRegion, MovePeer, SetRegionLeader, SplitRegion
+from kvorum.kv.placement.balance import Move, Placed, leader_moves
+from kvorum.kv.placement.controller import CHANGES_PER_STORE_MAX, Cluster, Controller
+from kvorum.kv.placement.settings import PlacementSettings
+from kvorum.kv.state.regions import RECOVERY_REVISIONS, CatalogEditor
+from kvorum.messages.errors import ErrorCode
+from kvorum.messages.hello import NODE_IDS, node_of
+from kvorum.messages.peer import Membership
+from kvorum.messages.regions import (
+    DAMAGED,
+    LEADS,
+    NO_REGIONS,
+    PREPARED,
+    SEALED,
+    VOTES,
+    PeerReport,
+    RegionState,
+    ShardedSpace,
+    Sharding,
+    StoreStatus,
+)
+
+SPACE, MIB = b"orders", 2**20
+SETTINGS = PlacementSettings(store_timeout_ms=60_000, operator_hold_ms=90_000)
+HISTORY_MS = 30_000
+
+
+class Stores:
+    """A catalog, a controller and idealized stores.
+
+    Attributes:
+        sizes: The size of each region; 10 MiB by default.
+        flags: Replaces the flags that a peer reports.
+        is_frozen: Whether the Raft groups make no progress, so that moves never finish.
+    """
+
+    def __init__(self, nodes=3, replicas=3, hosts=None, settings=SETTINGS) -> None:
+        self.catalog, self.servers = NO_REGIONS, list(range(1, nodes + 1))
+        self.controller, self.now_ms = Controller(settings), 0
+        self.hosts, self.down, self.draining, self.full = hosts or {}, set(), set(), set()
+        self.sizes, self.flags, self.split_keys = {}, {}, {}
+        self.is_frozen, self.quota = False, 0
+        with self.edit_regions() as catalog:
+            catalog.create_space(ShardedSpace(SPACE, 9, 9, Sharding(b"/"), replicas), 0)
+        self.run()
+
+    @contextmanager
+    def edit_regions(self):
+        editor = CatalogEditor(self.catalog, Membership(tuple(self.servers)))
+        yield editor
+        self.catalog = editor.catalog
+
+    def apply(self, command):
+        return command.apply(SimpleNamespace(admin=lambda: self))
+
+    def status(self, store):
+        reports = [
+            self._report(record, peer)
+            for record in self.catalog.regions.values()
+            if record.state is not RegionState.PENDING
+            for peer in record.peers
+            if peer.store == store
+        ]
+        return StoreStatus(0 if store in self.full else 2**40, tuple(reports))
+
+    def _report(self, record, peer):
+        up = [each for each in record.peers if each.store in set(self.servers) - self.down]
+        leader = max(up, key=lambda each: (each.node == record.leader, -each.id))
+        flags = LEADS * (peer == leader and 2 * len(up) > len(record.desired_peers))
+        flags |= VOTES * (not self.is_frozen or peer.id in record.initial_peers)
+        flags |= PREPARED * (record.state is RegionState.SPLITTING)
+        flags |= SEALED * (record.state >= RegionState.SEALING)
+        removed = [each.id for each in record.peers if each.is_leaving and not self.is_frozen]
+        return PeerReport(
+            record.id,
+            peer.id,
+            self.flags.get(peer.id, flags),
+            record.generation,
+            term=2,
+            applied_index=1 if self.is_frozen else 2,
+            size=self.sizes.get(record.id, 10 * MIB),
+            removed=tuple(removed),
+            split_key=self.split_keys.get(record.id, b""),
+        )
+
+    def decide(self):
+        args = self.servers, self.draining, self.hosts, HISTORY_MS, self.quota
+        return self.controller.decide(Cluster(self.catalog, *args), self.now_ms)
+
+    def run(self, seconds=10):
+        commands = []
+        for _ in range(seconds):
+            self.now_ms += 1_000
+            for store in set(self.servers) - self.down:
+                self.controller.on_report(store, self.status(store), self.now_ms)
+            for command in self.decide():
+                with suppress(Rejected):
+                    self.apply(command)
+                commands.append(command)
+            bounds = [(each.start, each.end) for each in self.serving()]
+            is_dropping = any(space.is_dropping for space in self.catalog.spaces.values())
+            assert (
+                is_dropping
+                or not bounds
+                or [start for start, _ in bounds]
+                == [
+                    b"",
+                    *(e for _, e in bounds[:-1]),
+                ]
+            )
+        return commands
+
+    def serving(self):
+        idle = RegionState.PENDING, RegionState.SEALED
+        records = [each for each in self.catalog.regions.values() if each.state not in idle]
+        return sorted(records, key=lambda record: record.start)
+
+    def split(self, count):
+        for number in range(1, count):
+            self.apply(SplitRegion(SPACE, b"%03d/" % number))
+            while self.run(1):
+                pass
+        self.run(100)
+        return self
+
+    def nodes(self, index=0):
+        return sorted(peer.node for peer in self.serving()[index].peers)
+
+    def peer_counts(self):
+        return Counter(peer.node for record in self.serving() for peer in record.peers)
+
+
+def error_of(action):
+    with pytest.raises(Rejected) as raised:
+        action()
+    return raised.value.code
+
+
+@pytest.mark.parametrize(("nodes", "replicas"), [(4, 1), (6, 3), (7, 5)])
+def test_peers_and_leaders_are_spread_evenly_and_then_stay(nodes, replicas):
+    # TestReplicas13C, TestReplicas33C, TestReplicas53C, TestRegionCounts3C
+    stores = Stores(nodes, replicas).split(20)
+
+    peers, leaders = stores.peer_counts(), Counter(each.leader for each in stores.serving())
+    assert len(peers) == len(leaders) == nodes and peers.total() == 20 * replicas
+    assert max(peers.values()) - min(peers.values()) <= 1
+    assert max(leaders.values()) - min(leaders.values()) <= 1
+    assert stores.run(100) == []
+
+
+def test_balance_follows_the_reported_sizes():
+    # TestRegionChangeApproximateSize3C
+    stores = Stores(2, 1).split(6)
+    large = stores.serving()[0]
+
+    stores.sizes[large.id] = 50 * MIB
+    stores.run(60)
+
+    assert sorted(stores.peer_counts().values()) == [1, 5]
+
+
+def test_a_new_store_gets_peers_unless_its_disk_is_full():
+    # TestRegionGetStores3C, TestRegionGetStoresInfo3C
+    stores = Stores().split(8)
+    stores.servers += [4, 5]
+    stores.full.add(5)
+
+    stores.run(100)
+
+    assert stores.peer_counts() == {1: 6, 2: 6, 3: 6, 4: 6}
+
+
+def test_a_region_is_spread_over_hosts_even_at_the_cost_of_balance():
+    stores = Stores(3, hosts={1: "a", 2: "a", 3: "a", 4: "b", 5: "c"}).split(4)
+    stores.servers += [4, 5]
+
+    stores.run(100)
+
+    assert all(stores.nodes(index)[1:] == [4, 5] for index in range(4))
+
+
+def test_a_space_gets_its_replicas_once_the_cluster_has_enough_nodes():
+    # TestRegionAddBackPeers3C
+    stores = Stores(1)
+    assert stores.nodes() == [1]
+
+    stores.servers += [2, 3, 4]
+    stores.run()
+
+    assert len(stores.nodes()) == 3
+
+
+def test_a_silent_store_loses_its_leaders_soon_and_its_peers_after_the_timeout():
+    # TestRegionChangeLeader3C
+    stores = Stores(4)
+    before, leader = stores.nodes(), stores.serving()[0].leader
+    stores.down.add(leader)
+
+    stores.run(50)
+    assert stores.nodes() == before and stores.serving()[0].leader != leader
+    stores.run(20)
+
+    assert stores.nodes() == sorted({1, 2, 3, 4} - {leader})
+
+
+def test_a_new_controller_restarts_the_store_timeout():
+    stores = Stores(4)
+    stores.down.add(3)
+    stores.run(50)
+
+    stores.controller = Controller(SETTINGS)
+    stores.run(50)
+
+    assert 3 in stores.nodes()
+
+
+@pytest.mark.parametrize("cause", ["wiped", "damaged"])
+def test_a_lost_peer_is_replaced_on_the_same_node_under_a_new_id(cause):
+    stores = Stores()
+    lost = stores.serving()[0].peers[2]
+    if cause == "wiped":
+        stores.servers[stores.servers.index(lost.store)] += NODE_IDS
+    else:
+        stores.flags[lost.id] = DAMAGED
+
+    stores.run()
+
+    assert stores.nodes() == [1, 2, 3] and stores.catalog.has_dropped(1, lost.id)
+
+
+@pytest.mark.parametrize(("nodes", "expected"), [(4, [2, 3, 4]), (3, [2, 3])])
+def test_a_draining_store_loses_all_peers_including_sealed_ones(nodes, expected):
+    # TestRegionRemovePeers3C
+    stores = Stores(nodes)
+    stores.apply(SplitRegion(SPACE, b"m"))
+    stores.run(3)
+
+    stores.draining.add(1)
+    stores.run()
+
+    assert 1 not in stores.catalog.nodes() and stores.nodes() == stores.nodes(1) == expected
+
+
+def test_the_old_peer_stays_until_its_raft_group_has_removed_it():
+    # TestRegionAddPendingPeer3C, TestRegionRemovePendingPeer3C
+    stores = Stores(4)
+    stores.is_frozen = True
+    stores.apply(MovePeer(1, 0, 3, 4))
+    assert stores.run() == [] and stores.nodes() == [1, 2, 3, 4]
+
+    stores.is_frozen = False
+    stores.run()
+
+    assert stores.nodes() == [1, 2, 4]
+
+
+def test_a_new_peer_that_never_catches_up_is_replaced():
+    # TestReplacePendingRegion3C
+    stores = Stores(5)
+    stores.is_frozen = True
+    stores.apply(MovePeer(1, 0, 3, 4))
+    stores.down.add(4)
+
+    stores.run(70)
+
+    assert [peer.node for peer in stores.serving()[0].desired_peers] == [1, 2, 5]
+
+
+def test_a_store_receives_only_a_few_peers_at_a_time():
+    stores = Stores(3).split(8)
+    stores.servers.append(4)
+    stores.is_frozen = True
+
+    stores.draining.add(1)
+    stores.run()
+
+    assert stores.peer_counts()[4] == CHANGES_PER_STORE_MAX
+
+
+def test_an_unchanged_report_changes_nothing():
+    # TestRegionNotUpdate3C
+    stores = Stores()
+    catalog = stores.catalog
+
+    assert not stores.controller.on_report(1, stores.status(1), stores.now_ms)
+    assert stores.run() == [] and stores.catalog is catalog
+
+
+def test_a_split_seals_the_parent_and_drops_it_when_its_history_expires():
+    # TestHeartbeatSplit3C, TestRegionUpdateVersion3C, TestRegionGetRegions3C
+    stores = Stores()
+    stores.split_keys[1] = b"user5/orders"
+
+    stores.run()
+    assert [(each.id, each.start) for each in stores.serving()] == [(2, b""), (3, b"user5/")]
+    assert stores.catalog.regions[1].state is RegionState.SEALED
+    stores.run(HISTORY_MS // 1_000)
+
+    assert list(stores.catalog.regions) == [2, 3]
+
+
+def test_a_parent_is_kept_until_its_children_have_committed_an_entry():
+    stores = Stores()
+    stores.is_frozen = True
+    stores.apply(SplitRegion(SPACE, b"m"))
+
+    stores.run(100)
+
+    assert stores.catalog.regions[1].state is RegionState.SEALED
+
+
+def test_a_split_is_abandoned_if_a_peer_fails_before_the_seal():
+    stores = Stores()
+    stores.apply(SplitRegion(SPACE, b"m"))
+    stores.flags[stores.serving()[0].peers[2].id] = DAMAGED
+
+    stores.run()
+
+    assert list(stores.catalog.regions) == [1] and not stores.serving()[0].is_changing
+
+
+def test_a_region_does_not_split_onto_a_full_disk():
+    stores = Stores()
+    stores.full.add(2)
+    stores.split_keys[1] = b"m"
+
+    assert not any(isinstance(command, SplitRegion) for command in stores.run())
+
+
+@pytest.mark.parametrize("change", [SplitRegion(SPACE, b"m"), MovePeer(1, 0, 3, 4)], ids=type)
+def test_reports_from_before_a_change_cannot_undo_or_repeat_it(change):
+    # TestRegionWithStaleVersion3C, TestRegionWithStaleConfVer3C
+    stores = Stores(4, settings=SETTINGS._replace(balance=False))
+    stores.split_keys[1] = b"x"
+    old = {store: stores.status(store) for store in stores.servers}
+    stores.split_keys.clear()
+    stores.apply(change)
+    stores.run()
+
+    for store, status in old.items():
+        stores.controller.on_report(store, status, stores.now_ms)
+
+    assert stores.decide() == []
+
+
+def test_of_two_decisions_based_on_one_generation_only_the_first_applies():
+    # TestRegionUpdateVersionAndConfver3C, TestConcurrentHandleRegion3C
+    stores = Stores(4)
+    generation = stores.serving()[0].generation
+    stores.apply(SetRegionLeader(1, generation, 2))
+
+    for late in (
+        MovePeer(1, generation, 3, 4),
+        SplitRegion(SPACE, b"m", generation),
+        AdvanceRegion(1, generation, RegionState.SEALING),
+    ):
+        assert error_of(lambda late=late: stores.apply(late)) == ErrorCode.REGION_BUSY
+
+
+def test_a_store_cannot_report_for_another_nodes_peer():
+    stores = Stores(4)
+    victim = stores.serving()[0].peers[0]
+
+    stores.controller.on_report(
+        4, StoreStatus(9, (PeerReport(1, victim.id, DAMAGED),)), stores.now_ms
+    )
+
+    assert stores.decide() == []
+
+
+def test_balancing_leaves_an_operators_choice_alone_for_a_while():
+    stores = Stores().split(3)
+    for record in stores.serving():
+        stores.apply(SetRegionLeader(record.id, 0, 1))
+
+    assert stores.run(80) == []
+    stores.run(20)
+
+    assert {record.leader for record in stores.serving()} == {1, 2, 3}
+
+
+def test_leadership_passes_through_a_third_node_if_needed():
+    regions = [Placed(1, 0, (1, 2), 1), Placed(2, 0, (2, 3), 2)]
+
+    assert leader_moves({1: 3, 2: 2, 3: 1}, regions) == [Move(1, 1, 2), Move(2, 2, 3)]
+
+
+def test_dropping_a_space_ends_with_an_empty_catalog_even_during_a_split():
+    stores = Stores().split(2)
+    stores.apply(SplitRegion(SPACE, b"x"))
+    with stores.edit_regions() as catalog:
+        catalog.drop_space(SPACE)
+
+    stores.run()
+
+    assert (stores.catalog.spaces, stores.catalog.regions) == ({}, {})
+
+
+def test_the_space_quota_counts_all_regions():
+    stores = Stores().split(2)
+    for quota, is_full in ((15 * MIB, True), (25 * MIB, False)):
+        stores.quota = quota
+        stores.run()
+        assert stores.catalog.spaces[SPACE].is_full == is_full
+
+
+@pytest.mark.parametrize(
+    ("command", "code"),
+    [
+        (MovePeer(9, 0, 1, 4), ErrorCode.REGION_GONE),
+        (MovePeer(1, 0, 4, 5), ErrorCode.INVALID_MOVE),
+        (MovePeer(1, 0, 1, 2), ErrorCode.INVALID_MOVE),
+        (MovePeer(1, 0, 1, 1), ErrorCode.INVALID_MOVE),
+        (MovePeer(1, 0, 1, 99), ErrorCode.INVALID_MOVE),
+        (SetRegionLeader(1, 0, 4), ErrorCode.INVALID_MOVE),
+        (SplitRegion(b"unsharded", b"k"), ErrorCode.NOT_SPLITTABLE),
+        (AdvanceRegion(1, 0, RegionState.SEALED), ErrorCode.REGION_BUSY),
+    ],
+    ids=str,
+)
+def test_an_impossible_change_is_rejected(command, code):
+    assert error_of(lambda: Stores(5).apply(command)) == code
+
+
+def test_a_recovery_replaces_the_region_and_restores_its_replicas():
+    stores = Stores(5)
+    stores.down |= {1, 2}
+    stores.run()
+    stores.draining |= {1, 2}
+    assert stores.run() == []
+
+    with stores.edit_regions() as catalog:
+        successor = catalog.recover(1, 3, is_empty=False)
+    stores.run()
+
+    (record,) = stores.serving()
+    assert (record.id, record.revision_offset) == (successor, RECOVERY_REVISIONS)
+    assert sorted(node_of(peer.store) for peer in record.peers) == [3, 4, 5]

@@ -1,0 +1,102 @@
+"""Shard keys, the catalog's stored form, and the validation of store reports."""
+
+from contextlib import nullcontext
+
+import msgpack
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from kvorum.messages.codec import CodecError, encode
+from kvorum.messages.envelope import Envelope, unpack_messages
+from kvorum.messages.packing import pack
+from kvorum.messages.peer import Heartbeat
+from kvorum.messages.regions import (
+    PeerReport,
+    RegionCatalog,
+    RegionPeer,
+    RegionRecord,
+    RegionState,
+    ShardedSpace,
+    Sharding,
+    StoreStatus,
+    contains,
+    decode_catalog,
+    decode_status,
+    encode_status,
+    intersection,
+    peer_id,
+)
+
+keys = st.lists(st.sampled_from([b"a", b"/", b"0", b"\0", b"\xff"]), max_size=4).map(b"".join)
+ranges = st.tuples(keys, keys).filter(lambda pair: not pair[1] or pair[0] < pair[1])
+shardings = st.builds(Sharding, st.sampled_from([b"", b"/", b"//", b"\xff"]), st.booleans())
+
+PEERS = RegionPeer(peer_id(1, 1), 1), RegionPeer(peer_id(2, 2), 2, is_leaving=True)
+RECORD = RegionRecord(7, b"s", b"a", b"b", RegionState.ACTIVE, peers=PEERS)
+CATALOG = RegionCatalog({b"s": ShardedSpace(b"s", 1, 2, Sharding(b"/"), 3)}, {7: RECORD}, 7, 3)
+
+
+def holds(key_range, key):
+    return key_range[0] <= key and (not key_range[1] or key < key_range[1])
+
+
+@given(shardings, keys, keys)
+def test_a_shard_range_holds_exactly_the_keys_with_the_same_shard_key(sharding, key, other):
+    is_same = sharding.shard_key(key) == sharding.shard_key(other)
+
+    assert holds(sharding.shard_range(key), other) == is_same
+    assert sharding.is_one_shard(sharding.shard_range(key))
+
+
+@given(ranges, ranges, keys)
+def test_an_intersection_holds_the_keys_of_both_ranges(first, second, key):
+    common = intersection(first, second)
+
+    assert bool(common and holds(common, key)) == (holds(first, key) and holds(second, key))
+    assert contains(first, second) == (common == second)
+
+
+def test_the_catalog_round_trips_with_its_nested_types():
+    fields = msgpack.unpackb(pack(CATALOG), use_list=False, strict_map_key=False)
+
+    assert repr(decode_catalog(fields)) == repr(CATALOG)
+
+
+def test_a_peer_is_dropped_only_if_the_catalog_is_new_enough_to_have_known_it():
+    assert [CATALOG.has_dropped(7, peer_id(2, serial)) for serial in (2, 3, 4)] == [0, 1, 0]
+
+
+def test_a_leaving_peer_is_still_hosted_but_no_longer_desired():
+    assert CATALOG.nodes() == {1, 2}
+    assert RECORD.desired_peers == [PEERS[0]] and RECORD.is_changing
+
+
+def test_a_store_status_round_trips():
+    status = StoreStatus(5, (PeerReport(7, 9, 3, removed=(8,), split_key=b"k"),))
+
+    assert repr(decode_status(encode_status(status))) == repr(status)
+
+
+@pytest.mark.parametrize(
+    "status",
+    [
+        5,
+        (5, ((7,),)),
+        StoreStatus(-1, ()),
+        (5, (PeerReport(7, 9, 3)._replace(removed=5),)),  # type: ignore[arg-type]
+        (5, (PeerReport(7, 9, 3)._replace(split_key="text"),)),  # type: ignore[arg-type]
+    ],
+)
+def test_a_malformed_store_status_is_rejected(status):
+    with pytest.raises(CodecError):
+        decode_status(pack(status))
+
+
+@pytest.mark.parametrize(("source", "is_accepted"), [(peer_id(1, 9), True), (peer_id(3, 9), False)])
+def test_a_node_can_send_region_messages_only_for_its_own_peers(source, is_accepted):
+    message = Heartbeat(7, source, peer_id(2, 8), 1, 0, 0)
+    envelope = Envelope(1, "cluster", 1, 2, (5, 6), (encode(message),))
+
+    with nullcontext() if is_accepted else pytest.raises(CodecError, match="differs"):
+        assert unpack_messages(envelope) == [message]

@@ -1,0 +1,347 @@
+"""The peers of sharded spaces: how they start, follow the catalog, suspend and stop."""
+
+from collections import Counter
+from random import Random
+
+import pytest
+
+from kvorum.messages.client import RaftView, RaftViewRequest
+from kvorum.messages.hello import node_of
+from kvorum.messages.local import (
+    Applied,
+    ChunkRead,
+    ChunkStaged,
+    Committed,
+    DesiredPeers,
+    InstallState,
+    LogStatusRequest,
+    LogWritten,
+    PeerStopped,
+    Propose,
+    ReadChunk,
+    StageChunk,
+    StartPeer,
+    StateInstalled,
+    StopPeer,
+)
+from kvorum.messages.peer import (
+    SYSTEM_REGION,
+    HardState,
+    Heartbeat,
+    HeartbeatReply,
+    Membership,
+    PreVoteReply,
+    Snapshot,
+    StoreHeartbeat,
+)
+from kvorum.messages.regions import peer_id
+from kvorum.raft import core, reads
+from kvorum.raft.state.progress import ProgressState
+from kvorum.raft.state.record import CANDIDATE, LEADER, PersistentState, RaftConfig
+from kvorum.raftstore.idle import IDLE_TIMEOUTS
+from kvorum.raftstore.store import Store
+from kvorum.raftstore.trace import WATCHED_TICKS
+
+REGION, NODES = 7, (1, 2, 3, 4)
+CONFIG = RaftConfig(lease_reads=True)
+TIMEOUT = CONFIG.election_ticks_max
+IDLE_TICKS = (IDLE_TIMEOUTS + 1) * TIMEOUT
+A, B, C, D = (peer_id(node, node) for node in NODES)
+INITIAL, EMPTY = Snapshot(1, 1, Membership((A, B, C))), Snapshot(0, 0, Membership())
+
+
+class Stores:
+    """Four stores on a perfect network, with disks and KVServers that respond at once."""
+
+    def __init__(self) -> None:
+        saved = PersistentState(HardState(0, 0, 0), Snapshot(0, 0, Membership(NODES)), (), 0)
+        self.stores = {
+            node: Store([core.start(SYSTEM_REGION, node, CONFIG, Random(node), saved)], 10, int)
+            for node in NODES
+        }
+        self.down = set()
+        self.sent = Counter()  # of the region's messages, by type
+
+    def raft(self, node):
+        return self.stores[node].peers[REGION].raft
+
+    def leaders(self):
+        hosts = [node for node, store in self.stores.items() if REGION in store.peers]
+        return [node for node in hosts if node not in self.down and self.raft(node).role is LEADER]
+
+    def tell(self, *messages: object, nodes=NODES):
+        for node in nodes:
+            self.stores[node].on_local(messages)
+
+    def run(self, ticks):
+        for _ in range(ticks):
+            for node in self.stores.keys() - self.down:
+                self.stores[node].tick()
+            while any([self._turn(node) for node in self.stores.keys() - self.down]):  # noqa: C419
+                pass
+
+    def _turn(self, node):
+        store = self.stores[node]
+        to_peers, to_server, to_writer, *_ = store.turn()
+        store.end_turn()
+        for message in to_peers:
+            self.sent[type(message)] += message.group == REGION
+            if node_of(message.target) not in self.down:
+                self.stores[node_of(message.target)].on_remote([message])
+        store.on_local([LogWritten(write.region, write.number) for write in to_writer])
+        store.on_local([response for each in to_server for response in respond(each)])
+        return bool(to_peers or to_server or to_writer)
+
+
+def respond(message):
+    match message:
+        case Committed(region, first, entries):
+            yield Applied(region, first + len(entries) - 1)
+        case ReadChunk(region, chunk):
+            yield ChunkRead(region, chunk._replace(data=b"x", done=True), 0)
+        case StageChunk(region, chunk):
+            yield ChunkStaged(region, chunk.source, chunk.last_included_index, 1)
+        case InstallState(region, snapshot):
+            yield StateInstalled(region, snapshot.last_included_index)
+
+
+@pytest.fixture
+def cluster():
+    """A region on nodes 1 to 3, whose preferred leader started first and won without a timeout."""
+    cluster = Stores()
+    for peer in (A, B, C):
+        start = StartPeer(REGION, peer, INITIAL, campaigns=peer == A)
+        cluster.tell(start, DesiredPeers(REGION, (A, B, C), (), 1), nodes=[node_of(peer)])
+        cluster.run(1)
+    assert cluster.leaders() == [1]
+    cluster.run(TIMEOUT)
+    return cluster
+
+
+@pytest.fixture
+def idle(cluster):
+    cluster.run(IDLE_TICKS)
+    cluster.sent.clear()
+    return cluster
+
+
+def move_to_node_4(cluster, source, leader):
+    voters = tuple(peer for peer in (A, B, C, D) if peer != source)
+    cluster.tell(StartPeer(REGION, D, EMPTY, campaigns=False), nodes=[4])
+    cluster.tell(DesiredPeers(REGION, voters, (source,), leader))
+    cluster.run(10 * TIMEOUT)
+
+
+def test_a_new_peer_writes_its_log_at_once():
+    store = Stores().stores[2]
+
+    store.on_local([StartPeer(REGION, B, INITIAL, campaigns=False)])
+
+    (write,) = store.turn().to_writer
+    assert (write.region, write.base, write.hard_state) == (B, INITIAL, HardState(1, 0, 1))
+
+
+@pytest.mark.parametrize(("source", "leader"), [(C, 1), (A, 4)], ids=["follower", "leader"])
+def test_a_move_replaces_a_voter_and_installs_the_preferred_leader(idle, source, leader):
+    move_to_node_4(idle, source, leader)
+
+    assert idle.leaders() == [leader]
+    voters = tuple(peer for peer in (A, B, C, D) if peer != source)
+    assert idle.raft(leader).membership == Membership(voters, removed=(source,))
+
+
+def test_a_region_is_not_suspended_before_the_catalog_says_that_it_is_settled():
+    cluster = Stores()
+    cluster.tell(StartPeer(REGION, A, Snapshot(1, 1, Membership((A,))), campaigns=True), nodes=[1])
+    cluster.tell(Propose(9, 1, b"for a region that has been stopped"), nodes=[1])
+    cluster.run(2 * IDLE_TICKS)
+    clock = cluster.raft(1).clock
+
+    cluster.tell(DesiredPeers(REGION, (A, B), (), 1), nodes=[1])
+    cluster.run(2 * IDLE_TICKS)
+
+    assert cluster.raft(1).clock == clock + 2 * IDLE_TICKS, "B has not been promoted yet"
+
+
+def test_a_new_peer_does_not_abandon_its_election_to_campaign_again():
+    store = Stores().stores[1]
+    store.on_local([StartPeer(REGION, A, INITIAL, True), DesiredPeers(REGION, (A, B, C), (), 1)])
+    store.on_remote([PreVoteReply(REGION, B, A, 1, vote_granted=True)])
+
+    store.tick()
+
+    assert store.peers[REGION].raft.role is CANDIDATE
+
+
+def test_an_outdated_catalog_cannot_undo_a_move(cluster):
+    move_to_node_4(cluster, C, 1)
+
+    cluster.tell(DesiredPeers(REGION, (A, B, C), (), 1))
+    cluster.run(10 * TIMEOUT)
+
+    assert cluster.raft(1).membership == Membership((A, B, D), removed=(C,))
+
+
+def test_a_peer_that_leaves_before_it_has_joined_can_never_join(cluster):
+    cluster.tell(DesiredPeers(REGION, (A, B, C), (D,), 1))
+    cluster.run(TIMEOUT)
+
+    assert cluster.raft(1).membership == Membership((A, B, C), removed=(D,))
+
+
+def test_a_voter_is_not_removed_if_the_others_would_have_no_quorum(cluster):
+    cluster.down.add(2)
+    cluster.run(2 * TIMEOUT)
+
+    cluster.tell(DesiredPeers(REGION, (A, B), (C,), 1))
+    cluster.run(2 * TIMEOUT)
+
+    assert cluster.raft(1).membership.voters == (A, B, C)
+
+
+def test_leadership_returns_to_the_preferred_leader_only_once_it_is_back(idle):
+    idle.down.add(1)
+    idle.run(IDLE_TICKS + 2 * TIMEOUT)
+    (successor,) = idle.leaders()
+    assert not idle.raft(successor).transferee
+
+    idle.down.clear()
+    idle.run(10 * TIMEOUT)
+
+    assert idle.leaders() == [1]
+
+
+def test_a_survivor_that_is_told_to_recover_commits_alone(cluster):
+    cluster.down |= {1, 3}
+
+    cluster.tell(DesiredPeers(REGION, (B,), (), 2, is_recovering=True), nodes=[2])
+    cluster.run(2 * TIMEOUT)
+
+    raft = cluster.raft(2)
+    assert raft.role is LEADER and raft.commit_index == raft.log.last_index
+    assert raft.membership == Membership((B,), removed=(A, C))
+
+
+def test_an_idle_region_sends_nothing_and_keeps_its_leader_but_not_its_lease(idle):
+    idle.tell(LogStatusRequest(REGION))
+    idle.stores[1].on_remote([HeartbeatReply(REGION, B, A, idle.raft(1).current_term, 1)])
+    idle.run(10 * TIMEOUT)
+
+    assert idle.sent.total() == 0
+    assert idle.leaders() == [1] and not reads.has_lease(idle.raft(1))
+
+
+def test_a_write_resumes_an_idle_region(idle):
+    index = idle.raft(1).commit_index
+
+    idle.tell(Propose(REGION, 1, b"x"), nodes=[1])
+    idle.run(TIMEOUT)
+
+    assert [idle.raft(node).commit_index for node in (1, 2, 3)] == [index + 1] * 3
+
+
+def test_an_idle_region_fails_over_as_fast_as_a_busy_one(idle):
+    idle.down.add(1)
+
+    idle.run(TIMEOUT + 2 * CONFIG.heartbeat_ticks)
+
+    assert len(idle.leaders()) == 1
+
+
+def test_an_idle_leader_steps_down_when_it_loses_its_quorum(idle):
+    idle.down |= {2, 3}
+
+    idle.run(3 * TIMEOUT)
+
+    assert idle.leaders() == []
+
+
+def test_a_follower_that_returns_catches_up_with_an_idle_leader(idle):
+    idle.down.add(3)
+    idle.tell(Propose(REGION, 1, b"x"), nodes=[1])
+    idle.run(2 * IDLE_TICKS)
+    idle.sent.clear()
+    idle.run(TIMEOUT)
+    assert idle.sent.total() == 0
+
+    idle.down.clear()
+    idle.run(TIMEOUT)
+
+    assert idle.raft(3).commit_index == idle.raft(1).commit_index
+
+
+def test_followers_elect_a_leader_when_theirs_is_stopped_on_a_running_store(idle):
+    idle.tell(StopPeer(REGION, A, deletes_log=False), nodes=[1])
+
+    idle.run(2 * TIMEOUT)
+
+    assert len(idle.leaders()) == 1
+
+
+def test_a_follower_with_a_write_in_flight_is_not_suspended(cluster):
+    store, raft = cluster.stores[2], cluster.raft(2)
+    row = b"".join(each.to_bytes(8) for each in (REGION, raft.current_term + 1, raft.commit_index))
+    store.on_remote([Heartbeat(REGION, A, B, raft.current_term + 1, raft.commit_index, 0)])
+    store.turn()
+    clock = raft.clock
+
+    store.on_remote([StoreHeartbeat(SYSTEM_REGION, 1, 2, row)])
+    store.tick()
+
+    assert raft.clock == clock + 1
+
+
+def test_an_idle_store_still_wakes_up_for_its_heartbeats(idle):
+    assert all(store.idle_ticks() < CONFIG.heartbeat_ticks for store in idle.stores.values())
+
+
+def test_a_log_is_deleted_after_its_write_in_flight(cluster):
+    store = cluster.stores[1]
+    store.on_local([Propose(REGION, 1, b"x")])
+    (write,) = store.turn().to_writer
+
+    store.on_local([StopPeer(REGION, A, deletes_log=True)])
+    assert store.turn()[:3] == ([], [], [])
+    store.on_local([LogWritten(A, write.number)])
+    (deletion,) = store.turn().to_writer
+    store.on_local([LogWritten(A, deletion.number)])
+
+    assert (deletion.region, deletion.snapshot) == (A, EMPTY)
+    assert store.turn().to_server == [PeerStopped(REGION, A)]
+
+
+def test_stopping_an_earlier_peer_leaves_the_regions_current_peer_running(cluster):
+    cluster.tell(StopPeer(REGION, peer_id(1, 9), deletes_log=False), nodes=[1])
+
+    assert cluster.leaders() == [1]
+
+
+def test_a_message_for_an_earlier_peer_is_dropped(cluster):
+    store = cluster.stores[2]
+    dropped = store.dropped["unknown_region"]
+
+    store.on_remote([Heartbeat(REGION, A, peer_id(2, 9), 99, 0, 0)])
+
+    assert store.dropped["unknown_region"] == dropped + 1 and cluster.raft(2).current_term < 99
+
+
+def test_a_lost_connection_affects_the_regions_peer_on_that_node(cluster):
+    cluster.stores[1].on_unreachable(2)
+
+    states = [cluster.raft(1).progress[peer].state for peer in (B, C)]
+    assert states == [ProgressState.PROBE, ProgressState.REPLICATE]
+
+
+def test_a_region_is_traced_only_while_it_is_being_viewed(idle):
+    def view(node):
+        idle.tell(RaftViewRequest(1, 0, 1, REGION), nodes=[node])
+        (response,) = [one for one in idle.stores[node].turn().to_server if type(one) is RaftView]
+        return response
+
+    view(1)
+    idle.run(TIMEOUT)
+    rows = view(1).trace
+    assert len(rows) > 1 and view(4).state == ()
+
+    idle.run(WATCHED_TICKS + IDLE_TICKS)
+    assert len(view(1).trace) < len(rows)
