@@ -1,4 +1,4 @@
-"""TinyKV, part 3B of test_raftstore: membership changes. Region splits are not covered."""
+"""TinyKV, part 3B of test_raftstore: membership changes of the system region."""
 
 from tests.cluster.harness.clients import ACKNOWLEDGED, assert_agreed, get, put
 from tests.cluster.harness.cluster import until
