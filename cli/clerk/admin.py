@@ -182,7 +182,10 @@ def print_status(session: Session, endpoints: list[str] | None = None) -> None:
 @pass_session
 def compact(session: Session, revision: int) -> None:
     """Discard the history before a revision."""
-    write(session, op.compact(revision), {})
+    if is_sharded(session.clerk, session.clerk.target.space):
+        session.clerk.admin.compact(revision)  # explains why a sharded space cannot be compacted
+    else:
+        write(session, op.compact(revision), {})
 
 
 @click.group(cls=Group, suggestions={name: f"kvorum member {name}" for name in ("list", "add")})
