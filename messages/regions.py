@@ -147,12 +147,20 @@ class RegionCatalog(NamedTuple):
     last_serial: int = 0  # the last number that was used for a peer ID
     next_revision: int = 1  # the first revision of the next sharded space
     version: int = 0  # increases with every change
+    first_stores: tuple[int, ...] = ()  # the cluster's members when the first region was placed
 
     def has_dropped(self, region: int, peer: int) -> bool:
         """Return whether a peer was once in the catalog, and no longer is."""
         record = self.regions.get(region)
         is_listed = record is not None and any(each.id == peer for each in record.peers)
         return peer // NODE_IDS <= self.last_serial and not is_listed
+
+    def descendants(self, region: int) -> list[RegionRecord]:
+        """Return the children of a region, their children, and so on."""
+        records = [self.regions[region]]
+        for record in records:
+            records += filter(None, map(self.regions.get, record.children))
+        return records[1:]
 
     def nodes(self) -> set[int]:
         """Return the IDs of the nodes that host at least one peer."""

@@ -126,6 +126,7 @@ class PlaceRegion(NamedTuple):
 
     region: int
     nodes: NodeIds
+    stores: tuple[int, ...] = ()  # the members of the system region, as its leader knows them
 
     def apply(self, txn: Txn) -> None:
         with txn.admin().edit_regions() as catalog:

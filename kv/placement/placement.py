@@ -10,6 +10,7 @@ from ...messages.local import ReadIndexRequest, ReadIndexResponse
 from ...messages.peer import SYSTEM_REGION, StoreReport
 from ...messages.regions import PeerReport, RegionCatalog, StoreStatus, decode_status, encode_status
 from ..commands import encode
+from ..commands.regions import PlaceRegion
 from ..region.host import Host
 from ..region.region import Region
 from .controller import DOWN_REPORTS, Cluster, Controller
@@ -196,6 +197,10 @@ class Placement:
         cluster = self._cluster()
         commands = controller.decide(cluster, self._now_ms)
         self._changes.on_decision(commands, ClusterReports(controller, cluster, self._now_ms))
+        stores = tuple(sorted(cluster.servers))
+        commands = [
+            each._replace(stores=stores) if type(each) is PlaceRegion else each for each in commands
+        ]
         self._system.propose_own([encode(command) for command in commands])
 
     def _cluster(self) -> Cluster:

@@ -95,7 +95,7 @@ class CatalogEditor:
 
     def __init__(self, catalog: RegionCatalog, membership: Membership) -> None:
         self.catalog = catalog
-        self._servers = membership.servers()
+        self._members = membership.servers()
 
     def create_space(self, space: ShardedSpace, revision_min: int) -> None:
         """Add a sharded space with one region, which has no peers yet."""
@@ -119,11 +119,13 @@ class CatalogEditor:
         if space := self.catalog.spaces.get(name):
             self._set_space(space._replace(is_full=is_full))
 
-    def place(self, region: int, nodes: Sequence[int]) -> None:
+    def place(self, region: int, nodes: Sequence[int], stores: Sequence[int] = ()) -> None:
         """Give a new space's first region its peers. The first node should lead it."""
         record = self._record(region, 0, PENDING)
         if record.peers or not nodes or len(set(nodes)) < len(nodes):
             raise Rejected(ErrorCode.REGION_BUSY)
+        if stores and not self.catalog.first_stores:
+            self._change(first_stores=tuple(stores))
         peers = self._new_peers(map(self._store_of, nodes))
         ids = tuple(sorted(peer.id for peer in peers))
         self._update(record, state=ACTIVE, peers=peers, initial_peers=ids, leader=nodes[0])
@@ -226,13 +228,19 @@ class CatalogEditor:
 
         The new region has one peer, on `node`. It gets the keys of that node's peer, or no keys if
         `is_empty` is set.
+
+        A sealed region can be recovered only on a new store that has a copy of its peer, as after
+        `kvorum recover`. This undoes a split whose children that store had not built yet.
         """
-        record = self._record(region, 0, ACTIVE, SPLITTING, SEALING)
+        record = self._record(region, 0, ACTIVE, SPLITTING, SEALING, SEALED)
         store = self._store_of(node)
         survivors = [peer._replace(is_leaving=False) for peer in record.peers if peer.node == node]
+        is_copy = bool(survivors) and survivors[0].store != store and not is_empty
+        if record.state is SEALED and not (is_copy and record.children):
+            raise Rejected(ErrorCode.REGION_GONE)
         if not (survivors or is_empty):
             raise Rejected(ErrorCode.INVALID_MOVE)
-        self._remove(record.children)
+        self._remove([each.id for each in self.catalog.descendants(region)])
         keys = record.space, record.start, record.end
         if is_empty:
             revision = self.catalog.next_revision
@@ -259,7 +267,10 @@ class CatalogEditor:
         return record
 
     def _store_of(self, node: int) -> int:
-        stores = [server for server in self._servers if node_of(server) == node]
+        # The initial membership is not in the log. A node that joined later, and replays the log
+        # from its start, knows no members until the first change, but must get the same result.
+        servers = self._members or self.catalog.first_stores
+        stores = [server for server in servers if node_of(server) == node]
         if len(stores) != 1:  # there are two while a wiped node is rejoining
             raise Rejected(ErrorCode.REGION_BUSY if stores else ErrorCode.INVALID_MOVE)
         return stores[0]
