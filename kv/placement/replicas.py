@@ -240,7 +240,9 @@ class Replicas:
         local, region = self._peers[peer], self._regions[record.id]
         shard = region.machine.shard
         sealed_index = shard.sealed_index if shard else 0
-        is_final = 0 < sealed_index <= region.state.applied_index
+        # An older record may list the children of a split that was abandoned before the seal.
+        is_decided = record.state >= RegionState.SEALING
+        is_final = is_decided and 0 < sealed_index <= region.state.applied_index
         if shard and not any(child.initial for child in local.copy):
             self._copy(catalog, record, local, region.machine if is_final else None)
         if is_final or record.state is RegionState.ACTIVE:
