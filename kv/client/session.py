@@ -741,7 +741,7 @@ class Session:
         selector, handshake, now = self._selector, self._handshake, self._now
         awaits_welcome = handshake.is_sent and self._writer.needs_welcome
         awaits_result = self._reads.in_flight or self._writer.awaits_response
-        if awaits_result or awaits_welcome or handshake.is_unanswered:
+        if awaits_result or awaits_welcome or handshake.is_unanswered or handshake.is_logging_in:
             action = selector.check_timeouts(now, self._writes.bytes_in_flight)
             if action is not Action.WAIT:
                 messages = self._on_timeout(action)
