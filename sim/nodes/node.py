@@ -407,10 +407,10 @@ class SimulatedNode(Process):
             self.server.on_state_writer(message)
 
     def _tick_server(self) -> None:
+        self._checks.check_bounds(self.server)
         self.server.tick(self._now_s)
 
     def _flush_server(self) -> None:
-        self._checks.check_bounds(self.server)
         now_ms = (self._clock_offset + self.timeline.now) // UNITS_PER_MS
         to_raft, to_state_writer, replies = self.server.turn(now_ms)
         if to_raft:

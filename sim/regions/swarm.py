@@ -70,7 +70,7 @@ def _draw_swarm(random: Random) -> Swarm:
     config = swarm.config._replace(
         election_ticks_min=(election_ticks := choice((6, 8))),
         election_ticks_max=election_ticks + choice((3, 6)),
-        heartbeat_ticks=choice((2, 3, 3)),
+        heartbeat_ticks=3,
         append_bytes_max=choice((100, 1_048_576, 1_048_576)),
         unapplied_bytes_max=choice((500, 67_108_864, 67_108_864)),
         apply_bytes_max=choice((1, 4_194_304, 4_194_304)),
@@ -79,19 +79,19 @@ def _draw_swarm(random: Random) -> Swarm:
     )
     return swarm._replace(
         config=config,
-        voters=choice((3, 3, 4, 4, 4, 5)),
+        voters=choice((3, 3, 3, 4, 4, 4, 5)),
         learners=0,
-        fault_ticks=choice((80, 120, 200)),
+        fault_ticks=choice((60, 100, 150)),
         delay_units=choice((20, 20, 100)),
         delay_spread_units=choice((50, 100, 500, 1_500)),
         loss=min(swarm.loss, 0.05),
         duplicate=min(swarm.duplicate, 0.1),
-        turn_units=choice((10, 100, 300, 300)),
+        turn_units=choice((10, 200, 500, 500)),
         write_spread_units=choice((20, 100, 1_000)),
         save_units=choice((10, 300, 2_000)),
         chunk_bytes=choice((1_000, 100_000)),
         faults=choose_kinds(random, FAULTS, choice((0.1, 0.25, 0.4))),
-        requests=choose_kinds(random, REQUESTS, 0.5) | {"split": choice((10, 30, 80))},
+        requests=choose_kinds(random, REQUESTS, 0.5) | {"split": choice((10, 20, 60))},
     )
 
 
@@ -119,7 +119,7 @@ def _draw_node_plan(random: Random) -> NodePlan:
         client_requests_max=choice((3, 4_096)),
         reads_max=choice((4, 65_536)),
         clerks=choice((1, 2, 3)),
-        burst_ticks=choice((3, 10, 20)),
+        burst_ticks=choice((5, 10, 20)),
         burst_max=choice((1, 3, 6)),
         reads=choice((0.2, 0.5)),
         timeouts_s=choice(((5.0,), (5.0,), (0.05, 1.0, 5.0))),

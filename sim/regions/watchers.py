@@ -8,6 +8,7 @@ from ...kv.client.reads import ReadCall
 from ...kv.client.sharded_watch import ShardedWatchLoop, decode_cursor, encode_cursor
 from ...kv.client.watch import Position, WatchLoop, WatchRequest
 from ...kv.commands.watch import Changes
+from ...messages.client import WAIT
 from ...messages.errors import ErrorCode
 from ..invariants.shards import CatalogInvariants
 from ..swarm import units_until
@@ -76,10 +77,11 @@ class ShardWatcher:
         ):
             self._progress_time, self._is_last_progress = self._history.time, self._is_finishing
             self._loop.request_progress()
-        self._reads = [read for read in self._reads if read.token is not None]
         for request in self._loop.requests(0.0):
             on_outcome = partial(self._on_outcome, self._loop, request)
-            self._reads.append(self._clerk.poll(request, on_outcome))
+            read = self._clerk.poll(request, on_outcome)
+            if request.consistency == WAIT:
+                self._reads.append(read)
         is_hurried = self._is_finishing or not self._loop.has_started
         self._schedule(units_until(random, 1 if is_hurried else self._turn_ticks))
 
