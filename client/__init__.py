@@ -40,6 +40,7 @@ from ..messages.client import (
 )
 from ..messages.codec import INTEGER_MAX
 from ..messages.meta import CORRUPT, NOSPACE, Alarm
+from ..messages.regions import PeerReport
 from .admin import Admin
 from .async_admin import AsyncAdmin
 from .async_clerk import AsyncClerk, AsyncPipeline
@@ -138,6 +139,7 @@ __all__ = [
     "Overloaded",
     "Page",
     "PeerInfo",
+    "PeerReport",
     "PendingCall",
     "Permission",
     "PermissionDenied",

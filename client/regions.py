@@ -1,6 +1,7 @@
 """Describes the regions of sharded spaces, from the catalog and the reports of the nodes."""
 
-from collections.abc import Mapping
+from collections import defaultdict
+from collections.abc import Iterable, Mapping
 from typing import Literal, NamedTuple
 
 from ..messages.regions import (
@@ -8,11 +9,14 @@ from ..messages.regions import (
     HOT,
     INDIVISIBLE,
     LEADS,
+    SEALED,
     VOTES,
     PeerReport,
     RegionPeer,
     RegionRecord,
+    RegionState,
     ShardedSpace,
+    Sharding,
 )
 
 PeerState = Literal["voter", "joining", "leaving", "damaged", "down"]
@@ -114,6 +118,35 @@ def describe_region(
         record.parent,
         record.children,
     )
+
+
+def describe_unlisted(
+    known: Iterable[PeerReport], reports: Mapping[int, PeerReport]
+) -> list[RegionInfo]:
+    """Describe regions without the catalog, which a client may lack the permission to read.
+
+    Their spaces and bounds are empty, and each is assumed to need the peers that have voted.
+
+    Args:
+        known: The latest report of each peer, even if its node no longer responds.
+        reports: Those that are current, by peer ID.
+    """
+    by_region: defaultdict[int, list[PeerReport]] = defaultdict(list)
+    for report in known:
+        by_region[report.region].append(report)
+    regions = []
+    for region, own in by_region.items():
+        if region and any(each.peer in reports for each in own):
+            is_sealed = any(each.flags & SEALED for each in own)
+            state = RegionState.SEALED if is_sealed else RegionState.ACTIVE
+            peers = tuple(RegionPeer(each.peer, 0) for each in own)
+            replicas = sum(bool(each.flags & (VOTES | DAMAGED)) for each in own)
+            if replicas > 2 and replicas % 2 == 0:
+                replicas -= 1  # one is most likely being replaced, or has been
+            record = RegionRecord(region, b"", b"", b"", state, peers=peers)
+            space = ShardedSpace(b"", 0, 0, Sharding(b""), replicas)
+            regions.append(describe_region(record, space, reports))
+    return regions
 
 
 def _describe_peer(peer: RegionPeer, report: PeerReport | None) -> PeerInfo:

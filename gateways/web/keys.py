@@ -1,7 +1,7 @@
 """The API behind the web page's key browser. Keys and values are sent as base64.
 
 The key browser uses stale reads, so it also works without a leader. It has no credentials, so it
-shows nothing when authentication is enabled.
+shows nothing when authentication is enabled. Requests for keys take the name of a `space`.
 """
 
 from base64 import b64decode
@@ -51,6 +51,11 @@ class KeyBrowser:
     def __init__(self, target: Target) -> None:
         self._clerk = AsyncClerk(target._replace(credentials=None), timeout=TIMEOUT_S)
 
+    async def spaces(self) -> dict[str, Any]:
+        """List the named spaces."""
+        spaces = await self._clerk.spaces(consistency=STALE)
+        return {"items": [{"name": space.name, "sharded": space.sharded} for space in spaces]}
+
     async def keys(self, query: Query) -> dict[str, Any]:
         """List one page of the keys under a prefix, together with their total count.
 
@@ -62,16 +67,18 @@ class KeyBrowser:
         limit = min(int(query.get("limit", "100")), LIMIT_MAX)
         list_start = max(start, after + b"\0") if after else start
         is_empty = end and list_start >= end
-        items, remaining = await self._list(None if is_empty else (list_start, end), limit)
-        return await self._count(start, end) | {"items": items, "more": remaining is not None}
+        space = self._space(query)
+        items, remaining = await _list(space, None if is_empty else (list_start, end), limit)
+        return await _count(space, start, end) | {"items": items, "more": remaining is not None}
 
     async def key(self, query: Query) -> dict[str, Any] | None:
         """Return a key at `revision` (default: latest) with its history, or None if not found."""
         key, revision = b64decode(query["key"]), int(query.get("revision", "0"))
-        item = await self._clerk.lookup(key, revision=revision, consistency=STALE)
+        space = self._space(query)
+        item = await space.lookup(key, revision=revision, consistency=STALE)
         if item is None:
             return None
-        revisions = await self._revisions(key)
+        revisions = await _revisions(space, key, item.mod_revision)
         if item.mod_revision not in dict(revisions):
             revisions.append((item.mod_revision, len(item.value)))
         value_bytes = None if query.get("full") else VALUE_BYTES
@@ -80,10 +87,10 @@ class KeyBrowser:
     async def watch(self, query: Query) -> AsyncGenerator[bytes, None]:
         """Stream changes under `prefix` as server-sent events. Ends if the watch fails."""
         with suppress(KvorumError):  # the page reconnects
-            revision = await self._revision()
-            async with self._clerk.watch(
-                _bytes_parameter(query, "prefix"), after=revision
-            ) as watch:
+            # The regions of a sharded space have no common revision to start from.
+            revision = None if query.get("space") else await self._revision()
+            prefix = _bytes_parameter(query, "prefix")
+            async with self._space(query).watch(prefix, after=revision) as watch:
                 async for event in watch:
                     value = event.value or b""
                     yield server_sent_event(
@@ -130,54 +137,60 @@ class KeyBrowser:
         """Close the connections to the nodes."""
         self._clerk.close()
 
+    def _space(self, query: Query) -> AsyncClerk:
+        return self._clerk.space(query.get("space", ""))
+
     async def _revision(self) -> int:
         return (await self._clerk.call(op.changes(consistency=STALE))).revision
 
-    async def _list(
-        self, remaining: KeyRange | None, limit: int
-    ) -> tuple[list[dict[str, Any]], KeyRange | None]:
-        """Read up to `limit` keys from a range, and return them with the range still unread.
 
-        Fewer keys are returned if their values are large.
-        """
-        items: list[dict[str, Any]] = []
-        for _ in range(LIST_PAGES_MAX):
-            if remaining is None or len(items) >= limit:
-                break
-            request = op.page(*remaining, limit=limit - len(items), consistency=STALE)
-            page = await self._clerk.call(request)
-            items += [_item_json(item, PREVIEW_BYTES) for item in page.items]
-            remaining = page.rest
-        return items, remaining
+async def _list(
+    space: AsyncClerk, remaining: KeyRange | None, limit: int
+) -> tuple[list[dict[str, Any]], KeyRange | None]:
+    """Read up to `limit` keys from a range, and return them with the range still unread.
 
-    async def _count(self, start: bytes, end: bytes) -> dict[str, Any]:
-        request = op.with_revision(op.count(start=start, end=end, consistency=STALE))
-        revision, count = await self._clerk.call(request)
-        return {"revision": revision, "count": count}
+    Fewer keys are returned if their values are large.
+    """
+    items: list[dict[str, Any]] = []
+    pages = 0
+    while remaining is not None and len(items) < limit and pages < LIST_PAGES_MAX:
+        request = op.page(*remaining, limit=limit - len(items), consistency=STALE)
+        page = await space.call(request)
+        items += [_item_json(item, PREVIEW_BYTES) for item in page.items]
+        remaining = page.rest
+        # A page also ends where its region does, and many regions in a row can be empty.
+        pages += bool(page.items) or not isinstance(page, op.ScopedPage)
+    return items, remaining
 
-    async def _revisions(self, key: bytes) -> list[tuple[int, int | None]]:
-        """Return a key's recent history as `(revision, value size)` pairs.
 
-        The size is None for a revision that deleted the key.
-        """
-        revisions: list[tuple[int, int | None]] = []
-        after = 1
-        for _ in range(HISTORY_PAGES_MAX):
-            try:
-                page = await self._clerk.call(
-                    op.changes(key, key + b"\0", after, consistency=STALE)
-                )
-            except Compacted as error:
-                after = error.limit - 1
-                continue
-            revisions += [
-                (event.revision, None if event.value is None else len(event.value))
-                for event in page.events
-            ]
-            if page.revision == after or not page.events:
-                break
-            after = page.revision
-        return revisions[-REVISIONS_MAX:]
+async def _count(space: AsyncClerk, start: bytes, end: bytes) -> dict[str, Any]:
+    request = op.with_revision(op.count(start=start, end=end, consistency=STALE))
+    revision, count = await space.call(request)
+    return {"revision": revision, "count": count}
+
+
+async def _revisions(space: AsyncClerk, key: bytes, known: int) -> list[tuple[int, int | None]]:
+    """Return a key's recent history as `(revision, value size)` pairs.
+
+    The size is None for a revision that deleted the key. `known` is a revision that wrote it.
+    """
+    revisions: list[tuple[int, int | None]] = []
+    after = 1
+    for _ in range(HISTORY_PAGES_MAX):
+        try:
+            page = await space.call(op.changes(key, key + b"\0", after, consistency=STALE))
+        except Compacted as error:
+            after = error.limit - 1
+            continue
+        revisions += [
+            (event.revision, None if event.value is None else len(event.value))
+            for event in page.events
+        ]
+        # A region that has been split returns its part of the history, even if that is empty.
+        if page.revision == after or (not page.events and page.revision >= known):
+            break
+        after = page.revision
+    return revisions[-REVISIONS_MAX:]
 
 
 def _item_json(item: Item, value_bytes: int | None) -> dict[str, Any]:

@@ -7,25 +7,45 @@ from asyncio import Queue, Task
 from base64 import b64encode
 from collections.abc import AsyncGenerator, Awaitable, Callable, Coroutine
 from contextlib import suppress
+from dataclasses import dataclass
 from functools import partial
 from typing import Any, TypeVar
 
 from ... import __version__
-from ...client import AsyncAdmin, AsyncClerk, ErrorCode, NotApplied, RaftView, Target
+from ...client import (
+    AsyncAdmin,
+    AsyncClerk,
+    ErrorCode,
+    NotApplied,
+    PermissionDenied,
+    RaftView,
+    Target,
+    op,
+)
 from ...config import NodeAddress
 from .model.cluster import LEADER, ClusterModel
 from .model.history import history
+from .model.regions import RegionMap
 from .settings import PageSettings, SupervisorRequest
 
 FRAME_INTERVAL_S = 0.1
 SUPERVISOR_INTERVAL_S = 0.25
 COUNTERS_INTERVAL_S = 1.0
+REGIONS_INTERVAL_S = 0.25
 TIMEOUT_S = 1.0
 
 FRAMES_MAX = 50
 """The most updates queued for a slow browser. Beyond that, the browser has to reconnect."""
 
 T = TypeVar("T")
+
+
+@dataclass(slots=True)
+class _Viewer:
+    """What has been sent to one browser."""
+
+    map_number: int  # the region map is large, so it is sent only when it has changed
+    last_event: int = 0
 
 
 class LiveCluster:
@@ -35,10 +55,15 @@ class LiveCluster:
         settings: The gateway's settings.
         cluster_id: The cluster's ID, which is passed on to the page.
         target: How to connect to the nodes.
+        region: The region whose Raft group to show. The default is the system region, whose
+            updates also carry the map of all other regions.
     """
 
-    def __init__(self, settings: PageSettings, cluster_id: str, target: Target) -> None:
+    def __init__(
+        self, settings: PageSettings, cluster_id: str, target: Target, region: int = 0
+    ) -> None:
         config, node, self._supervisor = settings
+        self._region = region
         self._target = target
         self._cluster_info = {
             "name": config.cluster,
@@ -48,16 +73,27 @@ class LiveCluster:
         }
         epoch_ms = (time.time_ns() - time.monotonic_ns()) / 1_000_000
         self._model = ClusterModel(config, node, epoch_ms)
-        self._viewers: dict[Queue[bytes | None], int] = {}  # queue -> ID of the last event sent
+        self._viewers: dict[Queue[bytes | None], _Viewer] = {}
+        self._regions = RegionMap(self._model.names)
+        self._map: dict[str, Any] | None = None  # None without sharded spaces; empty if expired
+        self._map_number = 0
         self._tasks: list[Task[None]] = []
         self._view_requests: dict[str, Task[None]] = {}  # node name -> pending request
         # Each item is a node's name, its response, and the times of the request and the response.
         self._views: list[tuple[str, RaftView | None, int, int]] = []
 
+    @property
+    def has_viewers(self) -> bool:
+        """Whether a browser is receiving updates."""
+        return bool(self._viewers)
+
     async def frames(self) -> AsyncGenerator[bytes, None]:
         """Stream page updates to one viewer as server-sent events."""
         queue: Queue[bytes | None] = Queue(FRAMES_MAX)
-        self._viewers[queue] = 0
+        # Authentication may have been enabled, so a new viewer waits for a new map.
+        self._viewers[queue] = _Viewer(self._map_number)
+        self._regions.expire_catalog()
+        self._map = self._map and {}
         if not self._tasks:
             self._start()
         try:
@@ -130,8 +166,16 @@ class LiveCluster:
         self._repeat(FRAME_INTERVAL_S, self._tick)
         if self._supervisor:
             self._repeat(SUPERVISOR_INTERVAL_S, partial(self._poll_supervisor, self._supervisor))
+        if not self._region:
+            self._regions = RegionMap(self._model.names)
+            self._repeat(REGIONS_INTERVAL_S, self._update_map)
         for node in self._model.nodes:
-            self._repeat(COUNTERS_INTERVAL_S, partial(self._poll_counters, node))
+            self._start_polling(node)
+
+    def _start_polling(self, node: NodeAddress) -> None:
+        self._repeat(COUNTERS_INTERVAL_S, partial(self._poll_counters, node))
+        if not self._region:
+            self._repeat(REGIONS_INTERVAL_S, partial(self._poll_peers, node))
 
     def _stop(self) -> None:
         for task in (*self._tasks, *self._view_requests.values()):
@@ -178,7 +222,7 @@ class LiveCluster:
         view, requested_at = None, _now_us()
         try:
             view = await self._clerk.admin.raft_view(
-                node.client, after=after, every=every, timeout=TIMEOUT_S
+                node.client, after=after, every=every, region=self._region, timeout=TIMEOUT_S
             )
         except NotApplied as error:
             # A bootstrapping node responds with NOT_LEADER.
@@ -193,7 +237,40 @@ class LiveCluster:
             model.on_counters(node.name, await admin.counters(node.client), _now_us())
             members = await admin.members(node.client, timeout=TIMEOUT_S)
             for added in model.on_members(node.name, members, _now_us()):
-                self._repeat(COUNTERS_INTERVAL_S, partial(self._poll_counters, added))
+                self._start_polling(added)
+
+    async def _poll_peers(self, node: NodeAddress) -> None:
+        if self._model.catalog_version(_now_us()) is not None:
+            with suppress(NotApplied):
+                reports = await self._clerk.admin.peers(node.client, timeout=TIMEOUT_S)
+                self._regions.on_reports(node.node_id, reports)
+
+    async def _update_map(self) -> None:
+        model, regions, updated = self._model, self._regions, None
+        if (version := model.catalog_version(_now_us())) is not None:
+            if regions.needs_catalog(version, model.unix_ms(_now_us())):
+                try:
+                    regions.on_catalog(
+                        await self._read_catalog(), version, model.unix_ms(_now_us())
+                    )
+                except NotApplied:
+                    return
+            now = _now_us()
+            updated = regions.update(model.up_nodes(now), model.member_count, model.unix_ms(now))
+        if updated != self._map:
+            self._map, self._map_number = updated, self._map_number + 1
+
+    async def _read_catalog(self) -> list[op.CatalogPage] | None:
+        """Read the catalog, even without a quorum. Return None if authentication is enabled."""
+        pages: list[op.CatalogPage] = []
+        try:
+            while not pages or pages[-1].has_more:
+                after = pages[-1].regions[-1].id if pages else 0
+                request = op.regions(after=after, consistency="stale", timeout=TIMEOUT_S)
+                pages.append(await self._clerk.call(request))
+        except PermissionDenied:
+            return None
+        return pages
 
     async def _poll_supervisor(self, request: SupervisorRequest) -> None:
         report = await asyncio.to_thread(request, "report", "", TIMEOUT_S)
@@ -201,17 +278,22 @@ class LiveCluster:
 
     def _broadcast(self) -> None:
         frame = self._model.next_frame(_now_us()) | {"cluster": self._cluster_info}
+        if self._map is not None:
+            frame["sharded"] = True
         events = self._model.events
-        encoded: dict[int, bytes] = {}  # viewers that need the same events share one encoding
-        for queue, last_event in list(self._viewers.items()):
+        encoded: dict[tuple[int, bool], bytes] = {}  # viewers with the same needs share one
+        for queue, viewer in list(self._viewers.items()):
             if queue.full():
                 _end_stream(queue)
                 continue
-            if last_event not in encoded:
-                new_events = [event._asdict() for event in events.after(last_event)]
-                encoded[last_event] = server_sent_event(frame | {"events": new_events})
-            queue.put_nowait(encoded[last_event])
-            self._viewers[queue] = events.last_id
+            needs_map = viewer.map_number != self._map_number and bool(self._map)
+            needs = viewer.last_event, needs_map
+            if needs not in encoded:
+                new_events = [event._asdict() for event in events.after(viewer.last_event)]
+                regions = {"regions": self._map} if needs_map else {}
+                encoded[needs] = server_sent_event(frame | regions | {"events": new_events})
+            queue.put_nowait(encoded[needs])
+            self._viewers[queue] = _Viewer(self._map_number, events.last_id)
 
 
 def server_sent_event(value: object) -> bytes:

@@ -3,8 +3,9 @@
 import asyncio
 import json
 import socket
-from collections.abc import Awaitable, Callable
-from functools import cache
+from collections.abc import AsyncGenerator, Awaitable, Callable
+from contextlib import aclosing
+from functools import cache, partial
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -18,6 +19,7 @@ from .settings import PageSettings
 
 BODY_BYTES_MAX = 65_536
 SUPERVISOR_TIMEOUT_S = 5.0
+REGION_MAX = 2**32 - 1
 
 PAGE_DIRECTORY = Path(__file__).with_name("page")
 INDEX = "index.html"
@@ -85,12 +87,15 @@ class PageServer:
         # The page has no login, so it must never act with the operator's credentials.
         local = operator_target(config)._replace(endpoints=[node.client], credentials=None)
         others = (other.client for other in config.nodes if other is not node)
-        self._live = LiveCluster(settings, key.cluster, local)
+        self._new_live = partial(LiveCluster, settings, key.cluster, local)
+        self._live = self._new_live()
+        self._live_regions: dict[int, LiveCluster] = {}  # those that someone is viewing
         self._browser = KeyBrowser(local._replace(endpoints=[node.client, *others]))
         self._monitoring = Monitoring(local)
         self._routes: dict[str, Route] = {
             "history": lambda _: self._live.history(),
             "replay": self._replay,
+            "spaces": lambda _: self._browser.spaces(),
             "keys": self._browser.keys,
             "key": self._browser.key,
             "leases": lambda _: self._browser.leases(),
@@ -131,7 +136,9 @@ class PageServer:
             case "POST", ["nodes", node, action] if action in NODE_ACTIONS:
                 return await self._run_action(node, NODE_ACTIONS[action])
             case "GET" | "HEAD", ["live"]:
-                return HttpResponse(200, EVENT_STREAM, self._live.frames())
+                region = _region_parameter(request.query)
+                frames = self._region_frames(region) if region else self._live.frames()
+                return HttpResponse(200, EVENT_STREAM, frames)
             case "GET" | "HEAD", ["watch"]:
                 return HttpResponse(200, EVENT_STREAM, self._browser.watch(request.query))
             case "GET" | "HEAD", [name] if name in self._routes:
@@ -152,9 +159,22 @@ class PageServer:
             return _message(409, report["error"])
         return _message(200, action.confirmation.format(node))
 
+    async def _region_frames(self, region: int) -> AsyncGenerator[bytes, None]:
+        if region not in self._live_regions:
+            self._live_regions[region] = self._new_live(region)
+        live = self._live_regions[region]
+        try:
+            async with aclosing(live.frames()) as frames:
+                async for frame in frames:
+                    yield frame
+        finally:
+            if not live.has_viewers and self._live_regions.get(region) is live:
+                del self._live_regions[region]
+
     async def _replay(self, query: Query) -> dict[str, Any] | None:
-        event_id = query.get("event")
-        return self._live.replay(int(event_id) if event_id else None)
+        event_id, region = query.get("event"), _region_parameter(query)
+        live = self._live_regions.get(region) if region else self._live
+        return live.replay(int(event_id) if event_id else None) if live else None
 
     def _static_file(self, name: str) -> HttpResponse:
         if name not in _static_files():  # an allowlist, which rules out path traversal
@@ -164,6 +184,13 @@ class PageServer:
             content = content.replace(TOKEN_PLACEHOLDER, self._token.encode())
         content_type = CONTENT_TYPES.get(Path(name).suffix, "application/octet-stream")
         return HttpResponse(200, content_type, content)
+
+
+def _region_parameter(query: Query) -> int:
+    region = int(query.get("region", "0"))
+    if not 0 <= region <= REGION_MAX:
+        raise ValueError(f"{region} is not a region ID")
+    return region
 
 
 @cache

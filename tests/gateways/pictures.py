@@ -15,7 +15,7 @@ from typing import Any
 from PIL import Image
 from playwright.sync_api import Browser, Page, expect
 
-from kvorum import Clerk
+from kvorum import Clerk, op
 from kvorum.cli.kvorum import main as launcher
 from kvorum.client.status import leadership, poll_once
 from tests import ROOT
@@ -72,6 +72,8 @@ def main() -> None:
     PICTURES.mkdir(exist_ok=True)
     with running_cluster() as address, chromium() as browser:
         film(browser, address, take_stills(browser, address))
+    with chromium() as browser:
+        take_region_map(browser)
 
 
 @contextmanager
@@ -125,6 +127,28 @@ def take_stills(browser: Browser, address: str) -> Frames:
     killed_at = next(frame["now"] for frame in recorded if is_killed(frame, leader))
     start, end = (killed_at + ms for ms in FILMED_MS)
     return [frame for frame in recorded if start < frame["now"] < end]
+
+
+def take_region_map(browser: Browser) -> None:
+    """Take a screenshot of a sharded space on five nodes, while one of them is paused."""
+    data, base_port = tempfile.mkdtemp(), free_base_port()
+    launcher.main(["up", "--detach", "--nodes=5", f"--base-port={base_port}", f"--data={data}"])
+    try:
+        page = browser.new_page(viewport={"width": WIDTH, "height": 680}, device_scale_factor=2)
+        page.goto(f"http://127.0.0.1:{base_port + 201}/#regions")
+        with Clerk([f"127.0.0.1:{base_port + 1}"], timeout=30) as clerk:
+            clerk.create_space("orders", sharded=True, shard_separator="/")
+            carts = (op.put(f"user{number:04}/cart", bytes(900)) for number in range(10_000))
+            clerk.space("orders").batch(carts)
+            for number in (5000, 2500, 7500, 1000, 3500, 6000, 9000):
+                clerk.admin.split_region("orders", f"user{number:04}/")
+        page.wait_for_timeout(BEFORE_MS)
+        launcher.main(["fault", "pause", "node5", f"--data={data}"])
+        page.wait_for_timeout(AFTER_MS)
+        page.screenshot(path=PICTURES / "regions.png")
+        launcher.main(["fault", "resume", "node5", f"--data={data}"])
+    finally:
+        launcher.main(["down", f"--data={data}"])
 
 
 def is_killed(frame: dict[str, Any], name: str) -> bool:

@@ -98,6 +98,7 @@ def test_the_page_matches_kvorum_status(cluster, capsys):
         role = "leader, term" if node["name"] == leader else f"follower of {leader}"
         expect(row.locator(".role")).to_contain_text(role)
         expect(row).to_contain_text(f"commit index {node['commit']}")
+    assert "region" not in page.locator("body").inner_text().lower()
     page.close()
 
 

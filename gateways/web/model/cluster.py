@@ -83,7 +83,8 @@ class _NodeState:
     def role(self) -> str | None:
         if self.raft:
             return ROLES[self.raft["role"]]
-        return self.status.role if self.status else None
+        # A status has the role in the system region, and serves until the node has a Raft view.
+        return self.status.role if self.status and self.clock_offset is None else None
 
     @property
     def reason(self) -> str:
@@ -213,6 +214,22 @@ class ClusterModel:
         for name, state in self._states.items():
             state.process = processes.get(name)
 
+    def catalog_version(self, now: int) -> int | None:
+        """Return the version of the catalog of regions, or None if there is no sharded space."""
+        nodes = self.up_nodes(now) or self.names
+        counters = (self._states[self.names[node]].counters for node in nodes)
+        versions = (each["region_catalog_version"] for each in counters if "regions" in each)
+        return max(versions, default=None)
+
+    def up_nodes(self, now: int) -> list[int]:
+        """Return the IDs of the nodes that respond, and are not known to be partitioned."""
+        return [node.node_id for node in self.nodes if self._liveness(node.name, now) == "up"]
+
+    @property
+    def member_count(self) -> int:
+        """The number of nodes that have not been removed."""
+        return sum(self._member_kinds.get(node.node_id) != "removed" for node in self.nodes)
+
     def unix_ms(self, at: int) -> float:
         """Convert this process's monotonic time, in microseconds, to Unix milliseconds."""
         return round(at / 1000 + self._epoch_ms, 3)
@@ -296,7 +313,8 @@ class ClusterModel:
         lag_us = self._lag.lag(state.seen_at or now, raft["applied"]) if raft else None
         indexes = {name: raft.get(name) for name in ("first", "last", "commit", "applied")}
         writes, reads, write_ms = state.rates
-        is_leader = state.role == LEADER  # every node applies each write, so count it only once
+        # Several nodes apply each write, so count it only at its leader.
+        is_leader = state.role == LEADER or "leader_operations" in counters
         return {
             "name": node.name,
             "address": node.client,

@@ -32,7 +32,8 @@ NO_RATES = Rates()
 def rates_between(before: dict[str, int], after: dict[str, int], seconds: float) -> Rates:
     """Compute a node's throughput and write latency from two readings of its counters.
 
-    The rates are unknown if the node restarted between the readings.
+    The rates are unknown if the node restarted between the readings. If there are sharded spaces,
+    only the writes of the regions that the node leads are counted.
     """
 
     def delta(name: str) -> int:
@@ -42,7 +43,8 @@ def rates_between(before: dict[str, int], after: dict[str, int], seconds: float)
         return NO_RATES
     batches = delta("batch_answers")
     write_ms = delta("batch_answers_ns") / batches / 1e6 if batches > 0 else None
-    return Rates(delta("operations") / seconds, delta("reads") / seconds, write_ms)
+    writes = delta("leader_operations" if "leader_operations" in before else "operations")
+    return Rates(max(0, writes) / seconds, delta("reads") / seconds, write_ms)
 
 
 class LagTracker:
@@ -78,6 +80,7 @@ class Sample(NamedTuple):
     batches_ns: int  # their total latency
     memory: int
     disk: int
+    leader_writes: int | None = None  # only if there are sharded spaces
 
 
 class _NodeMetrics(NamedTuple):
@@ -120,7 +123,9 @@ def _node_metrics(name: str, before: Sample, after: Sample, lag_ms: int) -> _Nod
     seconds = (before.ago_ms - after.ago_ms) / 1000
     batches = after.batches - before.batches
     write_ms = (after.batches_ns - before.batches_ns) / batches / 1e6 if batches else None
-    writes = max(0, after.writes - before.writes)  # installing a snapshot can lower the counter
+    writes = max(0, after.writes - before.writes)
+    if after.leader_writes is not None and before.leader_writes is not None:
+        writes = after.leader_writes - before.leader_writes
     reads = after.reads - before.reads
     return _NodeMetrics(name, after, writes / seconds, reads / seconds, write_ms, lag_ms)
 
@@ -130,13 +135,20 @@ def _cluster_row(at: float, nodes: list[_NodeMetrics], names: Mapping[int, str])
     leader = names.get(latest.sample.leader)
     # Every node applies every write, so a follower can stand in for a dead leader.
     source = max(nodes, key=lambda node: (node.name == leader, node.sample.applied))
+    writes = source.writes_per_s if leader else None
+    reads = sum(node.reads_per_s for node in nodes)
+    write_ms = source.write_ms if source.name == leader else None
+    is_sharded = all(node.sample.leader_writes is not None for node in nodes)
+    if is_sharded:
+        writes = sum(node.writes_per_s for node in nodes)
+        write_ms = max((node.write_ms for node in nodes if node.write_ms), default=None)
     return {
         "at": at,
         "term": latest.sample.term,
         "leader": leader,
-        "writes_per_s": source.writes_per_s if leader else None,
-        "reads_per_s": sum(node.reads_per_s for node in nodes) if leader else None,
-        "write_ms": source.write_ms if source.name == leader else None,
+        "writes_per_s": writes,
+        "reads_per_s": reads if leader or is_sharded else None,
+        "write_ms": write_ms,
         "nodes": {
             node.name: {
                 "lag_ms": node.lag_ms,

@@ -3,14 +3,20 @@
 import { ClusterView } from "./cluster/view.js";
 import { byId, el, setText } from "./dom.js";
 import { KeysView } from "./keys/view.js";
+import { RegionsView } from "./regions/view.js";
 import { resetPalette } from "./canvas/palette.js";
 
-const cluster = new ClusterView();
+const regions = new RegionsView();
+const cluster = new ClusterView((map, nodes) => {
+  byId("to-regions").hidden = !map;
+  regions.update(map, nodes);
+});
 const keys = new KeysView(() => cluster.term);
 const prefersDark = matchMedia("(prefers-color-scheme: dark)");
 
 const HELP = [
   ["C", "Show the cluster"],
+  ["R", "Show the regions"],
   ["K", "Browse keys"],
   ["/", "Filter keys by prefix"],
   ["S", "Toggle slow motion"],
@@ -24,13 +30,14 @@ const HELP = [
 ];
 const SHORTCUTS = {
   c: () => navigate("#cluster"),
+  r: () => hasRegions() && navigate("#regions"),
   k: () => navigate("#keys"),
   s: () => {
-    navigate("#cluster");
+    if (byId("cluster").hidden) navigate("#cluster");
     cluster.toggleReplay();
   },
   t: toggleTheme,
-  "?": () => byId("help").showModal(),
+  "?": showHelp,
   "/": () => {
     navigate("#keys");
     route();
@@ -38,7 +45,7 @@ const SHORTCUTS = {
   },
   ArrowUp: () => cluster.step(-1),
   ArrowDown: () => cluster.step(1),
-  Escape: () => cluster.back(),
+  Escape: () => (cluster.canLeaveRegion ? navigate("#regions") : cluster.back()),
 };
 const REPLAY_SHORTCUTS = {
   " ": (replay) => replay.play(),
@@ -54,7 +61,8 @@ function onKey(event) {
   const isButtonPress = event.key === " " && event.target.matches?.("button");
   const replayShortcut = cluster.replay && !isButtonPress && REPLAY_SHORTCUTS[event.key];
   const shortcut = SHORTCUTS[event.key] ?? SHORTCUTS[event.key.toLowerCase()];
-  if (!replayShortcut && !shortcut) return;
+  const isScrolling = event.key.startsWith("Arrow") && !byId("regions").hidden;
+  if ((!replayShortcut && !shortcut) || isScrolling) return;
   event.preventDefault();
   if (replayShortcut) replayShortcut(cluster.replay);
   else shortcut();
@@ -64,16 +72,33 @@ const navigate = (view) => {
   if (location.hash !== view) location.hash = view;
 };
 
-/** Show the view named in the URL fragment: #cluster, #keys, or #keys/PREFIX. */
+const hasRegions = () => !byId("to-regions").hidden;
+
+/** Show the view named in the URL fragment: #cluster, #regions, #region/ID, #keys or #keys/PREFIX. */
 function route() {
-  const isKeys = location.hash.startsWith("#keys");
-  if (byId("keys").hidden !== isKeys) return;
-  byId("keys").hidden = !isKeys;
-  byId("cluster").hidden = isKeys;
-  byId(isKeys ? "to-keys" : "to-cluster").ariaCurrent = "page";
-  byId(isKeys ? "to-cluster" : "to-keys").removeAttribute("aria-current");
-  if (isKeys) keys.open(decodeURIComponent(location.hash.slice("#keys/".length)) || null);
-  else keys.close();
+  const view = /^#(keys|regions)/.exec(location.hash)?.[1] ?? "cluster";
+  const region = Number(/^#region\/(\d{1,9})$/.exec(location.hash)?.[1] ?? 0);
+  const wasKeys = !byId("keys").hidden;
+  for (const name of ["cluster", "regions", "keys"]) {
+    byId(name).hidden = name !== view;
+    byId(`to-${name}`).ariaCurrent = name === (region ? "regions" : view) ? "page" : null;
+  }
+  byId("summary").hidden = view === "keys";
+  byId("slow").hidden = view !== "cluster";
+  cluster.select(region);
+  if (view === "regions") cluster.back();
+  regions.draw();
+  if (view !== "keys") keys.close();
+  else if (!wasKeys) keys.open(decodeURIComponent(location.hash.slice("#keys/".length)) || null);
+}
+
+function showHelp() {
+  const rows = HELP.filter(([key]) => key !== "R" || hasRegions());
+  byId("help").replaceChildren(
+    el("h2", {}, "Keyboard shortcuts"),
+    el("dl", {}, ...rows.flatMap(([key, text]) => [el("dt", {}, key), el("dd", {}, text)])),
+  );
+  byId("help").showModal();
 }
 
 function applyTheme() {
@@ -89,10 +114,6 @@ function toggleTheme() {
   applyTheme();
 }
 
-byId("help").append(
-  el("h2", {}, "Keyboard shortcuts"),
-  el("dl", {}, ...HELP.flatMap(([key, text]) => [el("dt", {}, key), el("dd", {}, text)])),
-);
 byId("help").onclick = () => byId("help").close();
 byId("theme").onclick = toggleTheme;
 prefersDark.addEventListener("change", applyTheme);

@@ -68,3 +68,15 @@ def test_lag_is_derived_from_applied_indexes():
 
 def test_history_is_empty_without_two_samples():
     assert history({}, NAMES, NOW) == history({"node1": samples([1])}, NAMES, NOW) == []
+
+
+def test_writes_to_sharded_spaces_are_summed_over_their_leaders():
+    """They continue while the system region has no leader."""
+    by_node = {
+        "node1": samples([2, 1], leader=0, rates={"writes": 50, "leader_writes": 30}),
+        "node2": samples([2, 1], leader=0, rates={"writes": 60, "leader_writes": 45}),
+    }
+
+    (row,) = history(by_node, NAMES, NOW)
+
+    assert row["writes_per_s"] == 75

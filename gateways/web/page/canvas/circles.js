@@ -6,7 +6,7 @@ import { font, palette } from "./palette.js";
 
 const FILL_MS = 250;
 const TAU = 2 * Math.PI;
-const DOWN_STATES = ["killed", "stopped", "unreachable"];
+const DOWN_STATES = ["killed", "stopped", "unreachable", "damaged"];
 
 export class Circles {
   #shown = new Map(); // node -> {fill, timeout}: animated values

@@ -8,7 +8,7 @@ import { font, palette } from "./palette.js";
 
 const APPEAR_MS = 120;
 const SLIDE_MS = 200;
-const DOWN_STATES = ["killed", "stopped", "unreachable"];
+const DOWN_STATES = ["killed", "stopped", "unreachable", "damaged"];
 
 export class Logs {
   #edge = null; // right end of the longest log, in cells; animated

@@ -15,6 +15,8 @@ const FAILURES = {
   partitioned: "partitioned",
 };
 
+let shown = null; // the system region and a selected region each have a list
+
 export class Events {
   #events = [];
   #onReplay;
@@ -29,7 +31,7 @@ export class Events {
     const added = events.filter((event) => !seenIds.has(event.id));
     if (!added.length) return;
     this.#events = [...this.#events, ...added].sort((a, b) => b.at - a.at).slice(0, EVENTS_MAX);
-    if (byId("side").dataset.shows === "events") this.show();
+    if (byId("side").dataset.shows === "events" && shown === this) this.show();
   }
 
   /** The latest event that can be replayed, or null. */
@@ -53,6 +55,7 @@ export class Events {
   show() {
     const side = byId("side");
     side.dataset.shows = "events";
+    shown = this;
     const items = this.#events.slice(0, VISIBLE_MAX).map((event) => this.#item(event));
     const empty = items.length ? null : el("p", { className: "quiet" }, "No events yet.");
     side.replaceChildren(

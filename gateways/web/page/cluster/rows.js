@@ -33,6 +33,7 @@ const STATE_LABELS = {
   paused: "paused",
   partitioned: "partitioned",
   starting: "starting",
+  damaged: "damaged",
 };
 
 export class Rows {
@@ -46,8 +47,9 @@ export class Rows {
     document.addEventListener("click", (event) => this.#closeMenus(event.target));
   }
 
-  /** Render the scene's rows. `frame` has the current state, for buttons and screen readers. */
-  show(scene, frame, layout) {
+  /** Render the scene's rows. `frame` has the current state, for buttons and screen readers.
+      `critical` has the names of the nodes that a quorum depends on. */
+  show(scene, frame, layout, critical) {
     const names = scene.rows.map((row) => row.name);
     if (names.join() !== [...this.#rows.keys()].join()) this.#createRows(names);
     scene.rows.forEach((row, index) => {
@@ -55,7 +57,7 @@ export class Rows {
       const node = frame.nodes.find((other) => other.name === row.name);
       positionRow(elements, layout, index);
       showRole(elements, row, node);
-      if (frame.cluster.controls && !row.persistentState) showButtons(elements, node, frame);
+      if (frame.cluster.controls && !row.persistentState) showButtons(elements, node, critical);
       elements.actions.hidden = !frame.cluster.controls || Boolean(row.persistentState);
       elements.more.hidden = elements.actions.hidden && !layout.isPhone;
       elements.persistentState.hidden = !row.persistentState;
@@ -205,11 +207,8 @@ function showVotes(container, votes) {
   );
 }
 
-function showButtons(elements, node, frame) {
-  const voters = frame.nodes.filter((other) => other.member === "voter");
-  const others = voters.filter((other) => other.state === "up" && other.name !== node.name);
-  elements.isNeededForQuorum =
-    node.state === "up" && others.length < Math.floor(voters.length / 2) + 1;
+function showButtons(elements, node, critical) {
+  elements.isNeededForQuorum = critical.has(node.name);
   const isDown = BUTTONS[0].isActive(node);
   BUTTONS.forEach((button, number) => {
     const isActive = button.isActive(node);

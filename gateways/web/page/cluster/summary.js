@@ -3,6 +3,7 @@
 import { byId, el, setText } from "../dom.js";
 import { total } from "../model/history.js";
 import { count, pluralize } from "../model/format.js";
+import { NO_LEADER, SHORT, countProblem, servingRegions } from "../model/regions.js";
 
 const SIGNS = {
   starting: [],
@@ -32,21 +33,34 @@ export function showStatus(summary) {
 }
 
 /** Show the current metrics. `open` is called with "sessions", "leases" or "watches". */
-export function showMetrics(frame, keys, warning, open) {
+export function showMetrics(frame, keys, map, warning, open) {
   const line = byId("figures");
   if (!line.querySelector(".rates")) line.replaceChildren(...createMetrics(open));
   const sum = (field) => total(frame.nodes, field);
   const max = (field) => Math.max(0, ...frame.nodes.map((node) => node[field] ?? 0));
-  const [warningText, rates, keyCount, sessions, leases, watches] = line.children;
+  const [warningText, rates, keyCount, regions, sessions, leases, watches] = line.children;
   setText(warningText, warning);
   warningText.hidden = !warning;
   const [writes, reads] = [sum("writes_per_s"), sum("reads_per_s")];
   setText(rates.children[0], count(writes));
   setText(rates.children[1], count(reads));
-  showKeys(keyCount, keys);
+  const sharded = servingRegions(map).reduce((sum, region) => sum + region.keys, 0);
+  showKeys(keyCount, keys && { count: keys.count + sharded });
+  showRegions(regions, map);
   setText(sessions, pluralize(max("sessions"), "session"));
   setText(leases, pluralize(max("leases"), "lease"));
   setText(watches, `${count(sum("watches"))} watch${sum("watches") === 1 ? "" : "es"}`);
+}
+
+function showRegions(link, map) {
+  link.hidden = !map;
+  if (!map) return;
+  const problems = [
+    [countProblem(map, NO_LEADER), "without a leader"],
+    [countProblem(map, SHORT), SHORT],
+  ].flatMap(([number, text]) => (number ? [`${count(number)} ${text}`] : []));
+  setText(link, [pluralize(servingRegions(map).length, "region"), ...problems].join(", "));
+  link.classList.toggle("danger", problems.length > 0);
 }
 
 function showKeys(keyCount, keys) {
@@ -74,7 +88,9 @@ function createMetrics(open) {
     el("strong"),
     " reads/s",
   );
-  return [el("strong"), rates, el("span"), link("sessions"), link("leases"), link("watches")];
+  const regions = el("a", { className: "link", href: "#regions" });
+  const lists = ["sessions", "leases", "watches"].map(link);
+  return [el("strong"), rates, el("span"), regions, ...lists];
 }
 
 function shape(tag, attributes) {

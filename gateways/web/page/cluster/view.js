@@ -6,6 +6,8 @@ import { History } from "../model/history.js";
 import { duration } from "../model/format.js";
 import { LiveScene } from "../model/scene.js";
 import { findLeader, summary } from "../model/health.js";
+import { criticalNodes } from "../model/regions.js";
+import { Selection } from "../regions/selection.js";
 import { Renderer } from "../canvas/renderer.js";
 import { SlowMotion } from "../replay/slowmotion.js";
 import { postAction, getJson, subscribe } from "../api.js";
@@ -47,9 +49,18 @@ export class ClusterView {
   #hasHistory = false;
   #leaderSeenAt = 0; // server time
   #metricsAt = 0;
+  #map = null; // the region map, or null if there is no sharded space
+  #selection = null; // the region that is shown instead of the system region, if any
+  #critical = new Set(); // the nodes that some quorum depends on
+  #onMap;
+
+  /** `onMap(map, nodes)` is called with the region map, or null, when it may have changed. */
+  constructor(onMap) {
+    this.#onMap = onMap;
+  }
 
   start() {
-    this.#events.show();
+    this.#group.events.show();
     for (const button of this.#buttons) button.onclick = () => this.toggleReplay();
     document.addEventListener("visibilitychange", () => this.#connect());
     this.#connect();
@@ -70,17 +81,40 @@ export class ClusterView {
     return this.#replay;
   }
 
+  /** Whether a region is selected, and neither a replay nor the details pane is open. */
+  get canLeaveRegion() {
+    return this.#selection !== null && !this.#replay && !this.#details.isOpen;
+  }
+
+  /** The scene and the events of the Raft group that is shown. */
+  get #group() {
+    return this.#selection ?? { live: this.#live, events: this.#events };
+  }
+
+  /** Show the Raft group of a region, or of the system region if `id` is 0. */
+  select(id) {
+    if (id === (this.#selection?.id ?? 0)) return;
+    this.#selection?.close();
+    this.#selection = id ? new Selection(id, (event) => this.#startReplay(event)) : null;
+    this.#selection?.update(this.#map);
+    if (!document.hidden) this.#selection?.connect();
+    this.#renderer = new Renderer(byId("canvas"));
+    byId("selection").hidden = !id;
+    this.back();
+    scrollTo(0, 0);
+  }
+
   /** Leave slow motion, or replay the last election. */
   toggleReplay() {
     if (this.#replay) this.back();
-    else this.#startReplay(this.#events.latestReplay);
+    else this.#startReplay(this.#group.events.latestReplay);
   }
 
   /** Close the replay or the details pane and return to the live view. */
   back() {
     this.#replay = null;
     this.#metricsAt = 0;
-    this.#events.show();
+    this.#group.events.show();
     this.#showMode();
   }
 
@@ -93,7 +127,9 @@ export class ClusterView {
   #connect() {
     this.#stream?.close();
     this.#stream = null;
+    this.#selection?.close();
     if (document.hidden) return;
+    this.#selection?.connect();
     this.#lastFrameAt = performance.now();
     this.#stream = subscribe("live", {}, (frame) => this.#onFrame(frame));
     this.#countKeys();
@@ -131,6 +167,7 @@ export class ClusterView {
     byId("picture").classList.remove("stale");
     this.#live.add(frame, this.#lastFrameAt);
     this.#events.add(frame.events);
+    this.#updateRegions(frame);
     this.#replayAfterRedirect(frame.now);
     if (findLeader(frame.nodes)) this.#leaderSeenAt = frame.now;
     const unseen = frame.nodes.filter((node) => node.last_seen_ms === null).length;
@@ -138,26 +175,40 @@ export class ClusterView {
     if (isIncomplete && frame.now < this.#firstAt + WAITING_MS) return;
     this.#updateHistory(frame);
     if (this.#replay || unseen === frame.nodes.length) return;
-    const status = summary(frame, frame.now - this.#leaderSeenAt);
+    const status =
+      this.#selection?.status ?? summary(frame, frame.now - this.#leaderSeenAt, this.#map);
     showStatus(status);
     if (frame.now < this.#metricsAt + METRICS_MS) return;
     this.#metricsAt = frame.now;
     setText(byId("source"), `served by ${frame.node}`);
     if (frame.now > this.#countedAt + COUNT_MS) this.#countKeys();
-    showMetrics(frame, this.#keys, status.warning, (name) => this.#open(name));
-    this.#details.update(frame);
+    if (this.#selection) setText(byId("figures"), status.warning);
+    else showMetrics(frame, this.#keys, this.#map, status.warning, (name) => this.#open(name));
+    this.#details.update(this.#group.live.buffer.latest ?? frame);
+  }
+
+  /** A frame has the map only if it has changed. */
+  #updateRegions(frame) {
+    const before = this.#map;
+    this.#map = frame.sharded ? (frame.regions ?? before) : null;
+    this.#critical = criticalNodes(frame, this.#map);
+    if (this.#map === before && frame.now < this.#metricsAt + METRICS_MS) return;
+    this.#selection?.update(this.#map ?? (frame.sharded ? null : { items: [] }));
+    this.#onMap(this.#map, frame.nodes);
   }
 
   #draw(now) {
-    const frame = this.#live.buffer.latest;
+    const { live } = this.#group;
+    const frame = live.buffer.latest;
+    byId("picture").classList.toggle("empty", !frame);
     if (!frame || (!this.#replay && byId("picture").classList.contains("stale"))) return;
     const layout = this.#renderer.arrange(frame.nodes.length, frame.cluster.controls);
-    const scene = this.#replay ? this.#replay.draw(now) : this.#live.at(now);
+    const scene = this.#replay ? this.#replay.draw(now) : live.at(now);
     this.#renderer.draw(scene, now);
-    this.#rows.show(scene, frame, layout);
+    this.#rows.show(scene, frame, layout, this.#critical);
     showLegend(scene, layout);
     if (this.#replay) showReplayStep(this.#replay);
-    else
+    else if (!this.#selection)
       this.#graphs.draw(
         this.#live.buffer.serverTime(now),
         frame.nodes.map((node) => node.name),
@@ -188,7 +239,8 @@ export class ClusterView {
 
   #open(name) {
     if (this.#replay) this.back();
-    this.#details.open(name, this.#live.buffer.latest);
+    if (byId("cluster").hidden) location.hash = "#cluster";
+    this.#details.open(name, this.#group.live.buffer.latest);
   }
 
   async #runAction(name, action) {
@@ -218,11 +270,12 @@ export class ClusterView {
 
   /** Replay an election. If there is none, or it is no longer buffered, replay the last write. */
   async #startReplay(event) {
-    const trace = await getJson("replay", event ? { event: event.id } : {}).catch(
-      () => EMPTY_REPLAY,
-    );
-    const { nodes } = this.#live.buffer.latest;
-    const failure = this.#events.leaderFailure(event);
+    const [selection, { live, events }] = [this.#selection, this.#group];
+    const query = { ...(event && { event: event.id }), ...(selection && { region: selection.id }) };
+    const trace = await getJson("replay", query).catch(() => EMPTY_REPLAY);
+    if (selection !== this.#selection || !live.buffer.latest) return;
+    const { nodes } = live.buffer.latest;
+    const failure = events.leaderFailure(event);
     const replay = new SlowMotion(trace, event, nodes, failure);
     if (!replay.steps.length && event) return this.#startReplay(null);
     if (!replay.steps.length) return this.#showError("No recent messages to replay.");
@@ -234,7 +287,8 @@ export class ClusterView {
   #showMode() {
     const isReplaying = this.#replay !== null;
     byId("sequence").hidden = !isReplaying;
-    byId("time").hidden = isReplaying;
+    byId("time").hidden = isReplaying || this.#selection !== null;
+    byId("region-facts").hidden = isReplaying || this.#selection === null;
     for (const button of this.#buttons)
       setText(button, isReplaying ? "Back to live" : "Slow motion");
   }

@@ -13,6 +13,16 @@ export class KeyDetail {
   element = el("section", { className: "key", ariaLabel: "Value" });
   #key = null;
   #format = null; // the format the user chose; null means automatic
+  #spaces;
+
+  constructor(spaces) {
+    this.#spaces = spaces;
+  }
+
+  clear() {
+    this.#key = null;
+    this.element.replaceChildren();
+  }
 
   get key() {
     return this.#key;
@@ -23,9 +33,10 @@ export class KeyDetail {
     if (key !== this.#key) this.#format = null;
     this.#key = key;
     const at = revision === null ? {} : { revision };
+    const space = this.#spaces.selected.name;
     let item;
     try {
-      item = await getJson("key", { key, ...at, ...(full ? { full: 1 } : {}) });
+      item = await getJson("key", { space, key, ...at, ...(full ? { full: 1 } : {}) });
     } catch (error) {
       return this.element.replaceChildren(
         heading(key),
@@ -37,7 +48,7 @@ export class KeyDetail {
     const before = item.revisions.filter(([number]) => number < selected).at(-1);
     const old =
       before && before[1] !== null && item.size <= 65536
-        ? await getJson("key", { key, revision: before[0] }).catch(() => null)
+        ? await getJson("key", { space, key, revision: before[0] }).catch(() => null)
         : null;
     this.#show(item, selected, before, old);
   }

@@ -15,6 +15,7 @@ const SLASH = 47;
 export class KeyList {
   element;
   #onSelect;
+  #spaces;
   #elements;
   #rows = new Map(); // base64 of a key -> its row
   #prefix = null;
@@ -23,8 +24,10 @@ export class KeyList {
   #stream = null;
   #debounce = 0;
 
-  /** `onSelect(key)` opens a key. `term()` returns the current term, which colours highlights. */
-  constructor(onSelect, term) {
+  /** `onSelect(key)` opens a key. `term()` returns the current term, which colours highlights.
+      `spaces` is the space selector. */
+  constructor(onSelect, term, spaces) {
+    this.#spaces = spaces;
     this.#onSelect = onSelect;
     this.term = term;
     const input = el("input", {
@@ -49,7 +52,12 @@ export class KeyList {
     this.element = el(
       "section",
       { ariaLabel: "Keys" },
-      el("label", { className: "prefix" }, input, total),
+      el(
+        "div",
+        { className: "filter" },
+        spaces.element,
+        el("label", { className: "prefix" }, input, total),
+      ),
       groups,
       el(
         "div",
@@ -82,17 +90,29 @@ export class KeyList {
     this.#stream = null;
   }
 
+  /** Start over in the space that has just been selected. */
+  reset() {
+    this.close();
+    this.#rows.clear();
+    const { groups, body, count: total, more } = this.#elements;
+    for (const element of [groups, body, total]) element.replaceChildren();
+    more.hidden = true;
+    this.open("").catch((error) => setText(this.#elements.none, error.message));
+  }
+
   async load() {
-    const prefix = this.#elements.input.value;
-    const response = await getJson("keys", { prefix, limit: PAGE_SIZE });
-    if (prefix !== this.#elements.input.value) return; // the filter changed meanwhile
-    this.#revision = response.revision;
+    const [prefix, space] = [this.#elements.input.value, this.#spaces.selected];
+    const response = await this.#list({ prefix, limit: PAGE_SIZE });
+    const isCurrent = prefix === this.#elements.input.value && this.#space === space.name;
+    if (!isCurrent) return; // the filter changed meanwhile
+    this.#revision = space.sharded ? 0 : response.revision; // each region has its own revisions
+    this.element.classList.toggle("sharded", space.sharded);
     this.#newKeys.clear();
     this.#rows.clear();
     this.#elements.body.replaceChildren();
     this.#elements.fresh.hidden = true;
     setText(this.#elements.count, pluralize(response.count, "key"));
-    setText(this.#elements.none, response.count ? "" : emptyText(prefix));
+    setText(this.#elements.none, response.count ? "" : emptyText(prefix, space.name));
     this.#add(response);
     if (prefix !== this.#prefix || !this.#stream) this.#watch(prefix);
   }
@@ -100,6 +120,14 @@ export class KeyList {
   /** Highlight the row of the selected key. */
   select(key) {
     for (const [rowKey, row] of this.#rows) row.ariaCurrent = rowKey === key ? "true" : "false";
+  }
+
+  get #space() {
+    return this.#spaces.selected.name;
+  }
+
+  #list(parameters) {
+    return getJson("keys", { space: this.#space, ...parameters });
   }
 
   #onInput() {
@@ -110,7 +138,7 @@ export class KeyList {
   async #loadMore() {
     const after = [...this.#rows.keys()].at(-1);
     this.#add(
-      await getJson("keys", {
+      await this.#list({
         prefix: this.#elements.input.value,
         after64: after,
         limit: PAGE_SIZE,
@@ -134,19 +162,22 @@ export class KeyList {
       el("span", { className: "value" }, value),
       el("span", { className: "changed" }, count(item.mod_revision)),
     );
-    return el("li", {}, button);
+    return Object.assign(el("li", {}, button), { revision: item.mod_revision });
   }
 
   #watch(prefix) {
     this.close();
     this.#prefix = prefix;
-    this.#stream = subscribe("watch", { prefix }, (change) => this.#onChange(change));
+    this.#stream = subscribe("watch", { space: this.#space, prefix }, (change) =>
+      this.#onChange(change),
+    );
   }
 
   #onChange(change) {
     if (change.revision <= this.#revision) return; // already in the list
     const row = this.#rows.get(change.key);
     if (!row) return this.#onNew(change);
+    if (change.revision <= row.revision) return;
     const changed = row.querySelector(".changed");
     const now = performance.now();
     row.dataset.term = this.term() % 4;
@@ -171,10 +202,10 @@ export class KeyList {
 
   /** Load the top-level prefixes, such as config/ or users/, with their key counts. */
   async #loadGroups() {
-    const groups = [];
+    const [groups, space] = [[], this.#space];
     let after = {};
     for (let requests = 0; requests < 2 * GROUPS && groups.length < GROUPS; requests += 1) {
-      const { items } = await getJson("keys", { prefix: "", ...after, limit: 1 });
+      const { items } = await this.#list({ prefix: "", ...after, limit: 1 });
       if (!items.length) break;
       const key = decode(items[0].key);
       const end = key.indexOf(SLASH) + 1;
@@ -183,7 +214,8 @@ export class KeyList {
       // Skip the rest of this prefix: "0" is the byte after "/".
       after = { after64: end ? encode([...key.subarray(0, end - 1), SLASH + 1]) : items[0].key };
     }
-    const counts = await Promise.all(groups.map((prefix) => getJson("keys", { prefix, limit: 0 })));
+    const counts = await Promise.all(groups.map((prefix) => this.#list({ prefix, limit: 0 })));
+    if (space !== this.#space) return;
     this.#elements.groups.replaceChildren(
       ...groups.map((prefix, index) =>
         el(
@@ -206,5 +238,7 @@ export class KeyList {
   }
 }
 
-const emptyText = (prefix) =>
-  prefix ? `No keys start with ${prefix}` : "No keys yet. Try: clerk put greeting hello";
+function emptyText(prefix, space) {
+  if (prefix) return `No keys start with ${prefix}`;
+  return space ? "No keys yet." : "No keys yet. Try: clerk put greeting hello";
+}

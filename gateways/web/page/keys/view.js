@@ -3,14 +3,16 @@
 import { byId } from "../dom.js";
 import { KeyList } from "./list.js";
 import { KeyDetail } from "./detail.js";
+import { SpaceSelector } from "./spaces.js";
 
 export class KeysView {
-  #value = new KeyDetail();
+  #spaces = new SpaceSelector(() => this.#onSpace());
+  #value = new KeyDetail(this.#spaces);
   #list;
 
   /** `term()` returns the current term. */
   constructor(term) {
-    this.#list = new KeyList((key) => this.#select(key), term);
+    this.#list = new KeyList((key) => this.#select(key), term, this.#spaces);
     this.#list.onchange = (change) => {
       if (change.key === this.#value.key) this.#value.open(change.key);
     };
@@ -21,8 +23,9 @@ export class KeysView {
     });
   }
 
-  open(prefix = null) {
-    return this.#list.open(prefix);
+  async open(prefix = null) {
+    await this.#spaces.load();
+    if (!byId("keys").hidden) await this.#list.open(prefix);
   }
 
   close() {
@@ -31,6 +34,11 @@ export class KeysView {
 
   focus() {
     this.#list.focus();
+  }
+
+  #onSpace() {
+    this.#value.clear();
+    this.#list.reset();
   }
 
   async #select(key) {

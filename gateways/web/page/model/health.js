@@ -1,6 +1,7 @@
 /* The status line: the cluster's health and how many more failures it tolerates. */
 
 import { pluralize, joinNames } from "./format.js";
+import { NO_LEADER, SHORT, countProblem, servingRegions, spareVoters } from "./regions.js";
 
 const ELECTION_MS = 1000; // a shorter period without a leader is a normal election
 const STATE_LABELS = {
@@ -10,6 +11,7 @@ const STATE_LABELS = {
   paused: "paused",
   partitioned: "partitioned",
   starting: "starting",
+  damaged: "damaged",
 };
 
 /** The leader, or null. If several nodes claim to lead, the one with the highest term. */
@@ -18,8 +20,30 @@ export function findLeader(nodes) {
   return leaders.sort((a, b) => b.term - a.term)[0] ?? null;
 }
 
-/** The status line, as {sign, headline, rest, warning}. `sign` is healthy, degraded or down. */
-export function summary(frame, leaderlessMs) {
+/** The status line, as {sign, headline, rest, warning}. `sign` is healthy, degraded or down.
+    `map` is the region map, if there are sharded spaces. */
+export function summary(frame, leaderlessMs, map = null) {
+  const regions = servingRegions(map);
+  const spare = Math.min(...regions.filter((region) => region.leader).map(spareVoters));
+  const system = groupSummary(frame, leaderlessMs, spare);
+  if (!regions.length) return system;
+  if (system.sign === "down" && !findLeader(frame.nodes)) {
+    const hasLeader = regions.some((region) => region.leader);
+    return { ...system, warning: hasLeader ? "Regions with a leader keep running." : "" };
+  }
+  const [leaderless, short] = [countProblem(map, NO_LEADER), countProblem(map, SHORT)];
+  if (leaderless) {
+    const [verb, whose] = leaderless === 1 ? ["has", "Its"] : ["have", "Their"];
+    const headline = `${pluralize(leaderless, "region")} ${verb} no leader.`;
+    return status("down", headline, `${whose} keys are unavailable.`);
+  }
+  if (!short || system.sign !== "healthy") return system;
+  const headline = `${pluralize(short, "region")} ${short === 1 ? "is" : "are"} ${SHORT}.`;
+  return status("degraded", headline, "Writes are available.", system.warning);
+}
+
+/** The status of one Raft group. Other groups tolerate `spareMax` more failures. */
+function groupSummary(frame, leaderlessMs, spareMax) {
   const voters = frame.nodes.filter((node) => node.member === "voter");
   const up = voters.filter((node) => node.state === "up");
   const quorum = Math.floor(voters.length / 2) + 1;
@@ -31,7 +55,7 @@ export function summary(frame, leaderlessMs) {
   if (full.length) return diskFull(full, leader);
   const missing = frame.nodes.filter((node) => isMissing(node));
   const lagging = up.filter((node) => isBehind(node));
-  const spare = up.length - lagging.length - quorum;
+  const spare = Math.min(spareMax, up.length - lagging.length - quorum);
   return missing.length
     ? degraded(missing, leader, spare, lagging)
     : healthy(voters, leader, spare, lagging);

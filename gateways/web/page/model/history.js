@@ -41,9 +41,9 @@ export class History {
       at: frame.now,
       term: leader?.term ?? 0,
       leader: leader?.name ?? null,
-      writes: leader ? sum("writes_per_s") : null,
-      reads: leader ? sum("reads_per_s") : null,
-      latency: leader?.write_ms ?? null,
+      writes: leader || frame.sharded ? sum("writes_per_s") : null,
+      reads: leader || frame.sharded ? sum("reads_per_s") : null,
+      latency: frame.sharded ? highestLatency(frame.nodes) : (leader?.write_ms ?? null),
       nodes: Object.fromEntries(frame.nodes.map((node) => [node.name, nodeMetrics(node)])),
     });
     this.#prune(frame.now - RETENTION_MS);
@@ -85,6 +85,9 @@ export class History {
 /** Sum a metric over the nodes that are up. The values of other nodes are stale. */
 export const total = (nodes, field) =>
   nodes.reduce((sum, node) => sum + ((node.state === "up" && node[field]) || 0), 0);
+
+const highestLatency = (nodes) =>
+  Math.max(0, ...nodes.map((node) => (node.state === "up" && node.write_ms) || 0)) || null;
 
 const isSame = (a, b) => a.node === b.node && a.term === b.term;
 const nodeMetrics = (node) => ({ lag_ms: node.lag_ms, memory: node.memory, disk: node.disk });

@@ -5,7 +5,7 @@ import { CellSize, cellCount, conflictFrom } from "./cells.js";
 import { FrameBuffer } from "./frames.js";
 import { DELAY_MS, TRAVEL_MS, Traffic } from "./traffic.js";
 
-const DOWN_STATES = ["killed", "stopped", "unreachable", "starting"];
+const DOWN_STATES = ["killed", "stopped", "unreachable", "starting", "damaged"];
 const CATCH_UP = 4; // speed-up of the logs after an election animation
 
 export class LiveScene {

@@ -1,0 +1,185 @@
+"""Combines the catalog and the nodes' reports into the region map. docs/web.md lists its fields.
+
+Times are Unix times in milliseconds.
+"""
+
+from base64 import b64encode
+from collections import deque
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from typing import Any
+
+from ....client import PeerReport, RegionInfo, op
+from ....client.regions import describe_region, describe_unlisted
+
+PROBLEM_MS = 2_000
+"""A region is marked once it has had a problem for this long. Elections and splits are faster."""
+
+CATALOG_MS = 10_000
+"""An unchanged catalog is read again after this long, in case authentication has been enabled."""
+
+CHANGES_MAX = 12
+KEY_BYTES = 96
+
+
+class RegionMap:
+    """The regions of all sharded spaces, as the page shows them.
+
+    Args:
+        names: A mapping from node ID to name, which grows as nodes are added.
+    """
+
+    def __init__(self, names: Mapping[int, str]) -> None:
+        self._names = names
+        self._pages: Sequence[op.CatalogPage] | None = None  # None if the page may not read them
+        self._version: int | None = None  # None if the catalog must be read
+        self._read_at = 0.0
+        self._reports: dict[int, Sequence[PeerReport]] = {}  # by node
+        self._previous: dict[int, RegionInfo] | None = None
+        self._leaders: dict[int, int] = {}  # the last known one, by region
+        self._problems_since: dict[tuple[int, str], float] = {}
+        self._changes: deque[dict[str, Any]] = deque(maxlen=CHANGES_MAX)
+        self._map: dict[str, Any] = {}
+        self._settled_on: object = None  # the inputs of `_map`, unless time alone will change it
+
+    def expire_catalog(self) -> None:
+        """Require the catalog to be read again, which checks that the page may still do so."""
+        self._version = None
+
+    def needs_catalog(self, version: int, now: float) -> bool:
+        """Return whether to read the catalog, whose `version` the nodes report once a second.
+
+        Each read shows up in the cluster's metrics, so an idle cluster is rarely asked.
+        """
+        if version != self._version or now - self._read_at >= CATALOG_MS:
+            return True
+        records = {record.id: record for page in self._pages or () for record in page.regions}
+        return any(
+            report.generation > records[report.region].generation
+            for reports in self._reports.values()
+            for report in reports
+            if report.region in records
+        )
+
+    def on_catalog(self, pages: Sequence[op.CatalogPage] | None, version: int, now: float) -> None:
+        """Record the catalog. `pages` is None if authentication keeps the page from reading it."""
+        if (pages is None) != (self._pages is None):
+            self._previous = None
+        self._pages, self._version, self._read_at = pages, version, now
+
+    def on_reports(self, node: int, reports: Sequence[PeerReport]) -> None:
+        """Record the condition of a node's peers."""
+        self._reports[node] = reports
+
+    def update(self, up: Collection[int], members: int, now: float) -> dict[str, Any]:
+        """Return the map, and record what has changed since the last call.
+
+        Args:
+            up: The IDs of the nodes that respond. The reports of other nodes are out of date.
+            members: The number of nodes, which limits the replicas that a region can have.
+            now: The current time.
+        """
+        inputs = self._pages, dict(self._reports), set(up), members
+        if inputs == self._settled_on:
+            return self._map
+        reports = {each.peer: each for node in up for each in self._reports.get(node, ())}
+        regions = sorted(
+            self._describe(reports), key=lambda each: (each.space, each.start, each.id)
+        )
+        if self._previous is not None:
+            for region in regions:
+                for text in self._changes_to(region, self._previous.get(region.id)):
+                    self._changes.appendleft({"at": now, "region": region.id, "text": text})
+        self._previous = {region.id: region for region in regions}
+        self._leaders = {each.id: each.leader or self._leaders.get(each.id, 0) for each in regions}
+        self._problems_since = {
+            (region.id, problem): self._problems_since.get((region.id, problem), now)
+            for region in regions
+            if (problem := _problem(region, members))
+        }
+        problems = {
+            region: problem
+            for (region, problem), since in self._problems_since.items()
+            if now - since >= PROBLEM_MS
+        }
+        self._settled_on = inputs if len(problems) == len(self._problems_since) else None
+        self._map = {
+            "restricted": self._pages is None,
+            "items": [self._to_json(each, problems.get(each.id), up) for each in regions],
+            "changes": list(self._changes),
+        }
+        return self._map
+
+    def _describe(self, reports: Mapping[int, PeerReport]) -> list[RegionInfo]:
+        if self._pages is None:
+            # Only the catalog lists the peers on nodes that are down, so use their last reports.
+            known = [report for each in self._reports.values() for report in each]
+            return describe_unlisted(known, reports)
+        spaces = {space.name: space for page in self._pages for space in page.spaces}
+        records = [record for page in self._pages for record in page.regions]
+        return [describe_region(record, spaces[record.space], reports) for record in records]
+
+    def _changes_to(self, region: RegionInfo, before: RegionInfo | None) -> Iterator[str]:
+        if before is None:
+            return
+        if region.state != before.state and (text := _describe_step(region, before)):
+            yield text
+        if not region.is_serving:
+            return
+        nodes, old_nodes = ({peer.node for peer in each.peers} for each in (region, before))
+        yield from (f"is adding a peer on {self._name(node)}" for node in nodes - old_nodes)
+        yield from (f"removed its peer on {self._name(node)}" for node in old_nodes - nodes)
+        if region.leader and self._leaders.get(region.id) not in (0, region.leader):
+            yield f"is now led by {self._name(region.leader)}"
+
+    def _name(self, node: int) -> str:
+        return self._names.get(node, f"node {node}")
+
+    def _to_json(
+        self, region: RegionInfo, problem: str | None, up: Collection[int]
+    ) -> dict[str, Any]:
+        peers = [
+            {
+                "node": self._name(peer.node),
+                "state": "starting" if peer.state == "down" and peer.node in up else peer.state,
+                "votes": peer.votes,
+            }
+            for peer in region.peers
+        ]
+        return {
+            "id": region.id,
+            "space": region.space,
+            "start": b64encode(region.start[:KEY_BYTES]).decode(),
+            "end": b64encode(region.end[:KEY_BYTES]).decode(),
+            "state": region.state,
+            "problem": problem,
+            "leader": self._name(region.leader) if region.leader else None,
+            "term": max((peer.term for peer in region.peers), default=0),
+            "peers": peers,
+            "size": region.size,
+            "keys": region.keys,
+            "load": region.load,
+            "hot": region.is_hot,
+            "indivisible": region.is_indivisible,
+            "parent": region.parent or None,
+            "children": region.children,
+        }
+
+
+def _problem(region: RegionInfo, members: int) -> str | None:
+    if not region.is_serving:
+        return None
+    if not region.leader:
+        return "no leader"
+    voters = sum(peer.votes for peer in region.peers)
+    return "short of replicas" if voters < min(region.replicas, members) else None
+
+
+def _describe_step(region: RegionInfo, before: RegionInfo) -> str:
+    children = " and ".join(map(str, region.children))
+    if len(region.children) == 1:
+        return f"was recovered as region {children}" if region.state == "sealed" else ""
+    if region.state == "sealed":
+        return f"split into {children}" if children else "was sealed"
+    if region.children and not before.children:
+        return f"is splitting into {children}"
+    return "abandoned its split" if before.children and not region.children else ""

@@ -1,0 +1,103 @@
+/* What the page derives from the region map; docs/web.md describes the map's fields. */
+
+import { joinNames } from "./format.js";
+
+export const NO_LEADER = "no leader";
+export const SHORT = "short of replicas";
+
+/** Whether a region is the current one for its keys, and not a past or future one. */
+export const isServing = (region) => !["pending", "sealed"].includes(region.state);
+
+export const servingRegions = (map) => (map?.items ?? []).filter(isServing);
+
+export const countProblem = (map, problem) =>
+  servingRegions(map).filter((region) => region.problem === problem).length;
+
+/** How many more of a region's voters can fail before it loses its quorum. */
+export function spareVoters(region) {
+  const voters = region.peers.filter((peer) => peer.votes).length;
+  const members = region.peers.filter(
+    (peer) => peer.votes || ["down", "damaged"].includes(peer.state),
+  ).length;
+  return voters - Math.floor(members / 2) - 1;
+}
+
+/** The names of the nodes without which the system region or another one would lose its quorum. */
+export function criticalNodes(frame, map) {
+  const voters = frame.nodes.filter((node) => node.member === "voter");
+  const up = voters.filter((node) => node.state === "up");
+  const hasSpare = up.length > Math.floor(voters.length / 2) + 1;
+  const peers = servingRegions(map)
+    .filter((region) => spareVoters(region) === 0)
+    .flatMap((region) => region.peers.filter((peer) => peer.votes));
+  return new Set([
+    ...(hasSpare ? [] : up).map(({ name }) => name),
+    ...peers.map(({ node }) => node),
+  ]);
+}
+
+/** The change that a region is going through, in words, or "" if there is none. */
+export function activity(region) {
+  const nodes = (...states) =>
+    joinNames(region.peers.filter((peer) => states.includes(peer.state)).map(({ node }) => node));
+  if (region.state === "pending") return region.parent ? "receiving keys" : "being created";
+  if (region.children.length === 1) return `being recovered as ${region.children[0]}`;
+  if (region.children.length) return `splitting into ${joinNames(region.children)}`;
+  if (region.state === "sealing") return "being dropped";
+  const [from, to] = [nodes("leaving"), nodes("joining", "starting")];
+  if (from) return to ? `moving from ${from} to ${to}` : `leaving ${from}`;
+  if (to) return `starting on ${to}`;
+  return region.leader || region.problem ? "" : "electing a leader";
+}
+
+/** What an operator should know about a region, most urgent first. */
+export const notes = (region) =>
+  [
+    region.problem,
+    region.peers.some((peer) => peer.state === "damaged") && "damaged peer",
+    activity(region),
+    region.indivisible && "too large, but one shard key",
+    region.hot && "busy",
+  ].filter(Boolean);
+
+/** The map's rows as [{space, regions}]. The children of a split in progress follow their parent. */
+export function bySpace(map) {
+  const byId = new Map(map.items.map((region) => [region.id, region]));
+  const spaces = new Map();
+  for (const region of map.items) {
+    if (region.state === "sealed" || (region.state === "pending" && region.parent)) continue;
+    const children = region.children.map((id) => byId.get(id)).filter(Boolean);
+    if (!spaces.has(region.space)) spaces.set(region.space, []);
+    spaces.get(region.space).push(region, ...children);
+  }
+  return [...spaces].map(([space, regions]) => ({ space, regions }));
+}
+
+/** The peer to draw for a region on a node. A replacement hides the peer that it replaces. */
+export const peerOn = (region, name) => region.peers.findLast((peer) => peer.node === name) ?? null;
+
+/** The number of peers and leaders on a node, and the size of the peers. */
+export function nodeTotals(regions, name) {
+  const hosted = regions.filter((region) => isServing(region) && peerOn(region, name));
+  return {
+    peers: hosted.length,
+    leaders: hosted.filter((region) => region.leader === name).length,
+    size: hosted.reduce((sum, region) => sum + region.size, 0),
+  };
+}
+
+/** Reduce a frame of a region's Raft group to the nodes that host its peers. */
+export function peersOnly(frame, region) {
+  const nodes = frame.nodes.flatMap((node) => {
+    const peer = region && peerOn(region, node.name);
+    if (!peer) return [];
+    const isChanging = ["joining", "leaving"].includes(peer.state);
+    const member = isChanging && !peer.votes ? peer.state : "voter";
+    const absent = peer.state === "damaged" ? "damaged" : "starting";
+    const state = node.state === "up" && !node.log ? absent : node.state;
+    return [{ ...node, member: peer.state === "starting" ? "joining" : member, state }];
+  });
+  const names = new Set(nodes.map((node) => node.name));
+  const messages = frame.messages.filter(({ from, to }) => names.has(from) && names.has(to));
+  return { ...frame, nodes, messages };
+}

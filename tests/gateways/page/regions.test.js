@@ -1,0 +1,82 @@
+/* What the page derives from the region map. */
+
+import assert from "node:assert/strict";
+import test from "node:test";
+import { summary } from "../../../gateways/web/page/model/health.js";
+import {
+  bySpace,
+  criticalNodes,
+  notes,
+  peersOnly,
+} from "../../../gateways/web/page/model/regions.js";
+import { frame, leader, message, node } from "./frames.js";
+
+const peer = (number, state = "voter") => ({
+  node: `node${number}`,
+  state,
+  votes: ["voter", "leaving"].includes(state),
+});
+const region = (id, changes = {}) => ({
+  id,
+  space: "orders",
+  state: "active",
+  problem: null,
+  leader: "node1",
+  peers: [peer(1), peer(2), peer(3)],
+  children: [],
+  parent: null,
+  ...changes,
+});
+const map = (...items) => ({ items });
+const FIVE = frame(0, leader("node1"), ...[2, 3, 4, 5].map((number) => node(`node${number}`)));
+const SHORT = region(2, {
+  problem: "short of replicas",
+  peers: [peer(1), peer(4), peer(5, "damaged")],
+});
+
+function line(...regions) {
+  const { sign, headline, warning } = summary(FIVE, 0, map(...regions));
+  return [sign, headline, warning].join("|");
+}
+
+test("the status line reports the weakest region", () => {
+  assert.equal(line(), "healthy|Healthy.|Tolerates 2 failures.");
+  assert.equal(line(region(1)), "healthy|Healthy.|Tolerates 1 failure.");
+  assert.equal(
+    line(region(1), SHORT),
+    "degraded|1 region is short of replicas.|Cannot tolerate another failure.",
+  );
+  assert.equal(
+    line(SHORT, region(3, { problem: "no leader", leader: null })),
+    "down|1 region has no leader.|",
+  );
+});
+
+test("a fault needs confirmation if any region would lose its quorum", () => {
+  assert.deepEqual([...criticalNodes(FIVE, map(region(1)))], []);
+  assert.deepEqual([...criticalNodes(FIVE, map(region(1), SHORT))], ["node1", "node4"]);
+  assert.deepEqual([...criticalNodes(FIVE, map({ ...SHORT, state: "sealed" }))], []);
+});
+
+test("the children of a split follow their parent, and sealed regions are left out", () => {
+  const parent = region(2, { state: "splitting", children: [4, 5] });
+  const [low, high] = [4, 5].map((id) => region(id, { state: "pending", parent: 2 }));
+  const [{ regions }] = bySpace(map(region(1, { state: "sealed" }), parent, low, high, region(3)));
+  assert.deepEqual(
+    regions.map((each) => `${each.id} ${notes(each)}`),
+    ["2 splitting into 4 and 5", "4 receiving keys", "5 receiving keys", "3 "],
+  );
+});
+
+test("a region's Raft view has only the nodes that host its peers", () => {
+  const moving = region(1, { peers: [peer(1), peer(2, "leaving"), peer(4, "starting")] });
+  const nodes = FIVE.nodes.map((each) => (each.name > "node2" ? { ...each, log: null } : each));
+  const messages = ["node2", "node3"].map((to) => message("Heartbeat", "node1", to, 0));
+  const shown = peersOnly({ ...FIVE, nodes, messages }, moving);
+  assert.deepEqual(
+    shown.nodes.map(({ name, member, state }) => `${name} ${member} ${state}`),
+    ["node1 voter up", "node2 voter up", "node4 joining starting"],
+  );
+  assert.equal(shown.messages.length, 1);
+  assert.deepEqual(notes(moving), ["moving from node2 to node4"]);
+});
