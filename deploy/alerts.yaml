@@ -85,3 +85,56 @@ groups:
         annotations:
           summary: "Cluster {{ $labels.job }} is overloaded and is rejecting requests."
           action: "Use the dashboard to find the slowest stage, or find the busiest client."
+
+  # These can fire only in a cluster that has a sharded space.
+  - name: kvorum-regions
+    rules:
+      - alert: KvorumRegionNoLeader
+        expr: max by (job) (kvorum_regions_without_leader) > 0
+        for: 30s
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $value }} regions of {{ $labels.job }} have no leader and are unavailable."
+          action: "Start the nodes that are down. If they are lost, see `kvorum region recover`."
+
+      - alert: KvorumRegionShortOfReplicas
+        # A dead node's peers are replaced after regions.store_timeout_ms, by default 10 minutes.
+        expr: max by (job) (kvorum_regions_short_of_replicas) > 0
+        for: 20m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} regions of {{ $labels.job }} are short of replicas."
+          action: "Start the nodes that are down, or add a node that can take their peers."
+
+      - alert: KvorumPeersCutOff
+        expr: >
+          kvorum_region_peers_without_leader > 0
+          unless on (job) kvorum_regions_without_leader > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} peers on {{ $labels.instance }} cannot reach their leaders."
+          action: "Check the network between this node and the others."
+
+      - alert: KvorumPeerDamaged
+        expr: kvorum_region_peers_damaged > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} peers on {{ $labels.instance }} have damaged data."
+          action: "They are replaced automatically. Check the disk; the log gives the reason."
+
+      - alert: KvorumRegionTooLarge
+        expr: sum by (job) (kvorum_regions_indivisible) > 0
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} regions of {{ $labels.job }} are too large, but cannot split."
+          action: "Each holds a single shard key. Spread its data over more shard keys."
+
+      - alert: KvorumTooManyPeers
+        expr: kvorum_region_peers > 190
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: "Node {{ $labels.instance }} has {{ $value }} peers, so its regions cannot split."
+          action: "Add nodes, or raise regions.region_bytes_max."

@@ -1,4 +1,4 @@
-"""The KVServer actor's accounting of large responses."""
+"""The KVServer actor's accounting of large responses, and its timing of writes."""
 
 from contextlib import closing
 
@@ -11,8 +11,10 @@ from kvorum.kv.commands import encode as encode_operation
 from kvorum.kv.commands.command import Bound
 from kvorum.kv.commands.scan import PAGE_KEYS, Scan
 from kvorum.kv.region.host import UNSENT_BYTES_MAX
+from kvorum.messages import local_codec
 from kvorum.messages.client import STALE, ReadRequest
 from kvorum.messages.client_codec import encode
+from kvorum.messages.local import Committed, RoleChanged
 from tests.kv.conftest import Node, fill
 
 
@@ -32,3 +34,19 @@ def test_a_response_is_refunded_even_if_it_is_smaller_than_estimated(value_bytes
 
     assert node.region.reads.operations_served == 1
     assert node.server.response_budget.has_capacity(b"gone", UNSENT_BYTES_MAX)
+
+
+def test_a_batch_is_timed_by_the_messages_of_its_own_region():
+    server = Node().server
+    context, log = zmq.Context(), EventLog("node1", "error", "human")
+    try:
+        with closing(KVServerActor(context, server, ("127.0.0.1", 0), None, 1, log)) as actor:
+            on_raft, *_ = actor.sockets().values()
+            server.metrics.on_proposed(0, region=5)
+
+            on_raft([local_codec.encode([RoleChanged(6, "follower", 0, 2), Committed(6, 2, ())])])
+            assert server.metrics.is_timing_batch
+            on_raft([local_codec.encode([Committed(5, 2, ())])])
+            assert not server.metrics.is_timing_batch
+    finally:
+        context.destroy(linger=0)

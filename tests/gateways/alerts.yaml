@@ -36,3 +36,33 @@ tests:
           - {labels: '{alertname="KvorumQuorumAtRisk", job="kvorum-degraded"}', value: 1}
           - {labels: '{alertname="KvorumNodeDown", job="kvorum-degraded"}', value: 1}
           - {labels: '{alertname="KvorumNodeDown", job="kvorum-down"}', value: 1}
+
+  - interval: 15s
+    input_series:
+      # A node has been down for 12 minutes, and its peers have then been replaced.
+      - series: 'kvorum_regions_short_of_replicas{job="kvorum-repaired", instance="a"}'
+        values: 0x100 9x48 0x12
+      - {series: 'kvorum_regions_without_leader{job="kvorum-repaired", instance="a"}', values: 0x160}
+      - {series: 'kvorum_region_peers{job="kvorum-repaired", instance="a"}', values: 190x160}
+      # A region has lost its quorum. The count moves to node b with the system region's leader.
+      - {series: 'kvorum_regions_without_leader{job="kvorum-lost", instance="a"}', values: 1x99 stale}
+      - {series: 'kvorum_regions_without_leader{job="kvorum-lost", instance="b"}', values: _x100 1x60}
+      - {series: 'kvorum_regions_short_of_replicas{job="kvorum-lost", instance="a"}', values: 1x99 stale}
+      - {series: 'kvorum_regions_short_of_replicas{job="kvorum-lost", instance="b"}', values: _x100 1x60}
+      - {series: 'kvorum_region_peers_without_leader{job="kvorum-lost", instance="a"}', values: 1x160}
+      # All regions have leaders, but node b has every other problem.
+      - {series: 'kvorum_regions_without_leader{job="kvorum-sick", instance="a"}', values: 0x160}
+      - {series: 'kvorum_region_peers_without_leader{job="kvorum-sick", instance="b"}', values: 4x160}
+      - {series: 'kvorum_region_peers_damaged{job="kvorum-sick", instance="b"}', values: 1x160}
+      - {series: 'kvorum_regions_indivisible{job="kvorum-sick", instance="b"}', values: 1x160}
+      - {series: 'kvorum_region_peers{job="kvorum-sick", instance="b"}', values: 191x160}
+    promql_expr_test:
+      - expr: count by (alertname, job) (ALERTS{alertstate="firing"})
+        eval_time: 36m
+        exp_samples:
+          - {labels: '{alertname="KvorumRegionNoLeader", job="kvorum-lost"}', value: 1}
+          - {labels: '{alertname="KvorumRegionShortOfReplicas", job="kvorum-lost"}', value: 1}
+          - {labels: '{alertname="KvorumPeersCutOff", job="kvorum-sick"}', value: 1}
+          - {labels: '{alertname="KvorumPeerDamaged", job="kvorum-sick"}', value: 1}
+          - {labels: '{alertname="KvorumRegionTooLarge", job="kvorum-sick"}', value: 1}
+          - {labels: '{alertname="KvorumTooManyPeers", job="kvorum-sick"}', value: 1}

@@ -25,13 +25,15 @@ KINDS = {
     "counter": metrics.COUNTERS,
     "histogram": metrics.HISTOGRAMS,
 }
+REGION_KINDS = {"gauge": metrics.REGION_GAUGES, "counter": metrics.REGION_COUNTERS}
+REGION_NAMES = {each.name for definitions in REGION_KINDS.values() for each in definitions}
 NAMES = {
     f"{definition.name}{suffix}"
     for kind, definitions in KINDS.items()
     for definition in definitions
     for suffix in (("_bucket", "_sum", "_count") if kind == "histogram" else ("",))
 }
-"""The names of all exported time series."""
+"""The names of all time series that are exported without sharded spaces."""
 
 needs_promtool = pytest.mark.skipif(not shutil.which("promtool"), reason="needs promtool")
 
@@ -77,6 +79,7 @@ def test_every_metric_has_a_value(exported):
     }
 
     assert names == NAMES
+    assert [name for name in REGION_NAMES if name in exported] == []
 
 
 def test_histogram_buckets_are_cumulative_and_in_seconds(exported):
@@ -105,13 +108,17 @@ def test_a_bootstrapping_node_exports_its_status():
 
 @needs_promtool
 def test_metrics_follow_prometheus_conventions(exported):
+    status, _ = status_and_counters(Node(), RaftCounters())
+    sources = {each.source: 1 for definitions in REGION_KINDS.values() for each in definitions}
+
     promtool("check", "metrics", stdin=exported)
+    promtool("check", "metrics", stdin=exposition(status, sources, "")[1].decode())
 
 
 def test_the_documentation_lists_every_metric():
     rows = [
         f"| `{definition.name}` | {kind} | {definition.label} | {definition.help} |"
-        for kind, definitions in KINDS.items()
+        for kind, definitions in (*KINDS.items(), *REGION_KINDS.items())
         for definition in definitions
     ]
 
@@ -125,12 +132,13 @@ def test_the_documentation_lists_every_metric():
 
 def test_the_dashboard_and_alerts_use_existing_metrics():
     panels = json.loads((DEPLOY / "grafana.json").read_text())["panels"]
+    panels = [panel for each in panels for panel in each.get("panels", [each])]  # rows have panels
     queries = [target["expr"] for panel in panels for target in panel["targets"]]
     queries.append((DEPLOY / "alerts.yaml").read_text())
 
     used = {name for query in queries for name in re.findall(r"\b(?:kvorum|process)_\w+", query)}
     assert len(used) > 20
-    assert used - NAMES == set()
+    assert used - NAMES == REGION_NAMES
 
 
 @needs_promtool

@@ -1,8 +1,10 @@
 """The KVServer's timing counters and its history of samples."""
 
+from types import SimpleNamespace as Fake
+
 import pytest
 
-from kvorum.kv.server.metrics import SAMPLES_MAX, HostProbe, ServerMetrics
+from kvorum.kv.server.metrics import SAMPLES_MAX, HostProbe, OperationTotals, ServerMetrics
 from kvorum.messages.client import SamplesRequest
 from tests.kv.conftest import Node, put
 
@@ -155,3 +157,17 @@ def test_samples_are_kept_for_ten_minutes(node):
 
     assert len(samples.rows) == SAMPLES_MAX
     assert samples.rows[0][0] == (SAMPLES_MAX - 1) * 1_000
+
+
+def test_totals_survive_a_snapshot_and_the_deletion_of_a_peer():
+    def region(region_id, writes, *, is_leader=False):
+        machine, reads = Fake(operations_executed=writes), Fake(operations_served=1)
+        return Fake(id=region_id, machine=machine, reads=reads, is_leader=is_leader)
+
+    totals = OperationTotals()
+    totals.update([region(0, 10), region(5, 100, is_leader=True)])
+    totals.forget(5)
+    totals.update([region(0, 3)])  # a snapshot has replaced its state machine
+    totals.update([region(0, 4, is_leader=True), region(5, 200)])
+
+    assert (totals.writes, totals.leader_writes, totals.reads) == (314, 101, 3)
