@@ -190,7 +190,8 @@ class Store:
                 self._on_disk_space(message)
             elif type(message) is RaftViewRequest:
                 self._to_server.append(self._view(message))
-            elif message[0] == SYSTEM_REGION:  # every other message starts with its region
+            # Every other message starts with its region. A StopPeer has 0 if that is unknown.
+            elif message[0] == SYSTEM_REGION and type(message) is not StopPeer:
                 self._deliver(self.system, message, now)
             else:
                 self._on_region_request(message, now)

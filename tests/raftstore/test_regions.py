@@ -310,6 +310,15 @@ def test_a_log_is_deleted_after_its_write_in_flight(cluster):
     assert store.turn().to_server == [PeerStopped(REGION, A)]
 
 
+def test_a_log_whose_region_is_unknown_is_deleted(cluster):
+    """The peer has lost its state, and the catalog no longer lists it."""
+    store, peer = cluster.stores[1], peer_id(1, 9)
+
+    store.on_local([StopPeer(0, peer, deletes_log=True)])
+
+    assert [(write.region, write.snapshot) for write in store.turn().to_writer] == [(peer, EMPTY)]
+
+
 def test_stopping_an_earlier_peer_leaves_the_regions_current_peer_running(cluster):
     cluster.tell(StopPeer(REGION, peer_id(1, 9), deletes_log=False), nodes=[1])
 
