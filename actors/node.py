@@ -30,7 +30,6 @@ from ..messages.peer import SYSTEM_REGION, HardState, Membership, Snapshot
 from ..raft.core import start
 from ..raft.replication import LogRegressionError
 from ..raft.state.record import PersistentState
-from ..raftstore.bootstrap import replay_base
 from ..raftstore.store import Store
 from ..storage.boot import load_region
 from ..storage.damage import crash_reports
@@ -328,9 +327,8 @@ class Node:
             watches_per_user=quotas.watches_per_user,
         )
         saved, data = self._saved, self._directory.path
-        base = replay_base(saved.base, self._directory.member.state)
         system = RegionSetup(
-            SYSTEM_REGION, self._server, self._state, base, saved.hard_state.commit_index
+            SYSTEM_REGION, self._server, self._state, saved.base, saved.hard_state.commit_index
         )
         states = self._peer_states
         regions = [

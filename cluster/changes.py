@@ -343,6 +343,8 @@ class MemberChanges:
         node = self._node(name)
         if not self._snapshot.is_member(node.node_id):
             raise ConfigError(f"{name} is not a member: run `kvorum member add {name}`")
+        if node.node_id in self._snapshot.draining:
+            raise ConfigError(f"{name} is being removed: run `kvorum member add {name}` to keep it")
         return node
 
     def _node_id(self, name: str) -> int:

@@ -196,8 +196,9 @@ def _lagging(node_id: int, earlier: RegionMap, regions: RegionMap) -> list[Regio
         region
         for region in regions.serving
         if any(
-            peer.node == node_id and peer.votes and peer.applied_index < goals.get(region.id, 0)
+            peer.applied_index < goals.get(region.id, 0)
             for peer in region.peers
+            if peer.node == node_id and peer.state in ("voter", "joining")
         )
     ]
 

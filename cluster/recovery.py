@@ -27,7 +27,6 @@ from ..messages.payload import (
 )
 from ..messages.peer import COMMAND, MEMBERSHIP, SYSTEM_REGION, Entry, Membership
 from ..raft.membership import memberships_in
-from ..raftstore.bootstrap import replay_base
 from ..storage.boot import RecoveredState, load_region
 from ..storage.directory import NodeDirectory, copy_node, open_node
 from ..storage.errors import REBUILD_HINT, Damaged, DiskFailed, OutOfSpace, StorageUnusable
@@ -73,9 +72,7 @@ def recover_cluster(data: Path, name: str, node: int, into: Path | None) -> Reco
             stage = directory.member.state.stage
             if stage is MemberStage.WAITING or (end := _last_position(_load(directory))) == (0, 0):
                 raise ConfigError(f"{name} has no data in {data}")
-            catalog = _replay(
-                directory, StateStore(directory.state), _load(directory)
-            ).catalog.regions
+            catalog = _replay(StateStore(directory.state), _load(directory)).catalog.regions
             held = intact_peers(directory, catalog)
             plan = plan_regions(catalog, node, held)
             if into is not None:
@@ -142,7 +139,7 @@ def _force_single_voter(copy: NodeDirectory, server: int, plan: RegionPlan) -> N
         sorted(other for other in members.servers() if node_of(other) != node_of(server))
     )
     membership = Membership((server,), learners=learners)
-    write = _recovery_write(_replay(copy, state, saved), node_of(server), plan)
+    write = _recovery_write(_replay(state, saved), node_of(server), plan)
     requests = (SessionOpen(SESSION, INTEGER_MAX), write)
     payload = Payload(INITIAL_FEATURE_LEVEL, 0, 0, requests, ends_sessions=True)
     term, (last_index, _) = hard_state.current_term, _last_position(saved)
@@ -154,9 +151,9 @@ def _force_single_voter(copy: NodeDirectory, server: int, plan: RegionPlan) -> N
     log.write(SYSTEM_REGION, committed, None, last_index + 1, added)
 
 
-def _replay(directory: NodeDirectory, state: StateStore, saved: RecoveredState) -> StateMachine:
+def _replay(state: StateStore, saved: RecoveredState) -> StateMachine:
     """Apply the whole log in memory, including the entries that are not known to be committed."""
-    machine = load_machine(StateMachine, state, replay_base(saved.base, directory.member.state))
+    machine = load_machine(StateMachine, state, saved.base)
     for entry in saved.entries[machine.applied_index - saved.base.last_included_index :]:
         machine.apply(machine.applied_index + 1, entry)
     return machine

@@ -7,6 +7,7 @@ from typing import NamedTuple, Self
 
 from ..client import Clerk, Consistency, NotApplied, PermissionDenied, Target, op
 from ..client.regions import PeerInfo, RegionInfo, describe_region
+from ..config import ConfigError
 from ..messages.regions import PeerReport, RegionRecord, ShardedSpace
 from .members import GRACE_S, STALL_TIMEOUT_S, MembersPoller, MembersSnapshot
 
@@ -156,11 +157,11 @@ class RegionReader:
         """Read the catalog, and ask the nodes that are up about their peers."""
         if not members.has_regions:
             return RegionMap(members)
-        clerk = self._connect(members)
-        members = with_all_statuses(clerk, members)
         try:
+            clerk = self._connect(members)
+            members = with_all_statuses(clerk, members)
             spaces, records, is_stale = _read_catalog(clerk, has_leader=bool(members.leader))
-        except NotApplied as error:
+        except (NotApplied, ConfigError) as error:
             reason = NO_ACCESS if isinstance(error, PermissionDenied) else str(error)
             return RegionMap(members, error=reason)
         if not records and _has_regions_now(clerk, members):
@@ -274,7 +275,9 @@ def wait_for_regions(
         total = max(total, len(pending))
         on_progress(RegionProgress(name, total - len(pending), total))
         now = time.monotonic()
-        if seen != (peers := [[peer[:2] for peer in each.peers] for each in pending]):
+        # A voter's index does not count as progress, because any write advances it.
+        peers = [peer[:2] if peer.votes else peer for each in pending for peer in each.peers]
+        if peers != seen:
             seen, progressed_at = peers, now
         stuck = list(filter(has_lost_quorum, pending))
         is_stuck = stuck and len(stuck) == sum(each.is_serving for each in pending)

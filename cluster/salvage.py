@@ -21,8 +21,6 @@ from ..storage.identity import Identity
 from ..storage.log import LogStore
 from ..storage.peers import PeerDirectory, check_state
 
-_SERVING = RegionState.ACTIVE, RegionState.SPLITTING, RegionState.SEALING
-
 
 class RegionPlan(NamedTuple):
     """What becomes of each region. All of its lists are empty if there is no sharded space.
@@ -71,10 +69,14 @@ def plan_regions(catalog: RegionCatalog, node: int, intact: Container[int]) -> R
 
     for region in catalog.regions:  # parents come before their children
         record = editor.catalog.regions.get(region)
-        if record is None or record.state not in _SERVING:
+        if record is None or record.state is RegionState.PENDING:
             continue
-        children = [editor.catalog.regions[child] for child in record.children]
-        if record.state is RegionState.SEALING and children and all(map(own_peer, children)):
+        children = list(filter(None, map(editor.catalog.regions.get, record.children)))
+        if record.state is RegionState.SEALED:
+            is_unbuilt = children and not any(map(own_peer, editor.catalog.descendants(region)))
+            if is_unbuilt and own_peer(record) and all(_starts_on(each, node) for each in children):
+                _keep(plan, editor, record, node, own_peer(record))  # the node lags by a split
+        elif record.state is RegionState.SEALING and children and all(map(own_peer, children)):
             # The children have started, and may have writes that the parent lacks.
             editor.advance(region, 0, RegionState.SEALED)
             plan.commands.append(AdvanceRegion(region, 0, RegionState.SEALED))
@@ -85,21 +87,28 @@ def plan_regions(catalog: RegionCatalog, node: int, intact: Container[int]) -> R
     return plan
 
 
+def _starts_on(record: RegionRecord, node: int) -> bool:
+    return any(peer.node == node and peer.id in record.initial_peers for peer in record.peers)
+
+
 def _keep(
     plan: RegionPlan, editor: CatalogEditor, record: RegionRecord, node: int, peer: int
 ) -> None:
-    plan.kept.append(record)
-    plan.peers.append((record.id, peer))
     for other in record.peers:
         if other.node == node and other.id != peer and other.is_leaving:  # a damaged predecessor
             editor.drop_peer(record.id, other.id)
             plan.commands.append(DropPeer(record.id, other.id))
+    before = editor.catalog
     try:
         editor.recover(record.id, node, is_empty=False)
-    except Rejected:
-        plan.deferred.append(record)
-    else:
         plan.commands.append(RecoverRegion(record.id, node))
+    except Rejected:
+        editor.catalog = before
+        if record.state is RegionState.SEALED:
+            return  # it cannot be recovered later, so its children are reported as lost
+        plan.deferred.append(record)
+    plan.kept.append(record)
+    plan.peers.append((record.id, peer))
 
 
 def _unused_store(catalog: RegionCatalog, node: int) -> int:

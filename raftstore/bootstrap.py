@@ -31,7 +31,7 @@ from collections.abc import Iterable
 
 from ..messages.codec import MEMBERS_MAX
 from ..messages.hello import InitialMembers, MemberStage, MemberState, PeerHello, server_of
-from ..messages.peer import NOBODY, Membership, Snapshot
+from ..messages.peer import NOBODY
 from ..raft.state.record import RandomSource
 
 ROUND_NUMBER_BITS = 62
@@ -39,17 +39,6 @@ ROUND_NUMBER_BITS = 62
 
 The IDs are large enough not to repeat, even across restarts.
 """
-
-
-def replay_base(base: Snapshot, state: MemberState) -> Snapshot:
-    """Return the position from which the system region's state machine replays a log.
-
-    No entry records the initial members, and the log of a node that joined later does not start
-    with them. Commands that place regions read the membership, so its state would diverge.
-    """
-    if base.last_included_index or base.membership.voters:
-        return base
-    return base._replace(membership=Membership(tuple(node for node, _ in state.initial_members)))
 
 
 class Bootstrap:

@@ -102,12 +102,14 @@ def _diagnose(
         return [damage] if damage else []
     found = []
     for part in (STATE, *peers):
-        print(f"Checking {part}", file=file, flush=True)
+        file.write(f"Checking {part}\n")
+        file.flush()
         try:
             check_state(node / part)
         except Damaged as error:
             found.append(Damaged(part, error.detail))
-    print("Checked all states", file=file, flush=True)
+    file.write("Checked all states\n")
+    file.flush()
     return found or [Damaged(part, damage.detail) for part in _next_suspects(node, peers)]
 
 

@@ -14,6 +14,7 @@ from ...cluster.regions import show_range
 from ...cluster.salvage import RegionPlan
 from ...cluster.view import query_nodes
 from ...config import ConfigError
+from ...messages.regions import RegionState
 from ..commands import Command
 from ..output import report
 from ..progress import spinner
@@ -73,6 +74,12 @@ def _describe_regions(cluster: ClusterHandle, name: str, plan: RegionPlan) -> It
         f"{name} has {len(plan.kept)} of the {len(plan.kept) + len(plan.lost)} regions of sharded"
         " spaces. In those, too, writes that it had not received are lost."
     )
+    for record in plan.kept:
+        if record.state is RegionState.SEALED:
+            yield (
+                f"Region {record.id} is kept as it was before its split, because {name} has no"
+                " intact copy of its children. All writes since the split are lost."
+            )
     for record in plan.deferred:
         yield (
             f"Region {record.id} is kept, but must wait until the others have spread over more"

@@ -3,6 +3,7 @@
 import json
 from collections.abc import Iterator
 from pathlib import Path
+from typing import Any
 
 import pytest
 
@@ -36,7 +37,7 @@ class Sharded(Deployment):
         with self.clerk() as clerk:
             return {item.key: item.value for item in clerk.space(space).scan()}
 
-    def regions(self, space: str, *options: str) -> list[dict]:
+    def regions(self, space: str, *options: str) -> list[dict[str, Any]]:
         listed = json.loads(self.run("region", "list", "--json", *options))["regions"]
         return [region for region in listed if region["space"] == space]
 
@@ -102,6 +103,7 @@ def test_regions_without_a_quorum_are_reported_and_recovered(sharded, monkeypatc
     removal = json.loads(sharded.run("member", "remove", "node3", "--json", code=1))
     assert "kvorum region recover" in removal["message"]
     assert "draining" in sharded.run("member", "list")
+    assert "being removed" in sharded.run("member", "rebuild", "node3", code=2)
 
     monkeypatch.setattr(region_command, "GRACE_S", 0)
     assert "Add --yes" in sharded.run("region", "recover", pair, "node1", code=2)

@@ -3,6 +3,7 @@
 import pytest
 
 from kvorum.cluster.salvage import plan_regions
+from kvorum.kv.commands.command import Rejected
 from kvorum.kv.commands.regions import AdvanceRegion, DropPeer, RecoverRegion
 from kvorum.kv.state.regions import CatalogEditor
 from kvorum.messages.peer import Membership
@@ -47,6 +48,21 @@ def test_split_is_completed_only_if_both_children_have_started(held, commands, l
     plan = plan_for(editor, *held)
 
     assert (plan.commands, [record.id for record in plan.lost]) == (commands, lost)
+
+
+def test_split_is_undone_if_the_node_has_only_the_sealed_parent():
+    editor = new_catalog()
+    for parent, key in ((1, b"m/"), (3, b"t/")):
+        editor.split(b"1", key, 0)
+        editor.advance(parent, 0, RegionState.SEALING)
+        editor.advance(parent, 0, RegionState.SEALED)
+
+    assert plan_for(editor, 1).commands == [RecoverRegion(1, 1)]
+    assert plan_for(editor, 1).lost == []
+    assert plan_for(editor, 1, 2, 3).commands == [RecoverRegion(2, 1), RecoverRegion(3, 1)]
+    assert [record.id for record in plan_for(editor, 1, 2).lost] == [4, 5]
+    with pytest.raises(Rejected):  # in a running cluster, it would discard the children
+        editor.recover(1, 1, is_empty=False)
 
 
 def test_replacement_of_a_damaged_peer_is_the_one_that_is_kept():

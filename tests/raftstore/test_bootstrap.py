@@ -5,8 +5,8 @@ from random import Random
 import pytest
 
 from kvorum.messages.hello import MemberStage, MemberState, PeerHello, server_of
-from kvorum.messages.peer import NOBODY, Membership, Snapshot
-from kvorum.raftstore.bootstrap import Bootstrap, replay_base
+from kvorum.messages.peer import NOBODY
+from kvorum.raftstore.bootstrap import Bootstrap
 
 CONFIG, OTHER_CONFIG = 7, 8
 
@@ -328,11 +328,3 @@ def test_a_single_node_polls_an_unlisted_member_that_contacts_it(cluster):
     wiped.on_member(2)
 
     assert wiped.decision == MemberState(102, MemberStage.NEW, ((1, 101),))
-
-
-def test_a_node_that_joined_later_replays_the_log_from_the_initial_members():
-    joined = MemberState(401, MemberStage.NEW, ((1, 101), (2, 201)))
-    compacted = Snapshot(9, 1, Membership((2, 3)))
-
-    assert replay_base(Snapshot(0, 0, Membership()), joined) == Snapshot(0, 0, Membership((1, 2)))
-    assert replay_base(compacted, joined) == compacted

@@ -74,7 +74,7 @@ def test_watch_of_several_regions_resumes_at_the_event_that_failed(cluster, orde
     pipe = subprocess.PIPE
     with subprocess.Popen([*command, "--exec", "false"], stdout=pipe, stderr=pipe) as watch:
         try:
-            assert watch.stdout.readline().endswith(b"\tprogress\n")
+            assert watch.stdout and watch.stdout.readline().endswith(b"\tprogress\n")
             orders.put("n/1", "first")
             option, cursor = watch.communicate(timeout=30)[1].decode().split()[-2:]
         finally:
@@ -83,7 +83,7 @@ def test_watch_of_several_regions_resumes_at_the_event_that_failed(cluster, orde
 
     with subprocess.Popen([*command, option, cursor], stdout=pipe) as watch:
         try:
-            events = (line for line in watch.stdout if b"\tput\t" in line)
+            events = (line for line in watch.stdout or () if b"\tput\t" in line)
             assert {next(events).split()[-1] for _ in range(2)} == {b"first", b"second"}
         finally:
             watch.kill()

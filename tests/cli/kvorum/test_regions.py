@@ -8,18 +8,17 @@ import pytest
 from kvorum import Cluster
 from kvorum.cli.kvorum import region_status
 from kvorum.cli.kvorum.main import main
-from kvorum.client.regions import PeerInfo, RegionInfo, describe_region
-from kvorum.cluster import regions as region_reading
+from kvorum.client.regions import PeerInfo, PeerState, RegionInfo, describe_region
 from kvorum.cluster import safety
 from kvorum.cluster.region_recovery import describe_loss, recovery_obstacle
-from kvorum.cluster.regions import RegionMap, wait_for_regions
+from kvorum.cluster.regions import RegionMap, RegionProgress, wait_for_regions
 from kvorum.messages.regions import RegionRecord, RegionState, ShardedSpace, Sharding
 from tests.cli.kvorum.test_members import snapshot
 
 SPACE = ShardedSpace(b"orders", 0, 0, Sharding(b"/"), 3)
 
 
-def region(*states: str, leader: int = 1) -> RegionInfo:
+def region(*states: PeerState, leader: int = 1) -> RegionInfo:
     """Build region 7, with a peer in each state on the nodes 1, 2, and so on."""
     peers = tuple(
         PeerInfo(node, state, 1, 9 * (state in ("voter", "leaving")), state in ("voter", "leaving"))
@@ -81,8 +80,9 @@ def test_unknown_regions_are_never_taken_for_healthy_ones():
 
 
 def test_waiting_ends_once_no_region_makes_progress(monkeypatch):
-    monkeypatch.setattr(region_reading.time, "monotonic", count().__next__)
-    maps, seen = repeat(cluster_with(region("leaving", "voter", "voter"))), []
+    monkeypatch.setattr("time.monotonic", count().__next__)
+    maps = repeat(cluster_with(region("leaving", "voter", "voter")))
+    seen: list[RegionProgress] = []
 
     obstacle = wait_for_regions(maps, "node1", lambda each: each.hosted_by(1), seen.append)
 
