@@ -290,6 +290,8 @@ class ShardRouter:
         if outcome.code is ErrorCode.COMPACTED and parent and isinstance(outcome, Failed):
             call.compacted = outcome
             self._read(call, parent)
+        elif outcome.code is ErrorCode.SHARDED and _uses_other_spaces(call):
+            self._finish(call, Failed(ErrorCode.CROSS_SHARD))
         elif outcome.code not in _REROUTED:
             self._finish(call, outcome)
         elif call.compacted is not None:
@@ -345,6 +347,10 @@ class ShardRouter:
                 if call.deadline <= now:
                     self._finish(call, Failed(code))
             route.held = [call for call in route.held if call.token is not None]
+
+
+def _uses_other_spaces(call: RoutedCall) -> bool:
+    return any(span.space != call.space for span in spans_of(call.operation))
 
 
 def _with_range(operation: Operation, keys: KeyRange) -> Operation:

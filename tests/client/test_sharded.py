@@ -1,0 +1,85 @@
+"""What a clerk does when its idea of a space is wrong, or a request cannot be sharded."""
+
+import pytest
+
+from kvorum import Cluster, CrossShard, NoSuchSpace, op
+
+KEYS = [b"%04d/k" % number for number in range(2_500)]
+
+
+@pytest.fixture(scope="module")
+def cluster():
+    with Cluster(1) as cluster:
+        yield cluster
+
+
+@pytest.fixture
+def clerk(cluster):
+    with cluster.clerk(60) as clerk:
+        clerk.create_space("sharded", sharded=True, shard_separator="/")
+        yield clerk
+        clerk.drop_space("sharded")
+        clerk.drop_space("plain")
+
+
+@pytest.mark.parametrize("first", ["", "plain", "sharded"])
+def test_a_transaction_cannot_combine_a_sharded_space_with_another(clerk, first):
+    clerk.create_space("plain")
+    spaces = [first, "plain" if first == "sharded" else "sharded"]
+
+    with pytest.raises(CrossShard):
+        clerk.txn(then=[op.in_space(name, op.put("a/k", "v")) for name in spaces])
+    with pytest.raises(CrossShard):
+        clerk.transact(lambda txn: [txn.space(name).get("a/k") for name in spaces])
+
+    assert not any(clerk.space(name).exists("a/k") for name in spaces)
+
+
+def test_a_clerk_notices_that_another_has_replaced_the_space(cluster, clerk):
+    space, pair = clerk.space("sharded"), {"a/1": "", "b/1": ""}
+    space.put("a/1", "old")
+    clerk.admin.split_region("sharded", "a0")
+
+    with cluster.clerk(60) as other:
+        other.drop_space("sharded")
+        with pytest.raises(NoSuchSpace):
+            space.get("b/1")
+        other.create_space("sharded", sharded=True)
+        with pytest.raises(CrossShard):
+            space.put_many(pair)
+        other.drop_space("sharded")
+        other.create_space("sharded")
+
+    space.put_many(pair)
+    assert space.count() == 2
+
+
+@pytest.mark.parametrize("reverse", [False, True])
+def test_a_scan_keeps_its_revision_when_the_region_splits_between_two_pages(clerk, reverse):
+    space = clerk.space("sharded")
+    space.batch(op.put(key, "old") for key in KEYS)
+    scan = space.scan(reverse=reverse)
+    items = [next(scan)]
+
+    space.put(KEYS[1_250], "new")
+    for key in (KEYS[1_200], KEYS[1_300]):
+        clerk.admin.split_region("sharded", key)
+    items += scan
+
+    assert [item.key for item in items] == sorted(KEYS, reverse=reverse)
+    assert {item.value for item in items} == {b"old"}
+
+
+def test_range_operations_combine_the_regions(clerk):
+    space = clerk.space("sharded")
+    space.batch(op.put(key, b"%d" % (9 - number)) for number, key in enumerate(KEYS[:9]))
+    for key in (KEYS[3], KEYS[6]):
+        clerk.admin.split_region("sharded", key)
+
+    smallest = space.sort(by="value", limit=4, keys_only=True)
+    assert [(item.key, item.value) for item in smallest] == [(key, b"") for key in KEYS[8:4:-1]]
+    assert [item.key for item in space.scan(start=KEYS[2], limit=5)] == KEYS[2:7]
+    assert (space.delete_range(KEYS[1], KEYS[7]), space.count()) == (6, 3)
+    for request in (op.count(revision=1), op.sort(by="mod_revision"), op.page(revision=1)):
+        with pytest.raises(CrossShard):
+            space.call(request)
