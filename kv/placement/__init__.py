@@ -1,4 +1,4 @@
-"""Places the regions of sharded spaces on stores. docs/internals/regions.md has the protocols.
+"""Places the regions of sharded spaces on stores. docs/regions.md has the protocols.
 
 controller.py  runs on the system region's leader, and decides what to split and move
 balance.py     the controller's arithmetic: which store should get a peer or a leader
