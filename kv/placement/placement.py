@@ -67,7 +67,7 @@ class Placement:
         self._requested_ms: int | None = None  # of the confirmation in progress
         self._read_index: int | None = None  # of the same
         self._confirmed_ms: int | None = None
-        self._now_ms = 0
+        self._now_ms, self._ticked_s = 0, 0.0
 
     @property
     def catalog(self) -> RegionCatalog:
@@ -128,6 +128,13 @@ class Placement:
                 "bad_report", "warning", node=node_of(message.source), reason=error
             )
 
+    def tick(self, now_s: float) -> None:
+        """Notice a process pause, before the requests that arrived during it are authorized."""
+        system, elapsed_ms = self._host.system, int((now_s - self._ticked_s) * 1000)
+        self._ticked_s = now_s
+        if system.knows_permissions:
+            system.knows_permissions = self._knows_permissions(self._now_ms + elapsed_ms)
+
     def turn(self, now_ms: int) -> list[Region]:
         """Do the work that is due, and return the regions that need a turn as a result."""
         self._now_ms = now_ms
@@ -167,9 +174,13 @@ class Placement:
             self._confirm_at_ms = now_ms + CONFIRM_REPORTS * self._interval_ms
             request = ReadIndexRequest(SYSTEM_REGION, CONFIRMATION, lease=False)
             self._host.outbox.to_raft.append(request)
-        if self._confirmed_ms is not None:
-            is_fresh = now_ms - self._confirmed_ms < FRESH_REPORTS * self._interval_ms
-            self._host.system.knows_permissions = is_fresh or not system.machine.auth.is_enabled
+        self._host.system.knows_permissions = self._knows_permissions(now_ms)
+
+    def _knows_permissions(self, now_ms: int) -> bool:
+        if self._confirmed_ms is None:
+            return False
+        is_fresh = now_ms - self._confirmed_ms < FRESH_REPORTS * self._interval_ms
+        return is_fresh or not self._system.machine.auth.is_enabled
 
     def _report(self) -> None:
         catalog, system = self.catalog, self._system

@@ -267,6 +267,7 @@ class Server:
     def tick(self, now_s: float) -> None:
         """Check the free disk space and start the flushes that are due."""
         self._flush_policy.tick(now_s)
+        self.placement.tick(now_s)
 
     def turn(self, now_ms: int) -> Outgoing:
         """Process the input received since the last call, and return the messages to send."""
