@@ -5,7 +5,7 @@ from collections.abc import Callable
 from ...kv.commands.alarms import SetAlarm
 from ...kv.commands.command import Command, Signed, Value
 from ...kv.commands.members import RemoveMember, SetLearner, SetMember
-from ...messages.hello import MemberStage, server_of
+from ...messages.hello import MemberStage, node_of, server_of
 from ...messages.meta import CORRUPT, NOSPACE
 from ..transcript import TICK
 from .cluster import NodeCluster
@@ -77,11 +77,17 @@ class Operator:
             self._replace(number)
         elif is_desired and is_leaving:
             self._submit(RemoveMember(number))
+        elif is_leaving and self._has_left(number):  # it was wiped before it was removed
+            self._roster.set_leaving(number, is_leaving=False)
         elif not (is_desired or is_leaving):
             command = SetLearner if self._timeline.random.random() < LEARNER_CHANCE else SetMember
             self._submit(command(*member_fields(number)))
         elif (address := desired.get(number)) and not address.votes:
             self._submit(SetMember(*member_fields(number)))
+
+    def _has_left(self, number: int) -> bool:
+        servers = self._system.membership.servers()
+        return bool(servers) and number not in map(node_of, servers)
 
     def _replace(self, number: int) -> None:
         """Reinstall a removed node with an empty disk and the latest version."""

@@ -67,6 +67,9 @@ RESPONSE_STATS = {
 }
 """Maps each type of `StateWriter` response to the name of the statistic that counts it."""
 
+CRASH_SHARES = {StateInstalled: 1.0, StateDeleted: 0.5, StateCreated: 0.2, StateDamaged: 0.5}
+"""The responses that a crash often prevents, and how often relative to `Swarm.crash_installing`."""
+
 
 class SimulatedLog:
     """An in-memory replacement for `LogStore`, the on-disk Raft log.
@@ -425,9 +428,9 @@ class StateWriterThread:
         for response in responses:
             if counter := RESPONSE_STATS.get(type(response)):
                 timeline.stats[counter] += 1
-            is_install = isinstance(response, StateInstalled)
-            if is_install and timeline.random.random() < timeline.swarm.crash_installing:
-                timeline.stats["installs interrupted"] += 1
+            share = CRASH_SHARES.get(type(response))
+            if share and timeline.random.random() < share * timeline.swarm.crash_installing:
+                timeline.stats[f"crashes before {type(response).__name__}"] += 1
                 self._process.crash()
             self._respond([response])
 

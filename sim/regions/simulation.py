@@ -60,12 +60,16 @@ class RegionSimulation:
         with tiny_limits() if self.plan.tiny_limits else nullcontext():
             return self._run()
 
-    def _run(self) -> Counter[str]:
+    def set_up(self) -> None:
+        """Run until the cluster has formed, and the first region has been placed."""
         for _ in range(SETUP_TICKS_MAX):
             if self.invariants.shards:
                 break
             self.operator.create_space()
             self.timeline.run(TICK)
+
+    def _run(self) -> Counter[str]:
+        self.set_up()
         self.workload.start()
         self.nemesis.start()
         self.operator.start_requests()

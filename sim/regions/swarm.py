@@ -90,7 +90,7 @@ def _draw_swarm(random: Random) -> Swarm:
         write_spread_units=choice((20, 100, 1_000)),
         save_units=choice((10, 300, 2_000)),
         chunk_bytes=choice((1_000, 100_000)),
-        faults=choose_kinds(random, FAULTS, choice((0.1, 0.25, 0.4))),
+        faults=choose_kinds(random, FAULTS, choice((0.15, 0.3, 0.5))),
         requests=choose_kinds(random, REQUESTS, 0.5) | {"split": choice((10, 20, 60))},
     )
 
@@ -98,8 +98,8 @@ def _draw_swarm(random: Random) -> Swarm:
 def _draw_node_plan(random: Random) -> NodePlan:
     choice = random.choice
     placement = PlacementSettings(
-        region_bytes_max=choice((60, 150, UNLIMITED, UNLIMITED)),
-        region_load_max=choice((0, 0, 10)),
+        region_bytes_max=choice((25, 60, UNLIMITED, UNLIMITED)),
+        region_load_max=choice((0, 0, 5)),
         store_timeout_ms=choice((300, 1_000, 600_000)),
         balance=random.random() < 0.6,
         report_ms=choice((50, 100, 100)),

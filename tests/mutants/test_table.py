@@ -11,6 +11,7 @@ REQUIRED_INVARIANTS = {
     *("first commit", "stable leader", "one vote", "membership", "learners", "server IDs"),
     *("disruption", "disk stall", "transfer", "read IDs", "leases", "restart", "read index"),
     *("atomicity", "lease grace"),
+    *("peer IDs", "generations", "seal", "exactly once", "split copy", "retirement", "write order"),
 }
 
 

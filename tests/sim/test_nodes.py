@@ -337,8 +337,8 @@ def test_transcript_does_not_depend_on_the_hash_seed():
     assert len({transcript_digest(0, hash_seed) for hash_seed in "017"}) == 1
 
 
-def transcript_digest(seed, hash_seed):
-    command = [sys.executable, "-m", "kvorum.sim", "--nodes", f"--seed={seed}"]
+def transcript_digest(seed, hash_seed, flag="--nodes"):
+    command = [sys.executable, "-m", "kvorum.sim", flag, f"--seed={seed}"]
     environment = os.environ | {"PYTHONHASHSEED": hash_seed}
     process = subprocess.run(
         command, cwd=ROOT, env=environment, capture_output=True, text=True, check=True

@@ -1,0 +1,361 @@
+"""The region simulation survives known hard cases, detects injected bugs, and is reproducible.
+
+The simulation's invariants do most of the checking. tests/mutants/regions.py names these tests.
+"""
+
+import re
+from typing import Any
+
+import pytest
+
+from kvorum.kv.client import op
+from kvorum.kv.client.outcomes import Failed, Ok, Unknown
+from kvorum.kv.client.router import Router
+from kvorum.kv.client.routes import Routes
+from kvorum.kv.client.sharded_watch import ShardedWatchLoop
+from kvorum.kv.commands import encode
+from kvorum.kv.commands.command import Key, Name
+from kvorum.kv.commands.regions import AdvanceRegion, MovePeer, SetRegionLeader, SplitRegion
+from kvorum.kv.server.flush import FlushPolicy
+from kvorum.messages.client import LoginResponse
+from kvorum.messages.errors import ErrorCode
+from kvorum.messages.peer import SYSTEM_REGION, AppendEntries
+from kvorum.messages.regions import RegionState
+from kvorum.raft.state.record import RaftConfig
+from kvorum.raftstore.store import Store
+from kvorum.sim import runner
+from kvorum.sim.invariants.keys import SPACE, ShardCall
+from kvorum.sim.nodes.network import RegionFault
+from kvorum.sim.regions import simulation as simulation_module
+from kvorum.sim.regions.simulation import RegionSimulation
+from kvorum.sim.regions.swarm import UNLIMITED, RegionPlan, draw_regions
+from kvorum.sim.swarm import without_faults
+from kvorum.sim.transcript import TICK, Transcript
+from kvorum.storage.log_writer import LogWriter
+from tests.sim.test_nodes import transcript_digest
+
+SEEDS_MAX = 40
+TURN_UNITS = 10
+FIRST_REGION = 1
+CONFIG = RaftConfig(election_ticks_min=8, election_ticks_max=14, heartbeat_ticks=3)
+
+
+class Scenario:
+    """A simulation without faults or random calls, whose space has one settled region."""
+
+    def __init__(self, monkeypatch, nodes=3, replicas=3, *, has_auth=False, **fields: Any) -> None:  # noqa: ANN401
+        def draw(random):
+            swarm, plan, _ = draw_regions(random)
+            swarm = without_faults(swarm)._replace(
+                voters=nodes, config=CONFIG, turn_units=TURN_UNITS, in_order=True
+            )
+            placement = type(plan.placement)(UNLIMITED, 0, balance=False, report_ms=50)
+            defaults = {"history_ms": 600_000, "flush_keys": 1_000, "flush_ticks": 10_000}
+            plan = plan.without_faults()._replace(
+                placement=placement, clerks=2, **defaults | fields
+            )
+            return swarm, plan, RegionPlan(3, (replicas,), has_auth, watchers=0)
+
+        monkeypatch.setattr(simulation_module, "draw_regions", draw)
+        self.simulation = simulation = RegionSimulation(0, Transcript())
+        self.cluster, self.invariants = simulation.cluster, simulation.invariants
+        self.timeline, self.healing = simulation.timeline, simulation.healing
+        self.user, self.other = simulation.workload.clerks
+        simulation.set_up()
+        self.healing.settle()
+        self.succeed(self.user.write(op.put("a/log", "old")))
+
+    def succeed(self, *calls: ShardCall):
+        self.healing.expect_success(list(calls))
+
+    def outcome(self, call):
+        self.healing.wait("outcome", lambda: call.outcome)
+        return call.outcome
+
+    def start_split(self, key):
+        self.succeed(self.other.call(SplitRegion(Name(SPACE), Key(key))))
+
+    def split(self, key):
+        self.start_split(key)
+        self.healing.settle()
+
+    def propose(self, command):
+        """Propose a command as the controller does, and wait until it has been applied."""
+        system = self.leader(SYSTEM_REGION).server.system
+        self.healing.wait("idle controller", lambda: not system.has_own_operations)
+        system.propose_own([encode(command)])
+        self.healing.wait("the command's entry", lambda: not system.has_own_operations)
+
+    def leader(self, region):
+        nodes = self.cluster.servers.values()
+        return next(node for node in nodes if node.server.regions[region].is_leader)
+
+    def follower(self):
+        """Return a node that does not lead the system region."""
+        return next(n for n in self.cluster.servers.values() if not n.server.system.is_leader)
+
+    def disconnect(self, clerk):
+        for node in self.cluster.disks:
+            self.cluster.client_network.partition((clerk.number, node))
+
+    def reconnect(self):
+        self.cluster.client_network.heal_all()
+
+
+# Directed scenarios
+
+
+def test_a_split_under_load_keeps_every_write_until_the_children_have_them(monkeypatch):
+    scenario = Scenario(monkeypatch, history_ms=10)
+    scenario.timeline.swarm = scenario.timeline.swarm._replace(write_units=1_000, save_units=2_000)
+    scenario.start_split(b"b/")
+    calls = []
+
+    while FIRST_REGION in scenario.invariants.records:
+        assert len(calls) < 1_000
+        calls += [scenario.user.write(op.increment(key)) for key in ("a/n", "c/n")]
+        scenario.timeline.run(TICK)
+
+    scenario.succeed(*calls)
+    assert scenario.outcome(scenario.other.get(b"c/n")).value == b"%d" % (len(calls) // 2)
+
+
+def test_a_clerk_with_outdated_routes_does_not_read_from_the_sealed_parent(monkeypatch):
+    scenario = Scenario(monkeypatch)
+    scenario.split(b"b/")
+    scenario.succeed(scenario.other.write(op.put("a/log", "new")))
+
+    assert scenario.outcome(scenario.user.get(b"a/log")).value == b"new"
+
+
+def test_a_write_in_doubt_is_not_repeated_after_its_region_is_dropped(monkeypatch):
+    scenario = Scenario(monkeypatch, history_ms=10)
+    call = scenario.user.write(op.increment("a/n"))
+    scenario.timeline.run(TURN_UNITS)  # the request is sent, but its response will be lost
+    scenario.disconnect(scenario.user)
+    scenario.split(b"b/")
+
+    scenario.reconnect()
+
+    assert scenario.outcome(call) == Unknown(ErrorCode.REGION_GONE)
+    assert len(call.executions) == 1
+
+
+def test_a_write_does_not_overtake_one_that_is_still_sent_to_the_parent(monkeypatch):
+    scenario = Scenario(monkeypatch)
+    scenario.split(b"b/")
+    scenario.disconnect(scenario.user)
+    first = scenario.user.write(op.append("a/log", " first"))
+    scenario.timeline.run(TICK)
+    scenario.reconnect()
+    read = scenario.user.get(b"a/n")  # tells the clerk that the parent is sealed
+    scenario.timeline.run(10 * TICK)
+
+    scenario.succeed(first, read, scenario.user.write(op.append("a/log", " second")))
+
+    assert scenario.outcome(scenario.user.get(b"a/log")).value == b"old first second"
+
+
+def test_a_restart_with_an_older_catalog_does_not_recreate_a_deleted_peer(monkeypatch):
+    scenario = Scenario(monkeypatch, nodes=4)
+    nodes = {peer.node for peer in scenario.invariants.records[FIRST_REGION].peers}
+    source, (target,) = scenario.cluster.servers[min(nodes)], scenario.cluster.disks.keys() - nodes
+    source.server.system.flush()
+    scenario.succeed(scenario.other.call(MovePeer(FIRST_REGION, 0, source.number, target)))
+    scenario.healing.settle()
+    created = scenario.timeline.stats["peers created"]
+
+    source.crash()
+    scenario.healing.settle()
+
+    assert scenario.timeline.stats["peers created"] == created
+
+
+def test_a_decision_based_on_an_outdated_record_has_no_effect(monkeypatch):
+    scenario = Scenario(monkeypatch)
+    outdated = scenario.invariants.records[FIRST_REGION].generation
+    scenario.succeed(scenario.other.call(SetRegionLeader(FIRST_REGION, 0, 2)))
+
+    scenario.propose(SetRegionLeader(FIRST_REGION, outdated, 3))
+
+    assert scenario.invariants.records[FIRST_REGION].leader == 2
+
+
+def test_a_wiped_node_that_replays_the_whole_log_gets_the_same_catalog(monkeypatch):
+    """Regression: it did not know the initial members, and so rejected the first placement."""
+    scenario = Scenario(monkeypatch)
+    number = scenario.follower().number
+
+    scenario.simulation.operator.wipe(number)
+    scenario.healing.settle()
+
+    node = scenario.cluster.servers[number]
+    assert node.raft_id != number and not node.raft().log.truncated_index
+    assert node.machine().catalog == scenario.invariants.catalog
+
+
+def test_a_store_that_missed_the_end_of_one_split_builds_the_children_of_the_next(monkeypatch):
+    """Regression: it built the children of the abandoned split, and never any others."""
+    scenario = Scenario(monkeypatch)
+    lagging, records = scenario.follower(), lambda: scenario.invariants.records
+    monkeypatch.setattr("kvorum.storage.split.StateCopy.has_work", False)
+    scenario.start_split(b"b/")
+    scenario.healing.wait("the split", lambda: len(lagging.server.placement.catalog.regions) == 3)
+    fault = RegionFault(SYSTEM_REGION, None, lagging.number)
+    scenario.cluster.network.start_region_fault(fault)
+    scenario.propose(AdvanceRegion(FIRST_REGION, 0, RegionState.ACTIVE))
+    monkeypatch.undo()
+    scenario.start_split(b"c/")
+    scenario.healing.wait("the seal", lambda: records()[FIRST_REGION].state is RegionState.SEALED)
+    scenario.timeline.run(20 * TICK)
+
+    scenario.cluster.network.end_region_fault(fault)
+    scenario.healing.settle()
+
+    assert lagging.server.regions.keys() == {SYSTEM_REGION, *records()}
+
+
+def test_a_node_deletes_the_log_of_a_dropped_peer_whose_state_is_missing(monkeypatch):
+    """Regression: the peer's region was unknown, so the system region was told to stop."""
+    scenario = Scenario(monkeypatch)
+    node = scenario.follower()
+    (peer,) = node.disk.logs.keys() - {SYSTEM_REGION}
+    node.pause()
+    scenario.succeed(scenario.other.call(op.drop_space(SPACE).command))
+    scenario.healing.wait("the drop", lambda: FIRST_REGION not in scenario.invariants.records)
+
+    node.crash()
+    node.disk.delete_state(peer)
+    scenario.healing.settle()
+
+    assert peer not in node.disk.logs
+
+
+def test_a_node_that_was_paused_does_not_honor_a_permission_revoked_meanwhile(monkeypatch):
+    scenario = Scenario(monkeypatch, replicas=1, has_auth=True)
+    (peer,) = scenario.invariants.records[FIRST_REGION].peers
+    node = scenario.cluster.servers[peer.node]
+    node.pause()
+    scenario.simulation.operator.denies_access = True
+    scenario.healing.wait("revocation", lambda: scenario.invariants.denied_since)
+    scenario.timeline.run(60 * TICK)
+    call = scenario.user.write(op.put("a/log", "new"))
+    scenario.timeline.run(TICK)
+
+    node.resume()
+
+    assert scenario.outcome(call) == Failed(ErrorCode.PERMISSION_DENIED)
+
+
+def test_a_clerk_repeats_a_login_whose_response_was_lost(monkeypatch):
+    def lose_first_login(router, endpoint, reply, now):
+        if type(reply) is LoginResponse and not lost:
+            lost.append(reply)
+        else:
+            on_reply(router, endpoint, reply, now)
+
+    scenario = Scenario(monkeypatch, has_auth=True)
+    lost: list[LoginResponse] = []
+    on_reply = Router.on_reply
+    monkeypatch.setattr(Router, "on_reply", lose_first_login)
+    scenario.user.restart(gracefully=True)
+
+    assert isinstance(scenario.outcome(scenario.user.get(b"a/log")), Ok)
+    assert lost
+
+
+def serve_while_stalled(scenario, stalled):
+    """Drop the Raft messages of one region, and use the region that holds c/."""
+    scenario.split(b"b/")
+    scenario.succeed(*(scenario.user.write(op.put(key, "")) for key in ("a/log", "c/log")))
+    scenario.cluster.network.start_region_fault(RegionFault(stalled, None))
+    scenario.user.write(op.put("a/log", "waiting"))
+    scenario.timeline.run(3 * CONFIG.election_ticks_max * TICK)
+    scenario.succeed(scenario.user.write(op.increment("c/n")), scenario.user.get(b"c/log"))
+
+
+@pytest.mark.parametrize("stalled", [SYSTEM_REGION, 2], ids=["system", "sibling"])
+def test_a_region_serves_while_another_is_stalled(monkeypatch, stalled):
+    serve_while_stalled(Scenario(monkeypatch), stalled)
+
+
+# Injected bugs
+
+
+def assert_detected(pattern):
+    """Assert that some seed reports a violation whose message starts with this regex."""
+    violations = []
+    for seed in range(SEEDS_MAX):
+        failure = runner.run_seed(seed, Transcript(), RegionSimulation).failure
+        if failure:
+            violations.append(failure.partition(f"seed {seed} failed: ")[2].splitlines()[0])
+            if re.match(pattern, violations[-1]):
+                return
+    pytest.fail(f"no violation matches {pattern!r}; the first ones were {violations[:3]}")
+
+
+def test_detects_a_stalled_region_that_blocks_the_others(monkeypatch):
+    def waits_for_every_leader(policy):
+        return not all(region.role.leader_id for region in policy._regions.values())
+
+    scenario = Scenario(monkeypatch)
+    monkeypatch.setattr(FlushPolicy, "is_behind", waits_for_every_leader)
+
+    with pytest.raises(AssertionError, match="liveness: no response to new calls"):
+        serve_while_stalled(scenario, 2)
+
+
+def test_detects_an_append_delivered_to_the_wrong_region(monkeypatch):
+    def misroute(store, messages):
+        for message in messages:
+            sibling = store.peers.get(message.group + 1)
+            if type(message) is AppendEntries and message.group and sibling:
+                ids = {"source": sibling.raft.leader_id, "target": sibling.log_id}
+                on_remote(store, [message._replace(group=sibling.region, **ids)])
+        on_remote(store, messages)
+
+    on_remote = Store.on_remote
+    monkeypatch.setattr(Store, "on_remote", misroute)
+
+    assert_detected("state machine safety")
+
+
+def test_detects_a_call_sent_to_the_wrong_region(monkeypatch):
+    monkeypatch.setattr(Routes, "of_key", lambda routes, _: routes.all[0])
+
+    assert_detected("routing:")
+
+
+def test_detects_a_log_batch_that_loses_one_regions_entries(monkeypatch):
+    def drop_entries(writer, writes):
+        first, *others = writes
+        execute(writer, [first, *(write._replace(entries=()) for write in others)])
+
+    execute = LogWriter._execute
+    monkeypatch.setattr(LogWriter, "_execute", drop_entries)
+
+    assert_detected("durability: entries|log: a write would leave a gap")
+
+
+def test_detects_a_scan_that_stops_at_the_end_of_a_region(monkeypatch):
+    monkeypatch.setattr(op, "_beyond", lambda *_, **__: None)
+
+    assert_detected("stale read")
+
+
+def test_detects_a_watch_that_skips_a_revision_at_a_split(monkeypatch):
+    def skip(loop, segment, key):
+        segment.after += segment.has_started
+        divide(loop, segment, key)
+
+    divide = ShardedWatchLoop._divide
+    monkeypatch.setattr(ShardedWatchLoop, "_divide", skip)
+
+    assert_detected("watch:")
+
+
+# The simulation itself
+
+
+def test_transcript_does_not_depend_on_the_hash_seed():
+    assert len({transcript_digest(1, hash_seed, "--regions") for hash_seed in "07"}) == 1
