@@ -46,6 +46,9 @@ THINK_S = 0.005
 
 FAULT_S_MAX = 2.0
 
+WRITES = 50
+"""The writes that must be acknowledged between two faults."""
+
 
 class VersionWatcher:
     """Watches a whole space, and checks that each key's versions arrive once and in order."""
@@ -157,9 +160,11 @@ def run(cluster: Cluster, seconds: float, clerks: int, rng: Random) -> None:
         try:
             while (elapsed := time.monotonic() - started) < seconds:
                 fault = nemesis.step(REGIONS + 1 + (REGIONS_MAX - REGIONS) * elapsed / seconds)
-                workload.wait_for(50)
+                ended = time.monotonic()
+                workload.wait_for(WRITES)
                 assert not cluster.failures()
-                print(f"{elapsed:5.0f} s: {fault}; {workload.acknowledged:,} writes", flush=True)
+                recovery = f"the next {WRITES} writes took {time.monotonic() - ended:.1f} s"
+                print(f"{elapsed:5.0f} s: {fault}; {recovery}", flush=True)
             space.repaired()
             space.check(workload)
             watcher.check()
