@@ -13,14 +13,12 @@ from struct import Struct
 from ..messages.hello import node_of
 from ..messages.peer import SYSTEM_REGION, StoreHeartbeat
 from ..raft import core
+from ..raft.state.quorum import VoteResult, joint_vote_result
 from ..raft.state.record import LEADER, Raft
 from .peer import Peer
 
 IDLE_TIMEOUTS = 3
-"""A leader is suspended after this many election timeouts without input.
-
-That is long enough for a leader without a quorum to step down first.
-"""
+"""A leader is suspended after this many election timeouts without input."""
 
 _ROW = Struct(">QQQ")  # region, term, commit index
 
@@ -124,6 +122,11 @@ class IdleRegions:
         raft = peer.raft
         if raft.role is not LEADER or not _has_no_work(raft) or not peer.is_settled(self._heard_at):
             return False
+        voters, outgoing, *_ = raft.membership
+        is_up = {server: node_of(server) in self._heard_at for server in raft.progress}
+        is_up[raft.server_id] = True
+        if joint_vote_result(voters, outgoing, is_up) is not VoteResult.WON:
+            return False  # it needs ticks to notice that it has lost its quorum, and step down
         return all(
             progress.match_index == raft.commit_index or node_of(server) not in self._heard_at
             for server, progress in raft.progress.items()

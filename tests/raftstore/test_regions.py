@@ -256,6 +256,16 @@ def test_an_idle_leader_steps_down_when_it_loses_its_quorum(idle):
     assert idle.leaders() == []
 
 
+def test_a_leader_is_not_suspended_just_after_it_has_lost_its_quorum(idle):
+    idle.down.add(3)  # which resumes the leader
+    idle.run(IDLE_TIMEOUTS * TIMEOUT - CONFIG.heartbeat_ticks)
+    idle.down.add(2)
+
+    idle.run(3 * TIMEOUT)
+
+    assert idle.leaders() == []
+
+
 def test_a_follower_that_returns_catches_up_with_an_idle_leader(idle):
     idle.down.add(3)
     idle.tell(Propose(REGION, 1, b"x"), nodes=[1])
