@@ -24,6 +24,23 @@ RARE_EVENTS = (
 NODE_SEEDS_MIN = 100
 """Enough seeds for each of the rare events to occur."""
 
+REGION_EVENTS = (
+    "controller: SplitRegion",
+    "controller: MovePeer",
+    "controller: DropRegion",
+    "deletions in several regions",
+    "keys expired by TTL",
+    "messages delayed by region",
+    "messages dropped by region",
+    "nodes removed",
+    "nodes wiped",
+    "peers damaged",
+    "spaces dropped",
+    "writes shared by two regions",
+)
+
+REGION_SEEDS_MIN = 60
+
 
 @pytest.mark.parametrize("piece", range(SLICES))
 def test_core_simulation(request: pytest.FixtureRequest, piece: int) -> None:
@@ -37,14 +54,26 @@ def test_node_simulation_passes_and_exercises_every_feature(request: pytest.Fixt
     """Check linearizability and exactly-once execution, for a third of the `--seeds` count."""
     seeds = max(NODE_SEEDS_MIN, request.config.getoption("--seeds") // 3)
 
-    lines = run("kvorum.sim", "--nodes", f"--seeds={seeds}").splitlines()
+    assert missing_events("--nodes", seeds, RARE_EVENTS) == set()
 
-    counts = {name: count for count, _, name in (line.strip().partition(" ") for line in lines)}
-    assert {name for name in RARE_EVENTS if counts.get(name, "0") == "0"} == set()
+
+def test_region_simulation_passes_and_exercises_every_feature(
+    request: pytest.FixtureRequest,
+) -> None:
+    seeds = max(REGION_SEEDS_MIN, request.config.getoption("--seeds") // 10)
+
+    assert missing_events("--regions", seeds, REGION_EVENTS) == set()
 
 
 def test_every_mutant_is_caught() -> None:
     run("tests.mutants")
+
+
+def missing_events(flag: str, seeds: int, events: tuple[str, ...]) -> set[str]:
+    """Run a simulation, and return those of the events that never occurred."""
+    lines = run("kvorum.sim", flag, f"--seeds={seeds}").splitlines()
+    counts = {name: count for count, _, name in (line.strip().partition(" ") for line in lines)}
+    return {name for name in events if counts.get(name, "0") == "0"}
 
 
 def run(module: str, *arguments: str) -> str:
