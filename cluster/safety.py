@@ -69,7 +69,9 @@ def rebuild_risk(snapshot: MembersSnapshot, node_id: int, name: str) -> str:
 def region_stop_risk(regions: RegionMap, node_id: int, name: str) -> str:
     """Return a warning if stopping this node would cost a region its quorum, or ""."""
     if regions.error:
-        return _unknown_regions(regions)
+        return _unknown_regions(regions.error)
+    if regions.hosted_by(node_id) and node_id in regions.members.active - regions.reporting:
+        return _unknown_regions(f"{name} did not list its peers")
     others = regions.members.active - {node_id}
     at_risk = [
         region
@@ -88,7 +90,7 @@ def region_stop_risk(regions: RegionMap, node_id: int, name: str) -> str:
 def region_rebuild_risk(regions: RegionMap, node_id: int, name: str) -> str:
     """Return a warning if a region could not be repaired after wiping this node, or ""."""
     if regions.error:
-        return _unknown_regions(regions)
+        return _unknown_regions(regions.error)
     others = regions.members.active - {node_id}
     at_risk = [
         region
@@ -105,5 +107,5 @@ def region_rebuild_risk(regions: RegionMap, node_id: int, name: str) -> str:
     )
 
 
-def _unknown_regions(regions: RegionMap) -> str:
-    return f"cannot check the regions ({regions.error}): use --force to skip the check"
+def _unknown_regions(reason: str) -> str:
+    return f"cannot check the regions ({reason}): use --force to skip the check"

@@ -74,6 +74,8 @@ def test_unknown_regions_are_never_taken_for_healthy_ones():
     unknown = RegionMap(snapshot(3, 1, 2, 3), error="no response")
     assert "no response" in safety.region_stop_risk(unknown, 1, "node1")
     assert "no response" in safety.region_rebuild_risk(unknown, 1, "node1")
+    busy = cluster_with(region("down", leader=0))._replace(reporting=frozenset())
+    assert "did not list its peers" in safety.region_stop_risk(busy, 1, "node1")
     maps = iter([unknown, unknown._replace(error="")])
     assert wait_for_regions(maps, "node1", lambda _: [], lambda _: None) == ""
     assert list(maps) == []
