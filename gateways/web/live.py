@@ -254,7 +254,8 @@ class LiveCluster:
                         await self._read_catalog(), version, model.unix_ms(_now_us())
                     )
                 except NotApplied:
-                    return
+                    if not self._map:  # otherwise the reports still update the last catalog
+                        return
             now = _now_us()
             updated = regions.update(model.up_nodes(now), model.member_count, model.unix_ms(now))
         if updated != self._map:

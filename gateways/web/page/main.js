@@ -55,7 +55,10 @@ const REPLAY_SHORTCUTS = {
 
 function onKey(event) {
   const isTyping =
-    event.target.matches?.("input, textarea") || event.ctrlKey || event.metaKey || event.altKey;
+    event.target.matches?.("input, textarea, select") ||
+    event.ctrlKey ||
+    event.metaKey ||
+    event.altKey;
   if (event.key === "Escape" && isTyping) event.target.blur();
   if (isTyping || byId("help").open || event.defaultPrevented) return;
   const isButtonPress = event.key === " " && event.target.matches?.("button");

@@ -59,7 +59,7 @@ def test_followers_supply_the_write_rate_of_a_dead_leader():
 
 
 def test_lag_is_derived_from_applied_indexes():
-    late = [tuple(Sample(*row)._replace(applied=90)) for row in samples([3, 2, 1])]
+    late = [(*row[:3], 90, *row[4:]) for row in samples([3, 2, 1])]
 
     *_, row = history({"node1": samples([12, *range(11, 0, -1)]), "node2": late}, NAMES, NOW)
 

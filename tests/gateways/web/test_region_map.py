@@ -19,9 +19,9 @@ NODES = (1, 2, 3, 4)
 SPACE = ShardedSpace(b"orders", 0, 0, Sharding(b"/"), 3)
 
 
-def record(region, nodes=(1, 2, 3), leaving=0, state=RegionState.ACTIVE, **fields: object):
+def record(region, nodes=(1, 2, 3), leaving=0, state=RegionState.ACTIVE, children=()):
     peers = tuple(RegionPeer(peer_id(node, region), node, node == leaving) for node in nodes)
-    return RegionRecord(region, b"orders", b"", b"", state, peers=peers)._replace(**fields)
+    return RegionRecord(region, b"orders", b"", b"", state, peers=peers, children=children)
 
 
 def report(region, node, leader=1, flags=VOTES, generation=1):
@@ -91,9 +91,9 @@ def test_the_steps_of_a_split_are_listed():
     sealing, sealed = (splitting._replace(state=state) for state in list(RegionState)[-2:])
     for step in (record(1), splitting, record(1), splitting, sealing, sealed):
         set_catalog(regions, step)
-        listed = changes(regions)
+        regions.update(NODES, 4, 0)
 
-    assert listed == [
+    assert changes(regions) == [
         "1 is splitting into 2 and 3",
         "1 abandoned its split",
         "1 is splitting into 2 and 3",
@@ -112,7 +112,7 @@ def test_the_catalog_is_read_only_when_it_may_have_changed():
 
 
 def test_without_the_catalog_the_map_has_problems_but_no_bounds():
-    regions = new_map(record(1, start=b"secret"))
+    regions = new_map(record(1)._replace(start=b"secret"))
     regions.on_reports(1, [report(1, 1), report(2, 1, flags=VOTES | SEALED)])
     regions.update(NODES, 4, 0)
     regions.on_catalog(None, 1, 0)

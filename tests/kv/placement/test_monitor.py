@@ -32,11 +32,11 @@ SPACES = {b"orders": ShardedSpace(b"orders", 0, 0, Sharding(b"/"), 3)}
 class Observed:
     """A controller of one region that node 1 leads, and its log."""
 
-    def __init__(self, record=RECORD, **cluster: object) -> None:
+    def __init__(self, record=RECORD, servers=NODES, draining=()) -> None:
         catalog = RegionCatalog(SPACES, {record.id: record})
-        self.cluster = Cluster(catalog, NODES)._replace(**cluster)
+        self.cluster = Cluster(catalog, servers, draining)
         self.controller = Controller(SETTINGS)
-        self.lines = []
+        self.lines: list[tuple[object, ...]] = []
         self.log = ChangeLog(lambda _, **fields: self.lines.append(tuple(fields.values())))
 
     def run(self, seconds, down=(), changes=None):
@@ -49,7 +49,7 @@ class Observed:
             commands = self.controller.decide(self.cluster, now_ms)
             reports = ClusterReports(self.controller, self.cluster, now_ms)
             self.log.on_decision(commands, reports)
-        return reports
+        return ClusterReports(self.controller, self.cluster, 1_000 * seconds)
 
 
 MOVE = "move its peer from node 3 to node 4"
