@@ -279,7 +279,7 @@ class _Decision:
         failed = sorted(filter(self._must_leave, desired), key=lambda peer: not self._is_gone(peer))
         source = failed[0].node if failed else 0
         others = [peer.node for peer in desired if peer.node != source]
-        if len(others) >= replicas:
+        if len(others) >= replicas or (failed and self._blocks_move(record, failed[0], occupied)):
             if failed and others:
                 yield MovePeer(region, generation, source, 0)
                 return
@@ -292,6 +292,15 @@ class _Decision:
         )
         if not is_up and node in others:
             yield SetRegionLeader(region, generation, node)
+
+    def _blocks_move(self, record: RegionRecord, failed: RegionPeer, occupied: set[int]) -> bool:
+        """Return whether only the node of a leaving peer could replace a peer that is down.
+
+        If the peer that is down was meant to succeed the leaving one, each waits for the other.
+        """
+        is_leaving = any(peer.is_leaving and peer.node in self._stores for peer in record.peers)
+        is_down = failed.store not in self._free_bytes
+        return is_leaving and is_down and self._stores.keys() <= occupied
 
     def _after_preparing(self, record: RegionRecord) -> RegionState | None:
         """Return the next state of a region that is being copied, or None if it must wait."""

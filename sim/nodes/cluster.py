@@ -40,6 +40,7 @@ class NodeCluster:
         self.roster = Roster(self.env, self.servers, self._start)
         self.disks = self.roster.disks
         self._is_healed = False
+        self._kept_down = 0
         self._clocks = {number: self.draw_clock() for number in self.disks}
         level = UPGRADED_LEVEL if is_upgraded else INITIAL_FEATURE_LEVEL
         self._feature_levels = dict.fromkeys(self.disks, level)
@@ -75,6 +76,14 @@ class NodeCluster:
         self.timeline.stats["nodes upgraded"] += self._feature_levels[number] != UPGRADED_LEVEL
         self._feature_levels[number] = UPGRADED_LEVEL
 
+    def keep_down(self, number: int) -> None:
+        """Crash a node, and do not restart it until this is called again. Pass 0 for no node."""
+        released, self._kept_down = self._kept_down, number
+        if number in self.servers:
+            self.servers[number].crash()
+        if released:
+            self._start(released)
+
     def heal(self) -> None:
         """End all faults, and bring every node up on the latest software version."""
         self.timeline.swarm = without_faults(self.timeline.swarm)
@@ -101,7 +110,8 @@ class NodeCluster:
 
     def _start(self, number: int) -> None:
         disk = self.disks[number]
-        if disk.is_corrupt or number in self.servers or not self.roster.prepare_start(number):
+        is_stopped = disk.is_corrupt or number == self._kept_down
+        if is_stopped or number in self.servers or not self.roster.prepare_start(number):
             return
         if self._is_healed or self.timeline.random.random() < 0.3:
             self.upgrade(number)

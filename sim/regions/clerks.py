@@ -198,8 +198,10 @@ class Workload:
             self._burst(clerk)
 
     def stop(self) -> None:
-        """Stop making random calls."""
+        """Stop making random calls, and resume the paused clients."""
         self._is_stopped = True
+        for clerk in self.clerks:
+            clerk.resume()
 
     def draw_range(self) -> KeyRange:
         """Return a random range that is not empty. Its bounds may lie inside shard keys."""

@@ -11,6 +11,7 @@ from ..invariants.shards import CatalogInvariants
 from ..nodes.cluster import NodeCluster
 from ..transcript import TICK
 from .clerks import LOG, Workload
+from .operator import RegionOperator
 from .watchers import ShardWatcher
 
 TICKS_MAX = 1_500
@@ -33,13 +34,10 @@ class RegionHealing:
 
     def run(self, watchers: Sequence[ShardWatcher]) -> None:
         """Check that the regions settle, serve reads and writes, and have the model's keys."""
-        calls, clerk = self._invariants.calls, self._workload.clerks[-1]
-        for each in self._workload.clerks:
-            each.resume()
+        calls = self._invariants.calls
         self.wait("completion of all calls", lambda: not calls.pending)
         self.settle()
-        self.expect_success([clerk.write(op.put(key + LOG, b"")) for key in self._workload.shards])
-        self.expect_success([clerk.scan((b"", b""))])
+        self._use_all_keys()
         for watcher in watchers:
             watcher.finish()
         self.wait("end of the last scan", lambda: not calls.pending)
@@ -49,6 +47,22 @@ class RegionHealing:
             for region in node.server.regions.keys() - {SYSTEM_REGION}:
                 if node.machine(region).shard and not node.server.regions[region].applier.has_work:
                     self._invariants.shards[region].check_keys(node.number, node.machine(region))
+
+    def run_without_a_node(self, operator: RegionOperator) -> None:
+        """Check that the space serves while a node is dead, and at times that it can be removed."""
+        cluster, random, roster = self._cluster, self._timeline.random, self._cluster.roster
+        number = cluster.pick().number
+        if not (roster.may_lose(number) and operator.may_lose(number)):
+            return
+        self._timeline.note(number, "stays down")
+        self._timeline.stats["recoveries without a node"] += 1
+        cluster.keep_down(number)
+        if random.random() < 0.5:
+            operator.remove(number)
+        self.wait(f"completion of all calls without S{number}", self._is_usable)
+        self._use_all_keys()
+        self.wait(f"removal of S{number}", lambda: not roster.is_leaving(number))
+        cluster.keep_down(0)
 
     def wait(self, what: str, condition: Callable[[], object]) -> None:
         """Run the simulation until `condition` holds, or fail with "liveness: no <what>"."""
@@ -70,6 +84,20 @@ class RegionHealing:
         for call in calls:
             is_ok = isinstance(call.outcome, Ok)
             assert is_ok, f"liveness: {call} ended as {call.outcome} without a fault"
+
+    def _is_usable(self) -> bool:
+        invariants, nodes = self._invariants, self._cluster.servers.values()
+        has_space = all(node.server.disk.has_space for node in nodes)
+        is_allowed = invariants.has_space and invariants.denied_since is None
+        is_known = all(node.machine().applied_index == invariants.last_index for node in nodes)
+        return has_space and is_allowed and is_known and not invariants.calls.pending
+
+    def _use_all_keys(self) -> None:
+        clerk = self._workload.clerks[-1]
+        # A write that is sent to a dropped region on a dead node would have an unknown outcome.
+        self.expect_success([clerk.count((b"", b""))])
+        self.expect_success([clerk.write(op.put(key + LOG, b"")) for key in self._workload.shards])
+        self.expect_success([clerk.scan((b"", b""))])
 
     def _problems(self) -> Iterator[str]:
         invariants, servers = self._invariants, self._cluster.servers

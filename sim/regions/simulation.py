@@ -21,6 +21,9 @@ from .watchers import ShardWatcher
 SETUP_TICKS_MAX = 300
 """How long to wait for the space to get its peers before the timed fault phase begins anyway."""
 
+DEAD_NODE_CHANCE = 0.3
+"""The chance that a node dies when the other faults end, in the middle of any change."""
+
 OPERATOR_CLERK, WATCH_CLERK = 8, 9
 
 
@@ -39,6 +42,7 @@ class RegionSimulation:
         history = KeyHistory(keys, Sharding(SEPARATOR))
         self.invariants = invariants = CatalogInvariants(self.timeline, history)
         self.cluster = cluster = NodeCluster(self.timeline, self.plan, invariants, is_upgraded=True)
+        self._has_dead_node = min(plan.replicas) >= 3 and random.random() < DEAD_NODE_CHANCE
         self.workload = Workload(cluster.env, invariants, shards)
         admin, watching = (
             ShardClerk(cluster.env, invariants, number, OPERATOR_LOGIN)
@@ -80,6 +84,8 @@ class RegionSimulation:
         self.operator.stop_requests()
         self.workload.stop()
         self.cluster.heal()
+        if self._has_dead_node and self.cluster.running():
+            self.healing.run_without_a_node(self.operator)
         self.healing.run(self.watchers)
         self.timeline.stats["ticks"] += self.timeline.now // TICK
         return self.timeline.stats

@@ -171,6 +171,19 @@ def test_a_restart_with_an_older_catalog_does_not_recreate_a_deleted_peer(monkey
     assert scenario.timeline.stats["peers created"] == created
 
 
+def test_a_node_that_dies_while_a_peer_moves_to_it_can_be_removed(monkeypatch):
+    """Regression: no other node was free, so the move and the repair waited for each other."""
+    scenario = Scenario(monkeypatch, nodes=4)
+    nodes = {peer.node for peer in scenario.invariants.records[FIRST_REGION].peers}
+    (target,) = scenario.cluster.disks.keys() - nodes
+    scenario.cluster.keep_down(target)
+    scenario.succeed(scenario.other.call(MovePeer(FIRST_REGION, 0, min(nodes), target)))
+
+    scenario.simulation.operator.remove(target)
+
+    scenario.healing.wait("removal", lambda: target in scenario.invariants.membership.removed)
+
+
 def test_a_decision_based_on_an_outdated_record_has_no_effect(monkeypatch):
     scenario = Scenario(monkeypatch)
     outdated = scenario.invariants.records[FIRST_REGION].generation
