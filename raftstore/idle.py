@@ -20,6 +20,13 @@ from .peer import Peer
 IDLE_TIMEOUTS = 3
 """A leader is suspended after this many election timeouts without input."""
 
+BACKOFF_TIMEOUTS, SLOWDOWN_MAX = 2, 6
+"""A peer without a leader skips one more tick after each BACKOFF_TIMEOUTS election timeouts.
+
+Its timers run at most SLOWDOWN_MAX times slower. Otherwise the futile elections of hundreds of
+regions could overload a store, until even those that have a quorum time out before they finish.
+"""
+
 _ROW = Struct(">QQQ")  # region, term, commit index
 
 
@@ -49,6 +56,18 @@ class IdleRegions:
             self.awake[peer.region] = peer
             self._received.pop(node_of(peer.raft.leader_id), None)
             self._lists = None
+
+    def due(self, ticks: int) -> dict[int, Peer]:
+        """Return the peers that take part in the store's tick number `ticks`, by region."""
+        if len(self.awake) == 1:
+            return self.awake
+        step = BACKOFF_TIMEOUTS * self._system.config.election_ticks_max
+        return {
+            region: peer
+            for region, peer in self.awake.items()
+            if region == SYSTEM_REGION
+            or not (ticks + region) % min(1 + peer.senders.leaderless_ticks // step, SLOWDOWN_MAX)
+        }
 
     def forget(self, region: int) -> None:
         """Stop tracking a peer that has been removed from the store."""

@@ -404,13 +404,13 @@ class SenderFilter:
         self.refused = 0  # the number of messages dropped
         self._raft = raft
         self._silent_ticks_max = SILENT_TIMEOUTS * raft.config.election_ticks_max
-        self._leaderless_ticks = 0
+        self.leaderless_ticks = 0  # since the server last knew a leader
         self._silent_ticks: dict[int, int] = {}  # follower -> ticks since its last message
 
     def tick(self) -> None:
         """Advance time by one tick."""
         raft, previous = self._raft, self._silent_ticks
-        self._leaderless_ticks = self._leaderless_ticks + 1 if raft.leader_id == NOBODY else 0
+        self.leaderless_ticks = self.leaderless_ticks + 1 if raft.leader_id == NOBODY else 0
         self._silent_ticks = {server: previous.get(server, 0) + 1 for server in raft.progress}
 
     def admit(self, server: int) -> bool:
@@ -443,7 +443,7 @@ class SenderFilter:
             return joint_vote_result(voters, outgoing, votes) is VoteResult.LOST
         if not voters:  # this node is joining and knows no members yet
             return raft.leader_id == NOBODY
-        return self._leaderless_ticks >= self._silent_ticks_max
+        return self.leaderless_ticks >= self._silent_ticks_max
 
 
 class DelayedSends:

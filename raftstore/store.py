@@ -137,11 +137,11 @@ class Store:
         process pause, the leader's heartbeat may already be queued, which makes the election
         unnecessary.
         """
-        awake = self._idle.awake
-        for region, peer in awake.items():
+        due = self._idle.due(self._ticks)
+        for region, peer in due.items():
             if region in self._elections_due or not peer.would_campaign:
                 peer.tick()
-        self._active.update(awake)
+        self._active.update(due)
         if len(self.peers) > 1 and self._ticks % self._config.heartbeat_ticks == 0:
             self._to_peers += self._idle.on_heartbeat_due(self.servers())
         for region, trace in list(self._traces.items()):

@@ -30,6 +30,7 @@ from kvorum.messages.peer import (
     Heartbeat,
     HeartbeatReply,
     Membership,
+    PreVote,
     PreVoteReply,
     Snapshot,
     StoreHeartbeat,
@@ -38,7 +39,7 @@ from kvorum.messages.regions import peer_id
 from kvorum.raft import core, reads
 from kvorum.raft.state.progress import ProgressState
 from kvorum.raft.state.record import CANDIDATE, LEADER, PersistentState, RaftConfig
-from kvorum.raftstore.idle import IDLE_TIMEOUTS
+from kvorum.raftstore.idle import IDLE_TIMEOUTS, SLOWDOWN_MAX
 from kvorum.raftstore.store import Store
 from kvorum.raftstore.trace import WATCHED_TICKS
 
@@ -264,6 +265,21 @@ def test_a_leader_is_not_suspended_just_after_it_has_lost_its_quorum(idle):
     idle.run(3 * TIMEOUT)
 
     assert idle.leaders() == []
+
+
+def test_a_region_without_a_quorum_campaigns_less_often_and_still_recovers(idle):
+    idle.down |= {1, 2}
+    idle.run(10 * TIMEOUT)
+    early = idle.sent.pop(PreVote)
+    idle.run(50 * TIMEOUT)
+    idle.sent.clear()
+
+    idle.run(10 * TIMEOUT)
+    assert 0 < idle.sent[PreVote] < early / 2
+    idle.down.remove(2)
+    idle.run(2 * SLOWDOWN_MAX * TIMEOUT)
+
+    assert len(idle.leaders()) == 1
 
 
 def test_a_follower_that_returns_catches_up_with_an_idle_leader(idle):
