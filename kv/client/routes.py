@@ -41,6 +41,7 @@ class Routes:
             has been replaced by one that can run them.
         list_at: The earliest time at which to list the space's regions again.
         is_listing: Whether a listing is in progress.
+        has_failed: Whether the last listing failed.
     """
 
     def __init__(self) -> None:
@@ -48,9 +49,14 @@ class Routes:
         self.all = [Route(SYSTEM_REGION, ALL_KEYS)]
         self.refused: list[tuple[RoutedCall, ErrorCode]] = []
         self.list_at = 0.0
-        self.is_listing = False
+        self.is_listing = self.has_failed = False
         self._starts = [b""]
         self._records: Mapping[int, RegionRecord] = {}
+
+    @property
+    def newest_region(self) -> int:
+        """The highest region ID among the routes."""
+        return max(route.region for route in self.all)
 
     def of_key(self, key: bytes) -> Route:
         """Return the route that covers a key."""

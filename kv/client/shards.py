@@ -15,7 +15,7 @@ from dataclasses import dataclass, field, replace
 from operator import attrgetter
 from typing import Any, Protocol
 
-from ...messages.client import LINEARIZABLE, Operation
+from ...messages.client import LINEARIZABLE, STALE, Operation
 from ...messages.errors import ErrorCode
 from ...messages.history import KeyRange
 from ...messages.peer import SYSTEM_REGION
@@ -49,8 +49,8 @@ from .routes import Route, Routes
 LIST_INTERVAL_S, LIST_TIMEOUT_S = 0.02, 5.0
 """The pause before a space's regions are listed again, and the timeout of one listing."""
 
-CHECK_S_MAX = 1.0
-"""How long a call that seems to cross shard keys waits for a listing to confirm that it does."""
+LINEARIZABLE_LIST_S = 1.0
+"""After this long without a linearizable listing, any node's copy of the catalog will do."""
 
 _REROUTED = {ErrorCode.SHARDED, ErrorCode.REGION_SEALED, ErrorCode.REGION_GONE}
 _TRANSIENT = {ErrorCode.UNAVAILABLE, ErrorCode.OVERLOADED, ErrorCode.QUEUE_FULL}
@@ -100,6 +100,7 @@ class _Listing:
     """A listing of a space's regions. It is the token of each page."""
 
     space: bytes
+    is_stale: bool  # regions keep serving while the system region has no quorum
     records: dict[int, RegionRecord] = field(default_factory=dict)
 
 
@@ -187,8 +188,8 @@ class ShardRouter:
             if not (routes.refused or any(route.held for route in routes.all)):
                 del self.stalled[space]
             elif not routes.is_listing and now >= routes.list_at:
-                routes.is_listing, routes.list_at = True, now
-                self._list(_Listing(space), now)
+                routes.is_listing = True
+                self._list(_Listing(space, routes.has_failed), now)
 
     def due(self, now: float) -> float:
         """Return the time at which `turn` must run next."""
@@ -310,12 +311,14 @@ class ShardRouter:
 
     def _list(self, listing: _Listing, now: float) -> None:
         command = ListRegions(Name(listing.space), max(listing.records, default=0))
-        read = ReadCall(listing, encode(command), now + LIST_TIMEOUT_S)
-        self._sessions.send_read(LINEARIZABLE, read, SYSTEM_REGION)
+        timeout_s = LIST_TIMEOUT_S if listing.is_stale else LINEARIZABLE_LIST_S
+        read = ReadCall(listing, encode(command), now + timeout_s)
+        self._sessions.send_read(STALE if listing.is_stale else LINEARIZABLE, read, SYSTEM_REGION)
 
     def _on_page(self, listing: _Listing, outcome: Outcome, now: float) -> None:
         routes = self._spaces[listing.space]
         routes.is_listing, routes.list_at = False, now + LIST_INTERVAL_S
+        routes.has_failed = not isinstance(outcome, Ok)
         if not isinstance(outcome, Ok):
             if outcome.code not in _TRANSIENT:
                 self._fail_held(routes, outcome.code)
@@ -326,6 +329,8 @@ class ShardRouter:
             routes.is_listing = True
             self._list(listing, now)
             return
+        if listing.is_stale and max(listing.records, default=0) < routes.newest_region:
+            return  # that node knows less than this client
         space: ShardedSpace | None = decode_space(spaces[0]) if spaces else None
         replaced = routes.update(space, listing.records)
         for route in replaced:
@@ -339,7 +344,7 @@ class ShardRouter:
 
     def _fail_held(self, routes: Routes, code: ErrorCode, now: float = NEVER) -> None:
         for call, refusal in routes.refused:
-            if call.deadline <= now or (routes.is_listing and now > routes.list_at + CHECK_S_MAX):
+            if call.deadline <= now:
                 self._finish(call, Failed(refusal))
         routes.refused = [each for each in routes.refused if each[0].token is not None]
         for route in routes.all:

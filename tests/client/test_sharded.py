@@ -83,3 +83,16 @@ def test_range_operations_combine_the_regions(clerk):
     for request in (op.count(revision=1), op.sort(by="mod_revision"), op.page(revision=1)):
         with pytest.raises(CrossShard):
             space.call(request)
+
+
+def test_a_new_clerk_finds_the_regions_while_the_system_region_has_no_quorum():
+    with Cluster(3) as cluster, cluster.clerk(60) as clerk:
+        clerk.create_space("sharded", sharded=True, replicas=1)
+        clerk.space("sharded").put("k", "v")
+        (region,) = clerk.admin.regions()
+        for name in set(cluster.names) - {f"node{region.leader}"}:
+            cluster.kill(name)
+
+        with cluster.clerk(60) as other:
+            assert other.space("sharded").get("k", consistency="stale") == b"v"
+            assert other.space("sharded").increment("count") == 1
