@@ -23,6 +23,7 @@ from kvorum.messages.local import (
     StartPeer,
     StateInstalled,
     StopPeer,
+    ToRaft,
 )
 from kvorum.messages.peer import (
     SYSTEM_REGION,
@@ -60,8 +61,8 @@ class Stores:
             node: Store([core.start(SYSTEM_REGION, node, CONFIG, Random(node), saved)], 10, int)
             for node in NODES
         }
-        self.down = set()
-        self.sent = Counter()  # of the region's messages, by type
+        self.down = set[int]()
+        self.sent = Counter[type]()  # of the region's messages, by type
 
     def raft(self, node):
         return self.stores[node].peers[REGION].raft
@@ -70,7 +71,7 @@ class Stores:
         hosts = [node for node, store in self.stores.items() if REGION in store.peers]
         return [node for node in hosts if node not in self.down and self.raft(node).role is LEADER]
 
-    def tell(self, *messages: object, nodes=NODES):
+    def tell(self, *messages: ToRaft, nodes=NODES):
         for node in nodes:
             self.stores[node].on_local(messages)
 

@@ -3,7 +3,7 @@
 import pytest
 
 from kvorum.kv.commands import encode
-from kvorum.kv.commands.command import Command
+from kvorum.kv.commands.command import Command, Key, Name, Value
 from kvorum.kv.commands.delete import Delete
 from kvorum.kv.commands.put import Put, PutWithOptions
 from kvorum.kv.commands.regions import Seal
@@ -30,7 +30,7 @@ from kvorum.storage.state_writer import StateWriter
 from tests.kv.conftest import rows_of
 from tests.storage.fakes import IDENTITY
 
-SPACE, KEYS = b"s", [b"%05d" % number for number in range(20_000)]
+SPACE, KEYS = Name(b"s"), [Key(b"%05d" % number) for number in range(20_000)]
 CATALOG = RegionCatalog({SPACE: ShardedSpace(SPACE, 99, 10**6, Sharding(b""), 1)})
 PARENT = RegionRecord(
     1, SPACE, b"", b"", RegionState.ACTIVE, initial_peers=(11,), revision_offset=1
@@ -55,7 +55,7 @@ class Store:
         )
         self.writer.handle(CreateState(1, 11, initial_state(CATALOG, PARENT, None)))
         self.parent = self.machine(11)
-        self.write(*(Put(key, key, SPACE) for key in KEYS))
+        self.write(*(Put(key, Value(key), SPACE) for key in KEYS))
 
     def machine(self, peer):
         state = self.peers.get(peer)
@@ -98,13 +98,17 @@ def store(directory):
 
 
 def test_children_get_the_parents_final_keys_and_only_the_last_changes_wait_for_the_seal(store):
-    store.write(PutWithOptions(KEYS[1], b"v", 0, 1_000, 0, SPACE))
+    store.write(PutWithOptions(KEYS[1], Value(b"v"), 0, 1_000, 0, SPACE))
     store.start_copy()
     assert store.writer.copy_step() == []  # it has passed the first key, and not reached the last
-    store.write(Delete(KEYS[0], SPACE), Put(KEYS[1], b"kept", SPACE), Put(KEYS[-1], b"new", SPACE))
+    store.write(
+        Delete(KEYS[0], SPACE),
+        Put(KEYS[1], Value(b"kept"), SPACE),
+        Put(KEYS[-1], Value(b"new"), SPACE),
+    )
     assert store.finish_copy()[-1] == [CopyPrepared(1, (12, 13))]
 
-    store.write(PutWithOptions(KEYS[-2], bytes(100_000), 0, 1_000, 0, SPACE), Seal())
+    store.write(PutWithOptions(KEYS[-2], Value(bytes(100_000)), 0, 1_000, 0, SPACE), Seal())
     store.start_copy()
 
     assert store.finish_copy() == [[StateCreated(2, 12), StateCreated(3, 13)]]

@@ -11,7 +11,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from kvorum.kv.commands.command import Rejected
+from kvorum.kv.commands.command import Key, Name, Rejected
 from kvorum.kv.commands.regions import AdvanceRegion, MovePeer, SetRegionLeader, SplitRegion
 from kvorum.kv.placement.balance import Move, Placed, leader_moves
 from kvorum.kv.placement.controller import CHANGES_PER_STORE_MAX, Cluster, Controller
@@ -34,7 +34,7 @@ from kvorum.messages.regions import (
     StoreStatus,
 )
 
-SPACE, MIB = b"orders", 2**20
+SPACE, MIB = Name(b"orders"), 2**20
 SETTINGS = PlacementSettings(store_timeout_ms=60_000, operator_hold_ms=90_000)
 HISTORY_MS = 30_000
 
@@ -51,8 +51,10 @@ class Stores:
     def __init__(self, nodes=3, replicas=3, hosts=None, settings=SETTINGS) -> None:
         self.catalog, self.servers = NO_REGIONS, list(range(1, nodes + 1))
         self.controller, self.now_ms = Controller(settings), 0
-        self.hosts, self.down, self.draining, self.full = hosts or {}, set(), set(), set()
-        self.sizes, self.flags, self.split_keys = {}, {}, {}
+        self.hosts = hosts or {}
+        self.down, self.draining, self.full = set[int](), set[int](), set[int]()
+        self.sizes, self.flags = dict[int, int](), dict[int, int]()
+        self.split_keys: dict[int, bytes] = {}
         self.is_frozen, self.quota = False, 0
         with self.edit_regions() as catalog:
             catalog.create_space(ShardedSpace(SPACE, 9, 9, Sharding(b"/"), replicas), 0)
@@ -131,7 +133,7 @@ class Stores:
 
     def split(self, count):
         for number in range(1, count):
-            self.apply(SplitRegion(SPACE, b"%03d/" % number))
+            self.apply(SplitRegion(SPACE, Key(b"%03d/" % number)))
             while self.run(1):
                 pass
         self.run(100)
@@ -246,7 +248,7 @@ def test_a_lost_peer_is_replaced_on_the_same_node_under_a_new_id(cause):
 def test_a_draining_store_loses_all_peers_including_sealed_ones(nodes, expected):
     # TestRegionRemovePeers3C
     stores = Stores(nodes)
-    stores.apply(SplitRegion(SPACE, b"m"))
+    stores.apply(SplitRegion(SPACE, Key(b"m")))
     stores.run(3)
 
     stores.draining.add(1)
@@ -316,7 +318,7 @@ def test_a_split_seals_the_parent_and_drops_it_when_its_history_expires():
 def test_a_parent_is_kept_until_its_children_have_committed_an_entry():
     stores = Stores()
     stores.is_frozen = True
-    stores.apply(SplitRegion(SPACE, b"m"))
+    stores.apply(SplitRegion(SPACE, Key(b"m")))
 
     stores.run(100)
 
@@ -325,7 +327,7 @@ def test_a_parent_is_kept_until_its_children_have_committed_an_entry():
 
 def test_a_split_is_abandoned_if_a_peer_fails_before_the_seal():
     stores = Stores()
-    stores.apply(SplitRegion(SPACE, b"m"))
+    stores.apply(SplitRegion(SPACE, Key(b"m")))
     stores.flags[stores.serving()[0].peers[2].id] = DAMAGED
 
     stores.run()
@@ -341,7 +343,7 @@ def test_a_region_does_not_split_onto_a_full_disk():
     assert not any(isinstance(command, SplitRegion) for command in stores.run())
 
 
-@pytest.mark.parametrize("change", [SplitRegion(SPACE, b"m"), MovePeer(1, 0, 3, 4)], ids=type)
+@pytest.mark.parametrize("change", [SplitRegion(SPACE, Key(b"m")), MovePeer(1, 0, 3, 4)], ids=type)
 def test_reports_from_before_a_change_cannot_undo_or_repeat_it(change):
     # TestRegionWithStaleVersion3C, TestRegionWithStaleConfVer3C
     stores = Stores(4, settings=SETTINGS._replace(balance=False))
@@ -365,7 +367,7 @@ def test_of_two_decisions_based_on_one_generation_only_the_first_applies():
 
     for late in (
         MovePeer(1, generation, 3, 4),
-        SplitRegion(SPACE, b"m", generation),
+        SplitRegion(SPACE, Key(b"m"), generation),
         AdvanceRegion(1, generation, RegionState.SEALING),
     ):
         assert error_of(lambda late=late: stores.apply(late)) == ErrorCode.REGION_BUSY
@@ -401,7 +403,7 @@ def test_leadership_passes_through_a_third_node_if_needed():
 
 def test_dropping_a_space_ends_with_an_empty_catalog_even_during_a_split():
     stores = Stores().split(2)
-    stores.apply(SplitRegion(SPACE, b"x"))
+    stores.apply(SplitRegion(SPACE, Key(b"x")))
     with stores.edit_regions() as catalog:
         catalog.drop_space(SPACE)
 
