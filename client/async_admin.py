@@ -793,9 +793,10 @@ class AsyncAdmin:
     ) -> list[ListedMember]:
         """Wait for the members to apply all completed writes, and return those that have not.
 
-        Unless `needs_all` is set, this does not wait for members that do not respond.
+        Unless `needs_all` is set, this does not wait for members that have never responded.
         """
         deadline, late = time.monotonic() + CONFIRM_TIMEOUT_S, members
+        awaited = {member.node for member in members if needs_all}
         term = index = 0
         while True:
             statuses = await self.statuses(each.client for each in members if each.client)
@@ -806,7 +807,8 @@ class AsyncAdmin:
                 term, index = leader.term, leader.last_index
             applied = {node for node, each in responses.items() if 0 < index <= each.applied_index}
             late = [member for member in late if member.node not in applied]
-            is_waiting = any(needs_all or member.node in responses for member in late)
+            awaited |= responses.keys()
+            is_waiting = any(member.node in awaited for member in late)
             if not is_waiting or time.monotonic() >= deadline:
                 return late
             await asyncio.sleep(POLL_S)
