@@ -1,7 +1,6 @@
 """Regions under killed nodes, lost disks, damaged states and partitions."""
 
 import logging
-from random import Random
 
 import pytest
 
@@ -47,7 +46,7 @@ def test_a_damaged_peer_is_replaced_while_its_node_keeps_running(make_space):
     cluster, values = space.cluster, {b"key%04d" % n: b"value%d" % n for n in range(600)}
     space.clerk.batch(op.put(key, value) for key, value in values.items())
     (region,) = space.settled()
-    space.admin.transfer_region(region.id, node := region.peers[0].node, timeout=DEADLINE_S)
+    node = region.leader
     (state,) = cluster.data(node).glob(f"regions/{region.id}-*/data.mdb")
     until(lambda: b"value599" in state.read_bytes(), what="the keys are flushed")
     space.clerk.put("later", "")
@@ -56,8 +55,13 @@ def test_a_damaged_peer_is_replaced_while_its_node_keeps_running(make_space):
 
     hide_rows(state, b"kkey0300")
 
-    assert {item.key: item.value for item in space.clerk.scan("key")} == values
-    until(lambda: cluster.has_logged(node, f"peer damaged region={region.id}"))
+    def is_found() -> bool:
+        with Clerk(cluster.endpoints([node]), timeout=DEADLINE_S) as clerk:
+            items = clerk.space(space.name).scan("key", consistency="stale")
+            assert {item.key: item.value for item in items} == values
+        return cluster.has_logged(node, f"peer damaged region={region.id}")
+
+    until(is_found, what="a read finds the damage")
     until(lambda: not list(state.parents[1].glob(f"{state.parent.name}*")), what="it is deleted")
     assert space.settled()[0].id == region.id
     assert cluster.statuses([node])[node].pid == pid
@@ -76,7 +80,7 @@ def test_the_peers_of_a_dead_store_are_replaced(make_cluster):
 
         # With the new peers, the regions survive a second loss. The system region needs `dead`.
         cluster.start(dead)
-        cluster.kill(Random(0).choice(sorted(nodes_of(regions[0]))))
+        cluster.kill(min(nodes_of(regions[0])))
         workload.wait_for(WRITES)
         space.check(workload)
 

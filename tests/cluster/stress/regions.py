@@ -36,6 +36,8 @@ SETTINGS = {
     "log_trailing_entries": 50,  # peers that lag need snapshots
     "log_behind_bytes_max": 0,
     "flush_ms": 500,
+    "election_timeout_ms_min": 400,  # five stores share the cores and the disk of one machine
+    "election_timeout_ms_max": 800,
 }
 
 EPOCH_S = 10

@@ -32,15 +32,21 @@ def generic(
         space.split(shard(SHARDS // 2))  # a region cannot do both at once
     before = space.settled()
     first, last = before[0], before[-1]
-    if unreliable:
-        cluster.unreliable(**UNRELIABLE)
-        cluster.links.set(cluster.links.clients(), drop=0.02, duplicate=0.02, delay_s_max=0.005)
+
+    def has_changed(regions) -> bool:
+        has_moved = not nodes_of(last) <= nodes_of(regions[-1])
+        return (regions[0].id != first.id, has_moved) == (splits, moves)
+
     workload = space.workload(clients)
     workload.wait_for(WRITES)
+    if unreliable:
+        cluster.unreliable(**UNRELIABLE)
     if moves:
         assert space.start_move(last, rng)
     if splits:
         assert space.start_split(shard(2))
+    if unreliable:
+        cluster.links.set(cluster.links.clients(), drop=0.02, duplicate=0.02, delay_s_max=0.005)
     for _ in range(2 if partitions else 0):
         cluster.partition_at_random(rng)
         workload.wait_for(WRITES, PARTITION_S_MAX, ok=True)
@@ -48,13 +54,12 @@ def generic(
         cluster.restart()
     cluster.heal()
     workload.wait_for(WRITES)
-    regions = space.settled()
-    workload.wait_for(WRITES)
+    cluster.links.set(cluster.links.clients())  # a listing needs a response from every node
+    space.wait_for(has_changed, "the change takes effect")
     cluster.unreliable()
-    cluster.links.set(cluster.links.clients())
+    space.settled()
+    workload.wait_for(WRITES)
     space.check(workload)
-    assert (regions[0].id != first.id) == splits
-    assert not moves or nodes_of(regions[-1]) != nodes_of(last)
     assert_peers_agree(space)
 
 
