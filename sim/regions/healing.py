@@ -6,6 +6,7 @@ from ...kv.client import op
 from ...kv.client.outcomes import Ok
 from ...messages.peer import SYSTEM_REGION
 from ...messages.regions import RegionRecord, RegionState
+from ...raftstore.idle import IDLE_TIMEOUTS
 from ..invariants.keys import SPACE, ShardCall
 from ..invariants.shards import CatalogInvariants
 from ..nodes.cluster import NodeCluster
@@ -64,6 +65,23 @@ class RegionHealing:
         self.wait(f"removal of S{number}", lambda: not roster.is_leaving(number))
         cluster.keep_down(0)
 
+    def rest(self) -> None:
+        """Check that, without requests, balancing ends and TTLs expire. Regions become idle."""
+        invariants, config = self._invariants, self._timeline.swarm.config
+        quiet_units = (IDLE_TIMEOUTS + 1) * config.election_ticks_max * TICK
+        catalog, changed_at = invariants.catalog, self._timeline.now
+
+        def is_at_rest() -> bool:
+            nonlocal catalog, changed_at
+            if invariants.catalog != catalog:
+                catalog, changed_at = invariants.catalog, self._timeline.now
+            is_quiet = self._timeline.now - changed_at > quiet_units
+            return is_quiet and all(map(self._is_led_as_preferred, invariants.records.values()))
+
+        self.wait("end of balancing", is_at_rest)
+        self.wait("expiry of all TTLs", lambda: not self._has_ttls())
+        self._timeline.stats["clusters at rest"] += 1
+
     def wait(self, what: str, condition: Callable[[], object]) -> None:
         """Run the simulation until `condition` holds, or fail with "liveness: no <what>"."""
         for _ in range(TICKS_MAX):
@@ -84,6 +102,15 @@ class RegionHealing:
         for call in calls:
             is_ok = isinstance(call.outcome, Ok)
             assert is_ok, f"liveness: {call} ended as {call.outcome} without a fault"
+
+    def _has_ttls(self) -> bool:
+        records = (versions[-1].record for versions in self._invariants.history.versions.values())
+        return any(record.expiry for record in records if record)
+
+    def _is_led_as_preferred(self, record: RegionRecord) -> bool:
+        node = self._cluster.servers.get(record.leader)
+        region = node.server.regions.get(record.id) if node else None
+        return record.state is RegionState.SEALED or (region is not None and region.is_leader)
 
     def _is_usable(self) -> bool:
         invariants, nodes = self._invariants, self._cluster.servers.values()

@@ -21,8 +21,11 @@ from .watchers import ShardWatcher
 SETUP_TICKS_MAX = 300
 """How long to wait for the space to get its peers before the timed fault phase begins anyway."""
 
+REST_CHANCE = 0.1
+"""The chance that the cluster gets time to come to rest once the faults have ended."""
+
 DEAD_NODE_CHANCE = 0.3
-"""The chance that a node dies when the other faults end, in the middle of any change."""
+"""The chance that a node then dies for a long time, even in the middle of a change."""
 
 OPERATOR_CLERK, WATCH_CLERK = 8, 9
 
@@ -84,6 +87,9 @@ class RegionSimulation:
         self.operator.stop_requests()
         self.workload.stop()
         self.cluster.heal()
+        if self.timeline.random.random() < REST_CHANCE:
+            self.healing.settle()
+            self.healing.rest()
         if self._has_dead_node and self.cluster.running():
             self.healing.run_without_a_node(self.operator)
         self.healing.run(self.watchers)
