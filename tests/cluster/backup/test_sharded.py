@@ -20,6 +20,10 @@ def fill(space: ShardedSpace) -> None:
     space.clerk.batch(op.put(shard(number) + b"key", "old") for number in range(SHARDS))
 
 
+def ttls(clerk: Clerk) -> list[float]:
+    return [clerk.ttl(item.key) or 0 for item in clerk.scan()]
+
+
 def contents(clerk: Clerk) -> list[tuple[bytes, bytes]]:
     return [(item.key, item.value) for item in clerk.scan()]
 
@@ -57,13 +61,13 @@ def test_restore_recreates_options_regions_revisions_and_ttls(make_cluster, tmp_
         clerk.space("").put("unsharded", "1")
         space.split(*map(shard, (1, 2, 3)))  # the first and the third region stay empty
         clerk.put(shard(1) + b"ttl", "1", ttl=600)
-        until(lambda: clerk.ttl(shard(1) + b"ttl") < 599, what="one region's clock runs ahead")
+        until(lambda: ttls(clerk)[0] < 599, what="one region's clock runs ahead")
         revision = clerk.put(shard(3) + b"ttl", "1", ttl=300)
-        before = [clerk.ttl(item.key) for item in clerk.scan()]
+        before = ttls(clerk)
 
         assert run("create", old, tmp_path) == 0
 
-        after = [clerk.ttl(item.key) for item in clerk.scan()]
+        after = ttls(clerk)
         assert "no consistent cut across the regions of" in capsys.readouterr().err
         with (tmp_path / "backup").open("rb") as file:
             blocks = [each for each in BackupReader(file).blocks() if each.space == b"orders"]
@@ -79,9 +83,9 @@ def test_restore_recreates_options_regions_revisions_and_ttls(make_cluster, tmp_
         assert starts == [b"", *map(shard, (1, 2, 3))]
         for name in ("", "whole", space.name):
             assert contents(restored.space(name)) == contents(clerk.space(name))
-        for item, ttl in zip(orders.scan(), saved, strict=True):
+        for item, remaining, ttl in zip(orders.scan(), ttls(orders), saved, strict=True):
             assert item.mod_revision > revision + REVISION_GAP
-            assert ttl - DEADLINE_S < orders.ttl(item.key) <= ttl + 0.002
+            assert ttl - DEADLINE_S < remaining <= ttl + 0.002
         assert run("restore", new, tmp_path) == 0
 
 

@@ -40,7 +40,9 @@ def test_a_watch_that_lags_by_two_splits_misses_nothing(make_space, consumed):
     ):
         events += [watch.poll(DEADLINE_S) for _ in range(ROUNDS * SHARDS - consumed)]
         watch.request_progress()
-        assert watch.poll(DEADLINE_S).is_progress, "an event was repeated"
+        following = watch.poll(DEADLINE_S)
+    assert following is not None
+    assert following.is_progress, "an event was repeated"
     assert_complete(events)
 
 

@@ -55,7 +55,7 @@ def test_a_damaged_peer_is_replaced_while_its_node_keeps_running(make_space):
 
     hide_rows(state, b"kkey0300")
 
-    def is_found() -> bool:
+    def is_found():
         with Clerk(cluster.endpoints([node]), timeout=DEADLINE_S) as clerk:
             items = clerk.space(space.name).scan("key", consistency="stale")
             assert {item.key: item.value for item in items} == values

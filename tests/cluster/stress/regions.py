@@ -15,6 +15,7 @@ import tempfile
 import time
 import traceback
 from collections import Counter
+from functools import partial
 from pathlib import Path
 from random import Random
 from threading import Event, Thread
@@ -46,7 +47,7 @@ EPOCH_S = 10
 THINK_S = 0.005
 """A client's pause between calls, which leaves CPU time for the nodes that are recovering."""
 
-FAULT_S_MAX = 2.0
+FAULT_S_MAX, OUTAGE_S_MAX = 2.0, 12.0
 
 WRITES = 50
 """The writes that must be acknowledged between two faults."""
@@ -106,14 +107,23 @@ class Nemesis:
     def step(self, regions_max: float) -> str:
         """Start a split and a move, inject one fault and end it. Return the fault's name."""
         rng, space = self._rng, self._space
-        faults = (self._kill, self._kill_all, self._partition, self._lose, self._hang, self._wipe)
-        (fault,) = rng.choices(faults, (4, 1, 4, 1, 1, 3))
+        may_split = REGIONS + self.counts["splits"] < regions_max
+        weights = {
+            self._kill: 4,
+            self._kill_all: 1,
+            self._outage: 2 * may_split,
+            self._partition: 4,
+            self._lose: 1,
+            self._hang: 1,
+            self._wipe: 3,
+        }
+        (fault,) = rng.choices(list(weights), list(weights.values()))
         if fault == self._wipe:
             space.repaired()  # a second loss before that could cost a region its quorum
         split, moved = rng.randrange(1, SHARDS), rng.randrange(SHARDS)
         self._focus = [split - 1, split, moved]
         self.counts["moves"] += space.start_move(space.region_of(shard(moved)), rng)
-        if REGIONS + self.counts["splits"] < regions_max:
+        if may_split:
             self.counts["splits"] += space.start_split(shard(split))
         pause(rng.random() ** 2 / 2)
         fault()
@@ -131,6 +141,16 @@ class Nemesis:
 
     def _kill_all(self) -> None:
         self._cluster.restart()
+
+    def _outage(self) -> None:
+        """Keep a node down while one of its regions splits, and then one of the children."""
+        space, first = self._space, self._focus[1]
+        self._cluster.kill(self._rng.choice(space.region_of(shard(first)).peers).node)
+        for key in (shard(first + 1), shard(first + 2)):
+            is_accepted = until(partial(space.start_split, key), OUTAGE_S_MAX / 2, ok=True)
+            self.counts["splits"] += is_accepted
+        self._hold()
+        self._cluster.start()
 
     def _partition(self) -> None:
         for _ in range(2):

@@ -1,6 +1,7 @@
 """TinyKV, part 3B of test_raftstore: membership changes and splits of a sharded space's regions."""
 
 from random import Random
+from typing import Any
 
 from kvorum import Clerk, op
 from kvorum.client import Request
@@ -176,7 +177,13 @@ def test_split_unreliable_recover_3b(make_space):
     generic(make_space, clients=5, unreliable=True, crash=True, splits=True, seed=8)
 
 
-ALL_FAULTS = {"clients": 5, "unreliable": True, "crash": True, "snapshots": True, "moves": True}
+ALL_FAULTS: dict[str, Any] = {
+    "clients": 5,
+    "unreliable": True,
+    "crash": True,
+    "snapshots": True,
+    "moves": True,
+}
 
 
 def test_region_conf_change_snapshot_unreliable_recover_3b(make_space):
