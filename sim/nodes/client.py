@@ -57,6 +57,11 @@ class ClientProcess(ABC):
         self._is_paused = False
         self._wake()
 
+    def reconnect(self) -> None:
+        """Break all connections, so that the client resends its lost requests at once."""
+        for node in self._endpoints:
+            self.on_unreachable(self.name, node)
+
     def cancel(self, call: ReadCall) -> None:
         """Cancel a long-poll read."""
         self._router.cancel(call)

@@ -53,7 +53,7 @@ from .writers import UNITS_PER_S, LogWriterThread, SimulatedPeers, SimulatedStat
 CLUSTER = "simulated"
 OPERATOR_SECRET = b"operator"
 FREE_BYTES = 1 << 30  # what a disk that is not full reports
-KEY_BYTES_MAX, VALUE_BYTES_MAX = 100, 100_000
+KEY_BYTES_MAX, VALUE_BYTES_MAX, USER_BYTES_MAX = 100, 100_000, 4
 FLUSH_BYTES = HISTORY_BYTES = 1 << 30  # never reached; key counts and ages trigger instead
 UNITS_PER_MS = UNITS_PER_S // 1000
 VOTE_MESSAGES = (PreVote, PreVoteReply, RequestVote, RequestVoteReply)
@@ -171,6 +171,15 @@ class SimulatedNode(Process):
         """
         regions = self._led_regions() or self.server.regions
         self._actor.raft.put(self._on_local, [TransferLeadership(each, target) for each in regions])
+
+    def report_damage(self, region: int, peer: int) -> None:
+        """Make the KVServer find a peer's state damaged, as a read or a hash check would."""
+
+        def quarantine(_: object) -> None:
+            if region in self.server.regions and self.server.regions[region].server_id == peer:
+                self.server.placement.replicas.quarantine(region, "a read has failed")
+
+        self._actor.server.put(quarantine, None)
 
     def abort_snapshots(self) -> None:
         """Discard all snapshots that are being sent or received."""
@@ -449,7 +458,7 @@ class _ServerChecks:
         # Each region may accept one write beyond the server's memory limit, so `check_bounds`
         # needs the size of the largest write.
         operations = len(request.operations) if isinstance(request, WriteRequest) else 0
-        size = len(frame) + OPERATION_OVERHEAD_BYTES * operations
+        size = len(frame) + USER_BYTES_MAX + OPERATION_OVERHEAD_BYTES * operations
         self._largest_write_bytes = max(self._largest_write_bytes, size)
 
     def check_bounds(self, server: Server) -> None:

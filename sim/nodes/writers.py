@@ -6,6 +6,7 @@ interrupted by a crash has either happened completely or not at all.
 
 from collections import deque
 from collections.abc import Callable, Sequence
+from contextlib import AbstractContextManager
 from functools import partial
 from typing import Any
 
@@ -33,7 +34,7 @@ from ...messages.peer import COMMAND, SYSTEM_REGION, HardState, Snapshot
 from ...storage.errors import OutOfSpace
 from ...storage.log import LogWrite
 from ...storage.log_writer import LogResponse, LogWriter
-from ...storage.mvcc.keyspaces import Verifier
+from ...storage.mvcc.keyspaces import Databases, Verifier
 from ...storage.snapshot import SnapshotCorrupt, UnknownOffset
 from ...storage.state_writer import StateWriter
 from .disk import EMPTY_BASE, LogDisk, NodeDisk
@@ -212,10 +213,15 @@ class SimulatedState(SimulatedStore):
 
     def flush(self) -> None:
         """Write the frozen memtable, unless the disk is full."""
-        self._check_intact()
+        self.check_intact()
         if self.disk.is_full:
             raise OutOfSpace
         super().flush()
+
+    def read_flushed(self) -> AbstractContextManager[Databases]:
+        """Open a view of the durable state, unless that is damaged."""
+        self.check_intact()
+        return super().read_flushed()
 
     def new_verifier(self) -> Verifier:
         """Start checking all stored rows for damage."""
@@ -227,10 +233,11 @@ class SimulatedState(SimulatedStore):
 
         The requested size is replaced by a tiny one, so that flushes happen during verification.
         """
-        self._check_intact()
+        self.check_intact()
         verifier.step(self.stored.durable.database, VERIFY_STEP_BYTES)
 
-    def _check_intact(self) -> None:
+    def check_intact(self) -> None:
+        """Raise CorruptRecord if the state is damaged."""
         assert self.disk.states.get(self._peer) is self.stored, "peers: a deleted state was used"
         if self._peer in self.disk.damaged:
             raise CorruptRecord(f"the state of peer {self._peer} is damaged")
@@ -279,6 +286,7 @@ class SimulatedReader:
     """Simulates `SnapshotReader`, which reads a snapshot in chunks for sending to a follower."""
 
     def __init__(self, state: SimulatedState, chunk_bytes: int) -> None:
+        state.check_intact()
         durable = state.stored.durable
         self.snapshot = durable.snapshot
         self._data = as_bytes(durable)

@@ -249,5 +249,9 @@ class Workload:
                 return op.put(log, value, ttl=random.uniform(0.01, TTL_S_MAX))
             case "range":
                 return op.delete_range(*self.draw_range())
-        writes = [op.append(log, value), op.increment(counter), op.page(shard, counter + b"\0")]
+        writes: list[op.Request[Any]] = [
+            op.append(log, value),
+            op.increment(counter),
+            op.page(shard, counter + b"\0"),
+        ]
         return op.txn([op.exists(counter)], writes, [op.put(counter, b"0"), op.delete(log)])

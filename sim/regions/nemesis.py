@@ -63,6 +63,8 @@ class RegionNemesis(NodeNemesis):
                 node.disk.delete_state(peer)
             else:
                 node.disk.damage(peer)
+                if self._random.random() < 0.5:  # otherwise the StateWriter notices it
+                    node.report_damage(node.disk.regions[peer], peer)
 
     def _revoke(self) -> None:
         """Revoke the user's access, and keep the news from one node for longer than the bound."""

@@ -139,8 +139,9 @@ class RegionOperator(Operator):
         ]
         groups = [group for each in memberships for group in (each.voters, each.outgoing) if group]
         groups.append(tuple(peer.id for peer in record.desired_peers))
-        intact = {peer.id for peer in record.peers if self._is_intact(record, peer, lost)}
-        return all(2 * len(intact.intersection(group)) > len(group) for group in groups)
+        # A leader with an outdated catalog can still make any of the listed peers voters.
+        failed = sum(not self._is_intact(record, peer, lost) for peer in record.peers)
+        return 2 * failed < min(map(len, groups))
 
     def _is_intact(self, record: RegionRecord, peer: RegionPeer, lost: Collection[int]) -> bool:
         """Return whether a peer has its data, or can get it without a leader of its region."""

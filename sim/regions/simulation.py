@@ -21,6 +21,9 @@ from .watchers import ShardWatcher
 SETUP_TICKS_MAX = 300
 """How long to wait for the space to get its peers before the timed fault phase begins anyway."""
 
+RECONNECT_CHANCE = 0.8
+"""The chance that the clerks reconnect after the faults, which saves waiting for their timeouts."""
+
 REST_CHANCE = 0.1
 """The chance that the cluster gets time to come to rest once the faults have ended."""
 
@@ -51,6 +54,7 @@ class RegionSimulation:
             ShardClerk(cluster.env, invariants, number, OPERATOR_LOGIN)
             for number in (OPERATOR_CLERK, WATCH_CLERK)
         )
+        self._other_clerks = admin, watching
         self.operator = RegionOperator(cluster, invariants, admin, plan)
         self.nemesis = RegionNemesis(cluster, self.workload.clerks, self.operator)
         self.watchers = [
@@ -87,6 +91,9 @@ class RegionSimulation:
         self.operator.stop_requests()
         self.workload.stop()
         self.cluster.heal()
+        if self.timeline.random.random() < RECONNECT_CHANCE:
+            for clerk in (*self.workload.clerks, *self._other_clerks):
+                clerk.reconnect()
         if self.timeline.random.random() < REST_CHANCE:
             self.healing.settle()
             self.healing.rest()

@@ -34,7 +34,7 @@ FAULTS = {
 }
 """Maps each kind of fault to its possible mean intervals in ticks."""
 
-REQUESTS = {"move": (15, 40), "transfer": (15, 50), "drop": (150, 400)}
+REQUESTS: dict[str, tuple[int, ...]] = {"move": (15, 40), "transfer": (15, 50), "drop": (150, 400)}
 """The same for the operator's commands. Every run has splits in addition."""
 
 UNLIMITED = 2**40

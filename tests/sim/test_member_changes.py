@@ -30,7 +30,7 @@ class Changes:
     def __init__(self, seed: int) -> None:
         self.simulation = NodeSimulation(seed, Transcript())
         self.nodes = self.simulation.cluster
-        self.workload = self.simulation.workloads[SYSTEM_REGION]
+        self.workload = self.simulation.workload
         self.workload.start()
         self.until(lambda: self.leader != 0 and len(self.members) == VOTERS)
 
@@ -87,9 +87,7 @@ def _no_faults(monkeypatch):
 
     def quiet(random):
         swarm, plan = draw_nodes(random)
-        plan = plan.without_faults()._replace(
-            regions=(SYSTEM_REGION,), bootstrap_fault_ticks=0, timeouts_s=(5.0,)
-        )
+        plan = plan.without_faults()._replace(bootstrap_fault_ticks=0, timeouts_s=(5.0,))
         return without_faults(swarm)._replace(voters=VOTERS, faults={}), plan
 
     monkeypatch.setattr(simulation, "draw_nodes", quiet)
@@ -160,7 +158,7 @@ def test_remove_member_and_wal_replay():
 
     assert (
         server_of(2, changes.nodes.disks[2].member_state)
-        in changes.nodes.invariants[SYSTEM_REGION].membership.removed
+        in changes.simulation.invariants.membership.removed
     )
     assert changes.nodes.servers[changes.leader].raft(SYSTEM_REGION).current_term == term
     changes.add(2)

@@ -50,7 +50,11 @@ class Scenario:
                 voters=nodes, config=CONFIG, turn_units=TURN_UNITS, in_order=True
             )
             placement = type(plan.placement)(UNLIMITED, 0, balance=False, report_ms=50)
-            defaults = {"history_ms": 600_000, "flush_keys": 1_000, "flush_ticks": 10_000}
+            defaults: dict[str, Any] = {
+                "history_ms": 600_000,
+                "flush_keys": 1_000,
+                "flush_ticks": 10_000,
+            }
             plan = plan.without_faults()._replace(
                 placement=placement, clerks=2, **defaults | fields
             )
@@ -109,7 +113,7 @@ def test_a_split_under_load_keeps_every_write_until_the_children_have_them(monke
     scenario = Scenario(monkeypatch, history_ms=10)
     scenario.timeline.swarm = scenario.timeline.swarm._replace(write_units=1_000, save_units=2_000)
     scenario.start_split(b"b/")
-    calls = []
+    calls: list[ShardCall] = []
 
     while FIRST_REGION in scenario.invariants.records:
         assert len(calls) < 1_000
