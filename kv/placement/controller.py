@@ -299,7 +299,7 @@ class _Decision:
         If the peer that is down was meant to succeed the leaving one, each waits for the other.
         """
         is_leaving = any(peer.is_leaving and peer.node in self._stores for peer in record.peers)
-        is_down = failed.store not in self._free_bytes
+        is_down = failed.store not in self._free_bytes or self._is_gone(failed)
         return is_leaving and is_down and self._stores.keys() <= occupied
 
     def _after_preparing(self, record: RegionRecord) -> RegionState | None:

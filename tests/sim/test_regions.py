@@ -188,6 +188,21 @@ def test_a_node_that_dies_while_a_peer_moves_to_it_can_be_removed(monkeypatch):
     scenario.healing.wait("removal", lambda: target in scenario.invariants.membership.removed)
 
 
+def test_a_node_whose_joining_peer_is_damaged_can_be_removed(monkeypatch):
+    scenario = Scenario(monkeypatch, nodes=4)
+    nodes = {peer.node for peer in scenario.invariants.records[FIRST_REGION].peers}
+    (target,) = scenario.cluster.disks.keys() - nodes
+    node, network = scenario.cluster.servers[target], scenario.cluster.network
+    network.start_region_fault(RegionFault(FIRST_REGION, None, target))
+    scenario.succeed(scenario.other.call(MovePeer(FIRST_REGION, 0, min(nodes), target)))
+    scenario.simulation.operator.remove(target)
+    scenario.healing.wait("draining", lambda: target in scenario.invariants.members)
+
+    node.report_damage(FIRST_REGION, node.server.regions[FIRST_REGION].server_id)
+
+    scenario.healing.wait("removal", lambda: target in scenario.invariants.membership.removed)
+
+
 def test_a_decision_based_on_an_outdated_record_has_no_effect(monkeypatch):
     scenario = Scenario(monkeypatch)
     outdated = scenario.invariants.records[FIRST_REGION].generation
