@@ -242,7 +242,8 @@ class _Decision:
         nodes: list[int] = []
         while len(nodes) < self._replicas(record) and (node := self._take_store(record, nodes)):
             nodes.append(node)
-        if nodes:
+        # With fewer peers, the region would acknowledge writes that a minority of stores can lose.
+        if 2 * len(nodes) > self._replicas(record):
             leaders = self._leader_counts()
             yield PlaceRegion(record.id, tuple(sorted(nodes, key=leaders.__getitem__)))
 

@@ -53,7 +53,8 @@ class RegionHealing:
         """Check that the space serves while a node is dead, and at times that it can be removed."""
         cluster, random, roster = self._cluster, self._timeline.random, self._cluster.roster
         number = cluster.pick().number
-        if not (roster.may_lose(number) and operator.may_lose(number)):
+        is_placed = all(record.peers for record in self._invariants.records.values())
+        if not (is_placed and roster.may_lose(number) and operator.may_lose(number)):
             return
         self._timeline.note(number, "stays down")
         self._timeline.stats["recoveries without a node"] += 1

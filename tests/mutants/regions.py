@@ -87,4 +87,13 @@ MUTANTS = (
         "A store with an outdated catalog builds the wrong children, and never the right ones.",
         f"{TESTS}test_a_store_that_missed_the_end_of_one_split_builds_the_children_of_the_next",
     ),
+    Mutant(
+        "space-placed-on-a-minority",
+        "placement",
+        "kv/placement/controller.py",
+        "if 2 * len(nodes) > self._replicas(record):",
+        "if nodes:",
+        "A space with three replicas starts with one, and is lost with its store.",
+        f"{TESTS}test_a_new_space_waits_for_a_majority_of_its_stores",
+    ),
 )

@@ -203,6 +203,23 @@ def test_a_node_whose_joining_peer_is_damaged_can_be_removed(monkeypatch):
     scenario.healing.wait("removal", lambda: target in scenario.invariants.membership.removed)
 
 
+def test_a_new_space_waits_for_a_majority_of_its_stores(monkeypatch):
+    """Regression: it started on the only store that had reported, and was lost with that store."""
+    scenario = Scenario(monkeypatch)
+    scenario.succeed(scenario.other.call(op.drop_space(SPACE).command))
+    scenario.healing.wait("the drop", lambda: FIRST_REGION not in scenario.invariants.records)
+    fault = RegionFault(SYSTEM_REGION, None, only_reports=True)
+    scenario.cluster.network.start_region_fault(fault)
+    scenario.leader(SYSTEM_REGION).crash()
+
+    scenario.healing.wait("a new space", lambda: scenario.invariants.has_space)
+    scenario.timeline.run(50 * TICK)
+
+    assert not any(record.peers for record in scenario.invariants.records.values())
+    scenario.cluster.network.end_region_fault(fault)
+    scenario.healing.settle()
+
+
 def test_a_decision_based_on_an_outdated_record_has_no_effect(monkeypatch):
     scenario = Scenario(monkeypatch)
     outdated = scenario.invariants.records[FIRST_REGION].generation
