@@ -5,8 +5,8 @@ interrupted by a crash has either happened completely or not at all.
 """
 
 from collections import deque
-from collections.abc import Callable, Sequence
-from contextlib import AbstractContextManager
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
 from functools import partial
 from typing import Any
 
@@ -218,10 +218,11 @@ class SimulatedState(SimulatedStore):
             raise OutOfSpace
         super().flush()
 
-    def read_flushed(self) -> AbstractContextManager[Databases]:
+    @contextmanager
+    def read_flushed(self) -> Iterator[Databases]:
         """Open a view of the durable state, unless that is damaged."""
         self.check_intact()
-        return super().read_flushed()
+        yield self.stored.durable.database
 
     def new_verifier(self) -> Verifier:
         """Start checking all stored rows for damage."""
