@@ -55,7 +55,7 @@ from ..messages.peer import SYSTEM_REGION
 from ..messages.regions import REPORT_NUMBERS, PeerReport, RegionRecord, ShardedSpace
 from .auth import Access, UserInfo, fingerprint_of, make_permission, new_salt, new_secret
 from .errors import ClerkClosed, NoSuchSpace, NotApplied, OutcomeUnknown, RegionBusy
-from .regions import RegionInfo, describe_region
+from .regions import RegionInfo, describe_region, survives_in_descendants
 from .status import leadership
 
 T = TypeVar("T")
@@ -412,13 +412,21 @@ class AsyncAdmin:
         sure first that the other peers can never return, by removing or wiping their nodes.
 
         Args:
-            region: The ID of the region.
+            region: The ID of the region. If the node has missed a split, that of the parent, whose
+                children must have no running peers.
             node: The node whose peer provides the keys.
             empty: Give up the region's keys, because no peer is left. `node` hosts the new region.
             timeout: How long to wait until the new region serves requests, in seconds.
         """
         deadline = time.monotonic() + timeout
         command = RecoverRegion(region, await self._node_id(node), int(empty))
+        reports = (await self._peer_reports({command.node})).values()
+        if not (empty or any(each.region == region and each.applied_index for each in reports)):
+            raise NotApplied(
+                f"node {node} does not run a peer that has the keys of region {region}"
+            )
+        if survives_in_descendants(await self.regions(include_sealed=True), region):
+            raise NotApplied(f"region {region} has been replaced by regions that are running")
         successor: int = await self._change_region(Request(command), deadline)
         while (info := await self._region(successor)) and not (info.is_serving and info.leader):
             await self._pause(deadline, "the recovery")

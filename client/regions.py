@@ -1,7 +1,7 @@
 """Describes the regions of sharded spaces, from the catalog and the reports of the nodes."""
 
 from collections import defaultdict
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from typing import Literal, NamedTuple
 
 from ..messages.regions import (
@@ -90,6 +90,13 @@ class RegionInfo(NamedTuple):
         """Whether it is active, has a leader, and all of its peers are running voters."""
         are_voters = all(peer.state == "voter" for peer in self.peers)
         return self.state == "active" and self.leader != 0 and are_voters
+
+
+def survives_in_descendants(regions: Sequence[RegionInfo], region: int) -> bool:
+    """Return whether a running peer has the keys of a region that has replaced this one."""
+    children = [each for each in regions if each.parent == region]
+    has_keys = any(peer.applied_index for child in children for peer in child.peers)
+    return has_keys or any(survives_in_descendants(regions, child.id) for child in children)
 
 
 def describe_region(

@@ -48,8 +48,8 @@ SESSION = 1
 class Recovery(NamedTuple):
     """What a recovery from one node keeps."""
 
-    index: int  # of the last entry in the node's log
-    term: int  # of the same
+    last_index: int  # of the node's log
+    last_term: int
     regions: RegionPlan
 
 

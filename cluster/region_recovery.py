@@ -3,7 +3,7 @@
 from contextlib import suppress
 
 from ..client import Admin, NotApplied
-from ..client.regions import RegionInfo
+from ..client.regions import RegionInfo, survives_in_descendants
 from .regions import RegionMap, client_address, has_quorum, is_running, show_range
 
 LogEnd = tuple[int, int]
@@ -14,6 +14,14 @@ def survivors(region: RegionInfo) -> list[int]:
     """Return the nodes whose peer is running and has the region's keys."""
     oldest = {peer.node: peer for peer in reversed(region.peers)}  # a recovery uses that one
     return sorted(node for node, peer in oldest.items() if is_running(peer) and peer.applied_index)
+
+
+def missed_parent(regions: RegionMap, region: RegionInfo) -> RegionInfo | None:
+    """Return the ancestor that has the only surviving keys, because its peer missed a split."""
+    parent = regions.find(region.parent) if region.parent else None
+    if parent is None or survives_in_descendants(regions.regions, parent.id):
+        return None
+    return parent if survivors(parent) else missed_parent(regions, parent)
 
 
 def recovery_obstacle(regions: RegionMap, region: RegionInfo, node: int, *, is_empty: bool) -> str:
@@ -35,6 +43,11 @@ def recovery_obstacle(regions: RegionMap, region: RegionInfo, node: int, *, is_e
     names = list(map(regions.name, left))
     if left and (is_empty or node not in left):
         return f"the keys of region {region.id} survive on {' and '.join(names)}: recover it there"
+    if not left and (parent := missed_parent(regions, region)):
+        return (
+            f"{regions.name(survivors(parent)[0])} missed the split that made region {region.id},"
+            f" and has its keys in region {parent.id}: recover that region instead"
+        )
     if not (left or is_empty):
         return (
             f"no running node has the keys of region {region.id}: add --empty to replace it with an"

@@ -100,8 +100,8 @@ def _keep(
             plan.commands.append(DropPeer(record.id, other.id))
     before = editor.catalog
     try:
-        editor.recover(record.id, node, is_empty=False)
-        plan.commands.append(RecoverRegion(record.id, node))
+        editor.recover(record.id, node, is_empty=False, is_copy=True)
+        plan.commands.append(RecoverRegion(record.id, node, is_copy=1))
     except Rejected:
         editor.catalog = before
         if record.state is RegionState.SEALED:

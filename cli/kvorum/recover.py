@@ -63,6 +63,8 @@ def recover(selector: Selector, name: str, into: Path | None, *, yes: bool) -> N
         f"Start it with `kvorum up {options}`. The other nodes will rejoin with empty disks.\n"
         f"Other hosts need its {FILE}, and remote clients its public key: {public_key}{regions}",
         node=node_fields(node),
+        done=True,
+        stderr=False,
         **({"regions": _region_fields(plan)} if plan.kept or plan.lost else {}),
     )
 

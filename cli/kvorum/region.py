@@ -14,7 +14,13 @@ from ...client.async_admin import REGION_TIMEOUT_S
 from ...client.regions import PeerInfo, RegionInfo
 from ...cluster.handle import OperationError, Selector
 from ...cluster.members import GRACE_S
-from ...cluster.region_recovery import describe_loss, log_ends, recovery_obstacle, survivors
+from ...cluster.region_recovery import (
+    describe_loss,
+    log_ends,
+    missed_parent,
+    recovery_obstacle,
+    survivors,
+)
 from ...cluster.regions import (
     READ_INTERVAL_S,
     RegionMap,
@@ -225,7 +231,9 @@ def recover(
             _wait_for_leader(cluster, successor, timeout)
             report(f"region {region_id} was recovered as region {successor}", region=successor)
             return
-        info = _serving_region(regions, region_id, "use `kvorum recover`")
+        parents = filter(None, (missed_parent(regions, each) for each in regions.serving))
+        missed = next((each for each in parents if each.id == region_id), None)
+        info = missed or _serving_region(regions, region_id, "use `kvorum recover`")
         if obstacle := recovery_obstacle(regions, info, node, is_empty=empty):
             raise ConfigError(obstacle)
         if not yes or time.monotonic() >= deadline:

@@ -53,7 +53,7 @@ class ShardedWatchLoop:
         self._template = template
         self._owners: dict[int, tuple[WatchLoop, WatchRequest, WatchRequest]] = {}  # by request
         self._lagging: list[WatchLoop] | None = None  # the segments that a notification waits for
-        self._is_progress_requested = False
+        self._is_progress_requested = template.is_progress_requested
         self.rewind(positions or [(*template.range, NOW)])
 
     @property

@@ -68,7 +68,7 @@ class WatchLoop:
         self.progress_s = progress or math.inf
         self._waiting_request: WatchRequest | None = None
         self._progress_request: WatchRequest | None = None
-        self._is_progress_requested = False
+        self.is_progress_requested = False
         self._requested_revision = 0  # from request_progress, which any thread may call
         self._progress_revision = 0  # the next notification must reach it; 0 if not yet known
         self._is_compacted = False  # only the waiting read can still report what changed
@@ -88,7 +88,7 @@ class WatchLoop:
         """
         in_flight = self._waiting_request or self._progress_request
         needs_progress = (
-            self._is_progress_requested or self._requested_revision or self._progress_revision
+            self.is_progress_requested or self._requested_revision or self._progress_revision
         )
         return (
             self.after != NOW and not (in_flight or needs_progress) and self.progress_s == math.inf
@@ -144,7 +144,7 @@ class WatchLoop:
         if revision:
             self._requested_revision = max(self._requested_revision, revision)
         else:
-            self._is_progress_requested = True
+            self.is_progress_requested = True
 
     def requests(self, now: float) -> list[WatchRequest]:
         """Return the watch requests that should be sent now.
@@ -192,7 +192,7 @@ class WatchLoop:
 
     def forget_requests(self) -> None:
         """Treat the requests in flight as lost, so that `requests` returns new ones."""
-        self._is_progress_requested |= (
+        self.is_progress_requested |= (
             self._progress_request is not None and not self._progress_revision
         )
         self._waiting_request = self._progress_request = None
@@ -208,8 +208,8 @@ class WatchLoop:
             self._add_progress_if_reached()
         if self._progress_revision:
             return self._changes(self.after, timeout=math.inf)
-        if self._is_progress_requested or now >= self.progress_at:
-            self._is_progress_requested = False
+        if self.is_progress_requested or now >= self.progress_at:
+            self.is_progress_requested = False
             return self._changes(NOW, timeout=math.inf)
         if self.progress_at == math.inf:
             self.progress_at = now + self.progress_s

@@ -115,10 +115,12 @@ class RecoverRegion(NamedTuple):
     region: int
     node: int
     is_empty: int = 0  # 1 gives up the region's keys
+    is_copy: int = 0  # 1 if the node's data directory is a copy of the peer's
 
     def apply(self, txn: Txn) -> int:
         with txn.admin().edit_regions() as catalog:
-            return catalog.recover(self.region, self.node, is_empty=bool(self.is_empty))
+            region, node, is_empty, is_copy = self
+            return catalog.recover(region, node, is_empty=bool(is_empty), is_copy=bool(is_copy))
 
 
 class PlaceRegion(NamedTuple):

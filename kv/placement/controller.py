@@ -308,10 +308,18 @@ class _Decision:
         if any(map(self._must_leave, record.peers)):
             return RegionState.ACTIVE  # its peers cannot change during a split
         waiting = [peer for peer in record.peers if not self._has_flag(peer, PREPARED)]
+        wait_ms = PREPARE_REPORTS * self._settings.report_ms
         if 2 * len(waiting) >= len(record.peers):
-            return None
+            free_bytes = [self._free_bytes.get(peer.store) for peer in waiting]
+            is_full = any(
+                each is not None and each <= self._sizes[record.id] for each in free_bytes
+            )
+            is_stuck = (
+                is_full and self._duration_ms("full", record.id, record.generation) >= wait_ms
+            )
+            return RegionState.ACTIVE if is_stuck else None
         waited_ms = self._duration_ms("prepared", record.id, record.generation)
-        is_overdue = waited_ms >= PREPARE_REPORTS * self._settings.report_ms
+        is_overdue = waited_ms >= wait_ms
         is_ready = is_overdue or all(not self._free_bytes.get(peer.store) for peer in waiting)
         return RegionState.SEALING if is_ready else None
 

@@ -2,7 +2,7 @@
 
 from collections import deque
 
-from ...messages.client import Operation
+from ...messages.client import KEY_BYTES_LIMIT, Operation
 from ...messages.hello import node_of
 from ...messages.regions import (
     HOT,
@@ -14,6 +14,7 @@ from ...messages.regions import (
     PeerReport,
     RegionRecord,
     Shard,
+    contains,
 )
 from ..commands.spans import spans_of
 from ..region.region import Region
@@ -94,7 +95,10 @@ class PeerMeter:
             return
         self._hot_intervals += 1
         spans = filter(None, (next(spans_of(operation), None) for operation in self._samples))
-        keys = sorted(shard.sharding.shard_key(span.keys[0]) for span in spans)
+        # A read is sampled before it is checked, so its key may be invalid.
+        starts = (span.keys[0][:KEY_BYTES_LIMIT] for span in spans if span.space == shard.space)
+        inside = (key for key in starts if contains((shard.start, shard.end), (key, key + b"\0")))
+        keys = sorted(map(shard.sharding.shard_key, inside))
         self._samples.clear()
         share = sum(key < self._load_key for key in keys) / max(1, len(keys))
         if SIDE_SHARE_MIN <= share <= 1 - SIDE_SHARE_MIN:

@@ -334,6 +334,9 @@ class Reads:
                 steps += LOOKUP_STEPS + view.steps
             value, size = results[cache_key]
             revision = machine.users_revision if watch.space == USERS else machine.revision
+            if value[0] == ErrorCode.REGION_SEALED and watch.requested_after < watch.command.after:
+                # The client must skip the revisions without events, which may be compacted.
+                value = _OK, watch.command.after, (), (), 0
             is_lagging = value[0] == ErrorCode.FUTURE_REVISION
             is_idle = value == (_OK, revision, (), (), 0) and not watch.command.offset
             if watch.deadline_ms > self._now_ms and (is_lagging or is_idle) and not is_final:

@@ -223,20 +223,20 @@ class CatalogEditor:
             raise Rejected(ErrorCode.INVALID_MOVE)
         self._update(record, by_operator=not generation, leader=node)
 
-    def recover(self, region: int, node: int, *, is_empty: bool) -> int:
+    def recover(self, region: int, node: int, *, is_empty: bool, is_copy: bool = False) -> int:
         """Replace a region that has lost its quorum with a new one, and return the new ID.
 
         The new region has one peer, on `node`. It gets the keys of that node's peer, or no keys if
         `is_empty` is set.
 
-        A sealed region can be recovered only on a new store that has a copy of its peer, as after
-        `kvorum recover`. This undoes a split whose children that store had not built yet.
+        With `is_copy`, the node's store is a copy of the one that the peer is bound to, as after
+        `kvorum recover`. Recovering a sealed region undoes a split that this store has missed.
         """
         record = self._record(region, 0, ACTIVE, SPLITTING, SEALING, SEALED)
         store = self._store_of(node)
-        survivors = [peer._replace(is_leaving=False) for peer in record.peers if peer.node == node]
-        is_copy = bool(survivors) and survivors[0].store != store and not is_empty
-        if record.state is SEALED and not (is_copy and record.children):
+        own = [p for p in record.peers if p.node == node and (is_copy or p.store == store)]
+        survivors = [peer._replace(is_leaving=False) for peer in own]
+        if record.state is SEALED and (is_empty or not (survivors and record.children)):
             raise Rejected(ErrorCode.REGION_GONE)
         if not (survivors or is_empty):
             raise Rejected(ErrorCode.INVALID_MOVE)

@@ -2,7 +2,7 @@
 
 import pytest
 
-from kvorum import Cluster, CrossShard, NoSuchSpace, op
+from kvorum import Cluster, CrossShard, NoSuchSpace, NotApplied, op
 
 KEYS = [b"%04d/k" % number for number in range(2_500)]
 
@@ -96,3 +96,26 @@ def test_a_new_clerk_finds_the_regions_while_the_system_region_has_no_quorum():
         with cluster.clerk(60) as other:
             assert other.space("sharded").get("k", consistency="stale") == b"v"
             assert other.space("sharded").increment("count") == 1
+
+
+def test_a_quiet_watch_survives_a_split_after_its_start_has_been_compacted(clerk):
+    clerk.create_space("plain", sharded=True, shard_separator="/", history=100)
+    space = clerk.space("plain")
+    with space.watch("a/") as watch:
+        while clerk.admin.counters(1)["watches"] == 0:
+            watch.poll(0.01)
+        for _ in range(300):
+            space.put("z/1", "")
+
+        clerk.admin.split_region("plain", "m")
+        space.put("a/1", "")
+
+        assert next(watch).key == b"a/1"
+
+
+def test_a_parent_is_not_recovered_while_its_children_are_running(clerk):
+    (parent,) = clerk.admin.regions("sharded")
+    clerk.admin.split_region("sharded", "m")
+
+    with pytest.raises(NotApplied, match="replaced by regions that are running"):
+        clerk.admin.recover_region(parent.id, 1)

@@ -34,9 +34,13 @@ def plan_for(editor: CatalogEditor, *held: int):
 @pytest.mark.parametrize(
     ("held", "commands", "lost"),
     [
-        ((1,), [RecoverRegion(1, 1)], []),
-        ((1, 2), [RecoverRegion(1, 1)], []),
-        ((1, 2, 3), [AdvanceRegion(1, 0, 4), RecoverRegion(2, 1), RecoverRegion(3, 1)], []),
+        ((1,), [RecoverRegion(1, 1, 0, 1)], []),
+        ((1, 2), [RecoverRegion(1, 1, 0, 1)], []),
+        (
+            (1, 2, 3),
+            [AdvanceRegion(1, 0, 4), RecoverRegion(2, 1, 0, 1), RecoverRegion(3, 1, 0, 1)],
+            [],
+        ),
         ((), [], [1]),
     ],
 )
@@ -57,12 +61,15 @@ def test_split_is_undone_if_the_node_has_only_the_sealed_parent():
         editor.advance(parent, 0, RegionState.SEALING)
         editor.advance(parent, 0, RegionState.SEALED)
 
-    assert plan_for(editor, 1).commands == [RecoverRegion(1, 1)]
+    assert plan_for(editor, 1).commands == [RecoverRegion(1, 1, 0, 1)]
     assert plan_for(editor, 1).lost == []
-    assert plan_for(editor, 1, 2, 3).commands == [RecoverRegion(2, 1), RecoverRegion(3, 1)]
+    assert plan_for(editor, 1, 2, 3).commands == [
+        RecoverRegion(2, 1, 0, 1),
+        RecoverRegion(3, 1, 0, 1),
+    ]
     assert [record.id for record in plan_for(editor, 1, 2).lost] == [4, 5]
-    with pytest.raises(Rejected):  # in a running cluster, it would discard the children
-        editor.recover(1, 1, is_empty=False)
+    with pytest.raises(Rejected):  # it would discard the children and keep nothing
+        editor.recover(1, 1, is_empty=True)
 
 
 def test_replacement_of_a_damaged_peer_is_the_one_that_is_kept():
@@ -70,7 +77,10 @@ def test_replacement_of_a_damaged_peer_is_the_one_that_is_kept():
     record = editor.catalog.regions[1]
     editor.move(1, record.generation, 1, 1)
 
-    assert plan_for(editor, 1).commands == [DropPeer(1, record.peers[0].id), RecoverRegion(1, 1)]
+    assert plan_for(editor, 1).commands == [
+        DropPeer(1, record.peers[0].id),
+        RecoverRegion(1, 1, 0, 1),
+    ]
 
 
 def test_regions_beyond_the_limit_on_peers_are_kept_for_later():

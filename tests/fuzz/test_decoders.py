@@ -193,7 +193,9 @@ DECODERS = {
     "role": Decoder(decode_role, CODEC_ERRORS, encode_role((Permission(1, None, b"a", b"b"),))),
     "log position": Decoder(decode_position, (ValueError,), encode_position(position(5), b"meta")),
     "snapshot chunk": Decoder(
-        lambda raw: _split(raw, range(65)), (SnapshotCorrupt,), struct.pack(">BHI", 0, 1, 2) + b"abc" + bytes(9)
+        lambda raw: _split(raw, range(65)),
+        (SnapshotCorrupt,),
+        struct.pack(">BHI", 0, 1, 2) + b"abc" + bytes(9),
     ),
     "backup": Decoder(backup, (BackupError,), valid_backup()),
     "members.json": Decoder(

@@ -12,7 +12,13 @@ from types import SimpleNamespace
 import pytest
 
 from kvorum.kv.commands.command import Key, Name, Rejected
-from kvorum.kv.commands.regions import AdvanceRegion, MovePeer, SetRegionLeader, SplitRegion
+from kvorum.kv.commands.regions import (
+    AdvanceRegion,
+    MovePeer,
+    RecoverRegion,
+    SetRegionLeader,
+    SplitRegion,
+)
 from kvorum.kv.placement.balance import Move, Placed, leader_moves
 from kvorum.kv.placement.controller import CHANGES_PER_STORE_MAX, Cluster, Controller
 from kvorum.kv.placement.settings import PlacementSettings
@@ -429,7 +435,7 @@ def test_the_space_quota_counts_all_regions():
         (MovePeer(1, 0, 1, 1), ErrorCode.INVALID_MOVE),
         (MovePeer(1, 0, 1, 99), ErrorCode.INVALID_MOVE),
         (SetRegionLeader(1, 0, 4), ErrorCode.INVALID_MOVE),
-        (SplitRegion(b"unsharded", b"k"), ErrorCode.NOT_SPLITTABLE),
+        (SplitRegion(Name(b"unsharded"), Key(b"k")), ErrorCode.NOT_SPLITTABLE),
         (AdvanceRegion(1, 0, RegionState.SEALED), ErrorCode.REGION_BUSY),
     ],
     ids=str,
@@ -452,3 +458,21 @@ def test_a_recovery_replaces_the_region_and_restores_its_replicas():
     (record,) = stores.serving()
     assert (record.id, record.revision_offset) == (successor, RECOVERY_REVISIONS)
     assert sorted(node_of(peer.store) for peer in record.peers) == [3, 4, 5]
+
+
+def test_a_wiped_node_cannot_provide_the_keys_for_a_recovery():
+    stores = Stores()
+    stores.servers[0] += NODE_IDS
+
+    assert error_of(lambda: stores.apply(RecoverRegion(1, 1))) == ErrorCode.INVALID_MOVE
+
+
+def test_a_split_that_does_not_fit_on_the_disks_is_abandoned():
+    stores = Stores()
+    stores.full |= {1, 2, 3}
+    stores.flags = {peer.id: VOTES for peer in stores.serving()[0].peers}
+    stores.apply(SplitRegion(SPACE, Key(b"m")))
+
+    stores.run(70)
+
+    assert list(stores.catalog.regions) == [1]
