@@ -157,6 +157,10 @@ class CrossShard(NotApplied):
     """The request needs one revision or transaction for several shard keys of a sharded space."""
 
 
+class InvalidRequest(NotApplied):
+    """The request does not apply to its target, such as a lease on a key of a sharded space."""
+
+
 class RegionBusy(NotApplied):
     """The region cannot be split or moved until the change that is in progress has finished."""
 
@@ -216,6 +220,15 @@ EXCEPTIONS: dict[ErrorCode, type[NotApplied]] = {
     ErrorCode.UNSUPPORTED: WrongVersion,
     ErrorCode.CLOSED: ClerkClosed,
     ErrorCode.CROSS_SHARD: CrossShard,
+    ErrorCode.BAD_REQUEST: InvalidRequest,
+    ErrorCode.SHARDED: InvalidRequest,
+    ErrorCode.REGION_SEALED: InvalidRequest,
+    ErrorCode.REGION_GONE: InvalidRequest,
+    ErrorCode.WRONG_REGION: InvalidRequest,
+    ErrorCode.LEASE_UNSUPPORTED: InvalidRequest,
+    ErrorCode.INVALID_MOVE: InvalidRequest,
+    ErrorCode.NOT_SPLITTABLE: InvalidRequest,
+    ErrorCode.TOO_MANY_PEERS: TooLarge,
     ErrorCode.REGION_BUSY: RegionBusy,
 }
 """Maps error codes to exceptions. A code that is not listed raises the base class, NotApplied."""

@@ -195,7 +195,7 @@ def test_callbacks_resume_in_a_child_that_never_uses_the_clerk(clerk):
 
     with clerk.watch("reload").each(lambda event: seen.append(event.value)) as watch:
         revision = clerk.put("reload", "before")
-        until(lambda: watch._checkpoint >= revision)
+        until(lambda: watch._checkpoint[0][2] >= revision)
         worker = multiprocessing.get_context("fork").Process(target=child)
         worker.start()
         clerk.put("reload", "after")
