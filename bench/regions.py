@@ -10,6 +10,7 @@ from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager
+from itertools import cycle, islice
 from pathlib import Path
 from random import Random
 from threading import Event
@@ -24,7 +25,9 @@ from .systems.kvorum import CHECKOUT
 
 SPACE, SHARDS = "bench", 12_000
 TIMEOUT_S, SETTLE_S = 60.0, 600.0
-BATCH_PUTS, VALUE_BYTES = 200, 256
+BATCH_PUTS, VALUE_BYTES = (200, 1_000), 256
+LOAD_S = 15.0
+"""The length of one round of the CPU measurement, which covers three flushes."""
 
 CONFIG = """
 host: {cpu_affinity: false}
@@ -73,17 +76,18 @@ def cpu_per_put(config: Path, rounds: int) -> None:
             cluster = stack.enter_context(Cluster(stores, config=config))
             clerk = stack.enter_context(cluster.clerk(TIMEOUT_S))
             setups[regions] = _create(clerk, regions), _pids(clerk)
-        results: dict[int, list[list[float]]] = {regions: [] for regions in setups}
-        for _ in range(rounds):
-            for regions, (space, pids) in setups.items():
-                results[regions].append(_cpu_us_per_put(space, regions, pids))
-    busiest = {regions: statistics.median(map(max, rows)) for regions, rows in results.items()}
-    for regions, rows in results.items():
-        total = statistics.median(map(sum, rows))
-        print(
-            f"{regions} regions: {busiest[regions]:.1f} us on the busiest store, {total:.1f} in all"
-        )
-    print(f"CPU per put on the busiest store: {busiest[12] / busiest[1]:.2f} times")
+        for batch_puts in BATCH_PUTS:
+            results: dict[int, list[list[float]]] = {regions: [] for regions in setups}
+            for _ in range(rounds):
+                for regions, (space, pids) in setups.items():
+                    results[regions].append(_cpu_us_per_put(space, regions, batch_puts, pids))
+            one, twelve = (statistics.median(map(max, rows)) for rows in results.values())
+            totals = [statistics.median(map(sum, rows)) for rows in results.values()]
+            print(
+                f"batches of {batch_puts}: the busiest store needs {twelve / one:.2f} times the CPU"
+                f" per put ({one:.1f} us with 1 region, {twelve:.1f} us with 12;"
+                f" all stores together {totals[0]:.1f} us and {totals[1]:.1f} us)"
+            )
 
 
 def added_store(config: Path, _rounds: int) -> None:
@@ -218,17 +222,29 @@ def _pids(clerk: Clerk) -> list[int]:
     return [status.pid for status in clerk.admin.statuses().values() if status]
 
 
-def _cpu_us_per_put(space: Clerk, regions: int, pids: list[int]) -> list[float]:
-    """Write one batch to each region in turn for two flush intervals, and measure each store."""
-    random, puts, width = Random(), 0, SHARDS // regions
+def _cpu_us_per_put(space: Clerk, regions: int, batch_puts: int, pids: list[int]) -> list[float]:
+    """Write one batch to each region in turn, and measure each store once the load is steady."""
+    random, width = Random(), SHARDS // regions
     value = random.randbytes(VALUE_BYTES)
-    before, deadline = list(map(cpu_seconds, pids)), time.monotonic() + 10
-    while time.monotonic() < deadline:
-        for first in range(0, SHARDS, width):
-            shards = random.sample(range(first, first + width), BATCH_PUTS)
-            space.batch(op.put(_key(shard, random.randrange(8)), value) for shard in shards)
-            puts += BATCH_PUTS
-    time.sleep(6)  # includes the last flush
+    batches = cycle(
+        [
+            [
+                op.put(_key(shard, random.randrange(8)), value)
+                for shard in random.sample(range(first, first + width), batch_puts)
+            ]
+            for first in islice(cycle(range(0, SHARDS, width)), 8 * SHARDS // batch_puts)
+        ]
+    )
+
+    def write(seconds: float) -> int:
+        puts, deadline = 0, time.monotonic() + seconds
+        while time.monotonic() < deadline:
+            puts += len(space.batch(next(batches)))
+        return puts
+
+    write(LOAD_S / 3)
+    before = list(map(cpu_seconds, pids))
+    puts = write(LOAD_S)
     return [
         (cpu_seconds(pid) - start) * 1e6 / puts for pid, start in zip(pids, before, strict=True)
     ]

@@ -172,6 +172,11 @@ def suspend(raft: Raft) -> None:
     raft.rounds_sent.clear()
 
 
+def expedite_heartbeat(raft: Raft) -> None:
+    """Make a leader send its heartbeats at the next tick, even if they are not due yet."""
+    raft.heartbeat_elapsed = raft.config.heartbeat_ticks - 1
+
+
 def force_single_voter(raft: Raft) -> None:
     """Make this server the only voter, without the consent of a quorum.
 

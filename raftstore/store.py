@@ -138,11 +138,14 @@ class Store:
         unnecessary.
         """
         due = self._idle.due(self._ticks)
+        is_heartbeat = len(self.peers) > 1 and self._ticks % self._config.heartbeat_ticks == 0
         for region, peer in due.items():
+            if is_heartbeat:  # the heartbeats of all regions then share one frame per store
+                core.expedite_heartbeat(peer.raft)
             if region in self._elections_due or not peer.would_campaign:
                 peer.tick()
         self._active.update(due)
-        if len(self.peers) > 1 and self._ticks % self._config.heartbeat_ticks == 0:
+        if is_heartbeat:
             self._to_peers += self._idle.on_heartbeat_due(self.servers())
         for region, trace in list(self._traces.items()):
             trace.on_tick(self.peers[region].raft)

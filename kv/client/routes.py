@@ -37,7 +37,7 @@ class Routes:
     Attributes:
         sharding: How the space's keys are grouped, or None if it is not known to be sharded.
         all: The routes, in key order. They cover every key exactly once.
-        refused: The calls that fail with this code, unless the next listing shows that the space
+        unconfirmed_errors: Calls that will fail, unless the next listing shows that the space
             has been replaced by one that can run them.
         list_at: The earliest time at which to list the space's regions again.
         is_listing: Whether a listing is in progress.
@@ -47,7 +47,7 @@ class Routes:
     def __init__(self) -> None:
         self.sharding: Sharding | None = None
         self.all = [Route(SYSTEM_REGION, ALL_KEYS)]
-        self.refused: list[tuple[RoutedCall, ErrorCode]] = []
+        self.unconfirmed_errors: list[tuple[RoutedCall, ErrorCode]] = []
         self.list_at = 0.0
         self.is_listing = self.has_failed = False
         self._starts = [b""]

@@ -185,7 +185,7 @@ class ShardRouter:
         """Fail the held calls that have timed out, and list the regions that others wait for."""
         for space, routes in list(self.stalled.items()):
             self._fail_held(routes, ErrorCode.UNAVAILABLE, now)
-            if not (routes.refused or any(route.held for route in routes.all)):
+            if not (routes.unconfirmed_errors or any(route.held for route in routes.all)):
                 del self.stalled[space]
             elif not routes.is_listing and now >= routes.list_at:
                 routes.is_listing = True
@@ -223,7 +223,7 @@ class ShardRouter:
     def _refuse(self, call: RoutedCall, routes: Routes, code: ErrorCode) -> None:
         if call.route is None:  # the routes have not been checked since the call was submitted
             call.route = routes.all[0]
-            routes.refused.append((call, code))
+            routes.unconfirmed_errors.append((call, code))
             self.stalled[call.space] = routes
         else:
             self._finish(call, Failed(code))
@@ -336,17 +336,19 @@ class ShardRouter:
         for route in replaced:
             self._sessions.retire(route.region)
         held = [call for route in replaced for call in route.held]
-        held += [call for call, _ in routes.refused]
-        routes.refused = []
+        held += [call for call, _ in routes.unconfirmed_errors]
+        routes.unconfirmed_errors = []
         for call in sorted(held, key=attrgetter("number")):
             if call.token is not None:
                 self._dispatch(call)
 
     def _fail_held(self, routes: Routes, code: ErrorCode, now: float = NEVER) -> None:
-        for call, refusal in routes.refused:
+        for call, refusal in routes.unconfirmed_errors:
             if call.deadline <= now:
                 self._finish(call, Failed(refusal))
-        routes.refused = [each for each in routes.refused if each[0].token is not None]
+        routes.unconfirmed_errors = [
+            each for each in routes.unconfirmed_errors if each[0].token is not None
+        ]
         for route in routes.all:
             for call in route.held:
                 if call.deadline <= now:

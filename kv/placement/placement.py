@@ -132,8 +132,8 @@ class Placement:
         """Notice a process pause, before the requests that arrived during it are authorized."""
         system, elapsed_ms = self._host.system, int((now_s - self._ticked_s) * 1000)
         self._ticked_s = now_s
-        if system.knows_permissions:
-            system.knows_permissions = self._knows_permissions(self._now_ms + elapsed_ms)
+        if system.may_authorize:
+            system.may_authorize = self._may_authorize(self._now_ms + elapsed_ms)
 
     def turn(self, now_ms: int) -> list[Region]:
         """Do the work that is due, and return the regions that need a turn as a result."""
@@ -174,9 +174,9 @@ class Placement:
             self._confirm_at_ms = now_ms + CONFIRM_REPORTS * self._interval_ms
             request = ReadIndexRequest(SYSTEM_REGION, CONFIRMATION, lease=False)
             self._host.outbox.to_raft.append(request)
-        self._host.system.knows_permissions = self._knows_permissions(now_ms)
+        self._host.system.may_authorize = self._may_authorize(now_ms)
 
-    def _knows_permissions(self, now_ms: int) -> bool:
+    def _may_authorize(self, now_ms: int) -> bool:
         if self._confirmed_ms is None:
             return False
         is_fresh = now_ms - self._confirmed_ms < FRESH_REPORTS * self._interval_ms

@@ -242,10 +242,10 @@ class Replicas:
         sealed_index = shard.sealed_index if shard else 0
         # An older record may list the children of a split that was abandoned before the seal.
         is_decided = record.state >= RegionState.SEALING
-        is_final = is_decided and 0 < sealed_index <= region.state.applied_index
+        is_seal_flushed = is_decided and 0 < sealed_index <= region.state.applied_index
         if shard and not any(child.initial for child in local.copy):
-            self._copy(catalog, record, local, region.machine if is_final else None)
-        if is_final or record.state is RegionState.ACTIVE:
+            self._copy(catalog, record, local, region.machine if is_seal_flushed else None)
+        if is_seal_flushed or record.state is RegionState.ACTIVE:
             del self._splitting[peer]
             self.has_news = True
         elif sealed_index or self._now_ms - local.flushed_at_ms >= SPLIT_FLUSH_MS:

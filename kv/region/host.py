@@ -166,12 +166,12 @@ class SystemReplica:
     """The node's replica of the system region, where all regions look up users and the catalog.
 
     Attributes:
-        knows_permissions: Whether the replica is recent enough to authorize users' requests to the
+        may_authorize: Whether the replica is recent enough to authorize users' requests to the
             regions of sharded spaces.
     """
 
     def __init__(self, regions: Mapping[int, "Region"]) -> None:
-        self.knows_permissions = False
+        self.may_authorize = False
         self._regions = regions
 
     @property

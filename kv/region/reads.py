@@ -104,7 +104,7 @@ class Reads:
     def __init__(self, region: "Region", host: Host, startup_index: int) -> None:
         self.watches = Watches()
         self.contention = Contention()
-        self.operations_served = 0
+        self.operations_served = self.operations_refused = 0  # the second is a part of the first
         self._region = region
         self._host = host
         self._queue = ReadQueue(host.limits.reads_max, host.account_of)
@@ -188,7 +188,7 @@ class Reads:
         region = self._region
         if region.is_leader or region.leader_endpoint or region.machine.is_sealed:
             self._leader_seen_ms = now_ms
-        may_authorize = region.id == SYSTEM_REGION or self._host.system.knows_permissions
+        may_authorize = region.id == SYSTEM_REGION or self._host.system.may_authorize
         if now_ms - self._leader_seen_ms >= LEADERLESS_MS_MAX or not may_authorize:
             self._redirect_watches()
         elif self._region.machine.applied_index >= self._startup_index:
@@ -269,6 +269,8 @@ class Reads:
                 return view.steps
             values.append(value)
         self.operations_served += len(values)
+        if machine.shard:
+            self.operations_refused += sum(map(_is_error, values))
         self._respond(client, request.request_id, tuple(values), size)
         return view.steps
 
@@ -313,7 +315,7 @@ class Reads:
         """
         machine = self._region.machine
         results: dict[tuple[Guard | None, Changes], tuple[Any, int]] = {}  # with their sizes
-        steps, is_final = 0, machine.is_sealed
+        steps, is_sealed = 0, machine.is_sealed
         cooldown = self.contention.watches
         throttled = self._throttled_watcher if cooldown.is_active else None
         for _ in range(WATCHES_PER_TURN):
@@ -339,7 +341,7 @@ class Reads:
                 value = _OK, watch.command.after, (), (), 0
             is_lagging = value[0] == ErrorCode.FUTURE_REVISION
             is_idle = value == (_OK, revision, (), (), 0) and not watch.command.offset
-            if watch.deadline_ms > self._now_ms and (is_lagging or is_idle) and not is_final:
+            if watch.deadline_ms > self._now_ms and (is_lagging or is_idle) and not is_sealed:
                 self.watches.suspend(watch, revision)
             elif is_lagging:  # this node is still behind the client after a whole timeout
                 self._redirect(watch)
@@ -580,6 +582,10 @@ def _execute(command: Command, view: View) -> Any:  # noqa: ANN401 - any command
     except Rejected as rejected:
         return rejected.code, rejected.limit
     return value if type(value) is bytes else _wire_format(value)
+
+
+def _is_error(value: object) -> bool:
+    return type(value) is tuple and value[0] != _OK
 
 
 def _wire_format(value: Any) -> Any:  # noqa: ANN401 - any command's result

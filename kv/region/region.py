@@ -251,6 +251,11 @@ class Region:
         return self.proposals.is_idle and self.applier.is_idle and not has_requests
 
     @property
+    def has_deadlines(self) -> bool:
+        """Whether the region has watches or keys with a TTL, which must expire on time."""
+        return self.machine.deadlines.earliest_ms is not None or bool(self.reads.watches)
+
+    @property
     def has_own_operations(self) -> bool:
         """Whether operations from `propose_own` are queued or in flight."""
         return bool(self._own.queued) or self.proposals.last_applied < self._own.proposal

@@ -260,7 +260,7 @@ class Admission:
         record = self.system.machine.catalog.regions.regions.get(region.id)
         if record and record.is_recovering and record.state is not RegionState.SEALED:
             return False  # it would reuse the revisions of the writes that were lost
-        return self.system.knows_permissions or user == OPERATOR
+        return self.system.may_authorize or user == OPERATOR
 
     def _check_sharded_write(
         self, region: Region, user: bytes | None, operations: tuple[Operation, ...]

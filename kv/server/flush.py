@@ -38,12 +38,11 @@ class FlushPolicy:
     def __init__(
         self, regions: Mapping[int, Region], disk: DiskStatus, limits: FlushLimits, now_s: float
     ) -> None:
-        self._regions = regions
         self._disk = disk
         self._limits = limits
         self._started_s = now_s
         self._flushed_at_s: dict[int, float] = {}
-        self._unflushed = list(regions.values())  # as of the last tick
+        self._unflushed = dict(regions)  # and those that have had a turn since the last tick
         self._failed: set[int] = set()  # the regions whose last flush found the disk full
 
     def is_behind(self) -> bool:
@@ -51,9 +50,13 @@ class FlushPolicy:
         if self._failed:  # no flush may succeed until deletions get through
             return False
         total = 0
-        for region in self._unflushed:
+        for region in self._unflushed.values():
             total += region.machine.keyspaces.memtable_bytes
         return total > UNFLUSHED_BYTES_MAX and total > 2 * self._limits.bytes_max
+
+    def on_turn(self, region: Region) -> None:
+        """Note that a region has had a turn, and so may need a flush."""
+        self._unflushed[region.id] = region
 
     def on_result(self, region: Region, *, has_failed: bool) -> None:
         """Record whether a region's last flush failed for lack of disk space."""
@@ -66,11 +69,12 @@ class FlushPolicy:
         """Stop flushing a region that has been removed from the node."""
         self._failed.discard(region)
         self._flushed_at_s.pop(region, None)
-        self._unflushed = [each for each in self._unflushed if each.id != region]
+        self._unflushed.pop(region, None)
 
     def tick(self, now_s: float) -> None:
         """Update the disk status and start the flushes that are due."""
-        regions = self._unflushed = list(filter(_may_need_flush, self._regions.values()))
+        regions = list(filter(_may_need_flush, self._unflushed.values()))
+        self._unflushed = {region.id: region for region in regions}
         has_space = not self._failed and all(region.state.has_space() for region in regions)
         self._disk.on_state_status(has_space=has_space)
         age_s_max = self._limits.age_s_max
@@ -87,7 +91,7 @@ class FlushPolicy:
 
     def _largest_if_over_budget(self) -> Region | None:
         # A failed flush is retried only by age, or it would be retried on every tick.
-        regions = [region for region in self._unflushed if region.id not in self._failed]
+        regions = [region for region in self._unflushed.values() if region.id not in self._failed]
         if sum(map(_unflushed_bytes, regions)) >= self._limits.bytes_max:
             return max(regions, key=_unflushed_bytes, default=None)
         if sum(region.state.memtable_keys for region in regions) >= self._limits.keys_max:

@@ -56,8 +56,11 @@ from .metrics import HostProbe, ServerMetrics
 _REGION_REQUESTS = (WriteRequest, ReadRequest, OpenSession, CancelRead, Hello, StatusRequest)
 _RegionRequest = WriteRequest | ReadRequest | OpenSession | CancelRead | Hello | StatusRequest
 
-IDLE_TURN_MS = 200
-"""How often a region without requests gets a turn, in which it expires keys and watches."""
+EXPIRY_TURN_MS, IDLE_TURN_MS = 200, 700
+"""How often a region without requests gets a turn, with and without keys or watches to expire.
+
+Both must be shorter than `PAUSE_MS`, or the region's clock would stop.
+"""
 
 REGION_HISTORY_BYTES_MAX = 33_554_432
 """The limit on `history_bytes` for each region of a sharded space."""
@@ -104,7 +107,7 @@ class Server:
         self._write_budget = WriteBudget(limits.pending_bytes_max)
         self._admission = Admission(self.regions, limits, info.operator_digest, self._outbox)
         self.response_budget = ResponseBudget(self._admission.account_of)
-        self._now_ms = self._idle_turn_ms = 0
+        self._now_ms = self._expiry_turn_ms = self._idle_turn_ms = 0
         store = store or StoreSetup()
         self._damage_errors = store.damage_errors
         endpoints = dict(info.endpoints)
@@ -300,12 +303,16 @@ class Server:
         if now_ms >= self._idle_turn_ms:
             self._idle_turn_ms = now_ms + IDLE_TURN_MS
             active.update(self.regions)
+        if now_ms >= self._expiry_turn_ms:
+            self._expiry_turn_ms = now_ms + EXPIRY_TURN_MS
+            active.update({each.id: each for each in self.regions.values() if each.has_deadlines})
         for region in list(active.values())[1:]:  # the first is the system region
             try:
                 region.turn(now_ms, may_propose=may_propose)
             except self._damage_errors as error:
                 self._on_damage(region, error)
                 continue
+            self._flush_policy.on_turn(region)
             queued += region.proposals.queued
             if region.is_idle:
                 del active[region.id]

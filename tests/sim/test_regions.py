@@ -345,7 +345,7 @@ def assert_detected(pattern):
 
 def test_detects_a_stalled_region_that_blocks_the_others(monkeypatch):
     def waits_for_every_leader(policy):
-        return not all(region.role.leader_id for region in policy._regions.values())
+        return not all(region.role.leader_id for region in policy._unflushed.values())
 
     scenario = Scenario(monkeypatch)
     monkeypatch.setattr(FlushPolicy, "is_behind", waits_for_every_leader)

@@ -219,6 +219,16 @@ def test_a_busy_region_is_split_only_if_that_divides_its_load(server, drift, spl
     assert report.flags & HOT and report.split_key in split_keys
 
 
+def test_refused_reads_do_not_count_as_load(server):
+    for number in range(8):
+        read(server, Get(Key(b"%d/k" % number), 10**6 * (number % 2), 0, SPACE), now_ms=1)
+
+    server.turn(1_000)
+
+    (report,) = server.placement.reports()
+    assert report.load == 4
+
+
 def test_regions_share_the_budget_for_pending_writes(server):
     for number in range(5):
         request = (write if number % 2 else put)(5, 1, value=bytes(990))
