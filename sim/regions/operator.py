@@ -68,6 +68,8 @@ class RegionOperator(Operator):
         records = self._invariants.records.values()
         peers = [peer.id for record in records for peer in record.peers if peer.node == number]
         lost = [only] if only else peers
+        if any(record.state is RegionState.PENDING and not record.peers for record in records):
+            return False  # its placement may be in the log already, with no peer to spare
         return all(self._has_quorum(record, lost) for record in records if record.peers)
 
     def create_space(self) -> None:
