@@ -65,7 +65,7 @@ logger = logging.getLogger("kvorum")
 STATUS_TIMEOUT_S = 1.0
 
 POLL_S, REGION_TIMEOUT_S = 0.05, 600.0
-"""How often a change to a region is checked for completion, and for how long by default."""
+"""The polling interval and the default timeout when waiting for a split, move or transfer."""
 
 CONFIRM_TIMEOUT_S = 10.0
 """How long a change to users or roles waits for the nodes to apply it."""
@@ -328,22 +328,22 @@ class AsyncAdmin:
         return sorted(listed, key=lambda region: (region.space, region.start, region.id))
 
     async def is_sharded(self, space: Text, *, timeout: float | None = None) -> bool:
-        """Return whether a space is sharded. It is False if the user has no permission in it."""
+        """Return whether a space is sharded. Returns False if the user has no permission in it."""
         request = op.regions(space, INTEGER_MAX, timeout=timeout)
         return bool(space and (await self._call(request)).spaces)
 
     async def peers(self, node: Node, *, timeout: float = STATUS_TIMEOUT_S) -> list[PeerReport]:
-        """Return the condition of the region replicas on one node, as of at most a second ago."""
+        """Return a status report for each region replica on a node. Reports are up to 1 s old."""
         response: PeerList = await self._request(node, PeersRequest, timeout)
         return _peer_reports(response)
 
     async def split_region(
         self, space: Text, key: Text, *, timeout: float = REGION_TIMEOUT_S
     ) -> bool:
-        """Split a sharded space so that a region starts at the shard key of `key`, and wait.
+        """Split a sharded space at the shard key of `key`, and wait until the split is complete.
 
         Returns:
-            False if a region already started there.
+            True, or False if a region already started at that shard key.
 
         Raises:
             NotApplied: The space is not sharded, or was created with `splittable=False`.
@@ -369,7 +369,7 @@ class AsyncAdmin:
         Automatic balancing then leaves the region alone for ten minutes.
 
         Returns:
-            False if the peer had already been moved.
+            True, or False if the peer was already on `target` instead of `source`.
 
         Raises:
             NotApplied: The region does not exist, `source` has no peer, or `target` has one.
@@ -412,10 +412,10 @@ class AsyncAdmin:
         sure first that the other peers can never return, by removing or wiping their nodes.
 
         Args:
-            region: The ID of the region. If the node has missed a split, that of the parent, whose
-                children must have no running peers.
+            region: The ID of the region. If `node` missed a split, pass the parent region's ID;
+                the children must then have no running peers.
             node: The node whose peer provides the keys.
-            empty: Give up the region's keys, because no peer is left. `node` hosts the new region.
+            empty: Create the new region on `node` without any keys. Use this if no peer is left.
             timeout: How long to wait until the new region serves requests, in seconds.
         """
         deadline = time.monotonic() + timeout
@@ -447,7 +447,7 @@ class AsyncAdmin:
         await asyncio.sleep(POLL_S)
 
     async def _region(self, region: int) -> RegionInfo | None:
-        """Describe a region, or return None if it has been sealed or dropped."""
+        """Fetch a region's current status, or return None if it has been sealed or dropped."""
         page = await self._call(op.regions(after=region - 1))
         record = page.regions[0] if page.regions else None
         if record is None or record.id != region:
@@ -458,7 +458,7 @@ class AsyncAdmin:
         return None if info.state == "sealed" else info
 
     async def _peer_reports(self, nodes: set[int]) -> dict[int, PeerReport]:
-        """Ask these nodes about their peers, and return the reports by peer ID."""
+        """Fetch the status reports of all peers on `nodes`, keyed by peer ID."""
         members = await self._known_members() if nodes else []
         calls = [
             self._transport.start(
@@ -476,7 +476,7 @@ class AsyncAdmin:
         return reports
 
     async def _known_members(self) -> list[ListedMember]:
-        """List the members as the node that served the last request knows them."""
+        """Fetch the member list from the node that served this client's last request."""
         while True:
             assert self._transport.router is not None
             try:
@@ -776,7 +776,11 @@ class AsyncAdmin:
         return self._transport.call(op.bind(request, USERS, op.BYTES))
 
     async def _change_users(self, request: Request[T], *, needs_all_nodes: bool = False) -> T:
-        """Write to the users space. If a sharded space exists, wait for the nodes to apply that."""
+        """Write to the users space, and wait for all nodes to apply it if a sharded space exists.
+
+        If a node does not confirm the write, this logs a warning or, with `needs_all_nodes`, raises
+        `OutcomeUnknown`.
+        """
         # The change may revoke this client's own access, so only status requests can follow it.
         has_regions = (await self._call(op.regions(after=INTEGER_MAX))).spaces
         members = await self._known_members() if has_regions else []
@@ -787,7 +791,7 @@ class AsyncAdmin:
             if needs_all_nodes:
                 raise OutcomeUnknown(
                     f"authentication is enabled, but {nodes} did not confirm it and may serve"
-                    " sharded spaces without a login; reconnect or stop each, and try again"
+                    " sharded spaces without a login; reconnect or stop those nodes, and retry"
                 )
             logger.warning(
                 "%s did not confirm the change to users and roles, and may use the old ones for"

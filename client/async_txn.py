@@ -149,7 +149,7 @@ class AsyncTransaction(Generic[V]):
     async def _call(self, request: op.Request[T]) -> T:
         try:
             return await self._transport.call(request)
-        finally:  # a read at another region's revision can fail, or return the wrong data
+        finally:  # also on errors: a read that uses another region's revision can fail or be wrong
             reads = self._buffer.reads
             check_one_shard(self._transport.router, reads[:1] + reads[-1:])
 

@@ -154,11 +154,11 @@ class Conflict(NotApplied):
 
 
 class CrossShard(NotApplied):
-    """The request needs one revision or transaction for several shard keys of a sharded space."""
+    """A transaction, or a read at one revision, spans several shard keys of a sharded space."""
 
 
 class InvalidRequest(NotApplied):
-    """The request does not apply to its target, such as a lease on a key of a sharded space."""
+    """The operation is not valid for this space or region, such as a lease in a sharded space."""
 
 
 class RegionBusy(NotApplied):
@@ -245,7 +245,10 @@ _LIMIT_TEXTS = {
 
 
 def check_one_shard(router: Router | None, reads: Iterable[tuple[bytes, KeyRange]]) -> None:
-    """Raise `CrossShard` if reads of these spaces and ranges cannot share a revision."""
+    """Raise `CrossShard` if the `(space, key range)` reads cannot be served at one revision.
+
+    Different shard keys may be in different regions, and each region has its own revisions.
+    """
     if router is not None and router.shards.is_cross_shard(reads):
         raise make_error(Failed(ErrorCode.CROSS_SHARD), None, router.limits) from None
 

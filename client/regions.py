@@ -47,7 +47,7 @@ class RegionInfo(NamedTuple):
         id: Region IDs are never reused.
         space: The name of its space.
         start: Its first key.
-        end: The key after its last one, or b"" if it is the last region of its space.
+        end: The exclusive end of its range, or b"" if it is the last region of its space.
         state: "pending", "active", "splitting", "sealing" or "sealed". A sealed region has been
             replaced by its children, and serves only its history.
         leader: The ID of the node that leads it, or 0 if no responding node does.
@@ -82,18 +82,18 @@ class RegionInfo(NamedTuple):
 
     @property
     def is_serving(self) -> bool:
-        """Whether it is the current region for its keys, and not a past or future one."""
+        """Whether the region serves its key range now: it is neither pending nor sealed."""
         return self.state not in ("pending", "sealed")
 
     @property
     def is_settled(self) -> bool:
-        """Whether it is active, has a leader, and all of its peers are running voters."""
+        """Whether the region is active, has a leader, and has only running voters as peers."""
         are_voters = all(peer.state == "voter" for peer in self.peers)
         return self.state == "active" and self.leader != 0 and are_voters
 
 
 def survives_in_descendants(regions: Sequence[RegionInfo], region: int) -> bool:
-    """Return whether a running peer has the keys of a region that has replaced this one."""
+    """Return whether any descendant of `region` has a running peer that holds data."""
     children = [each for each in regions if each.parent == region]
     has_keys = any(peer.applied_index for child in children for peer in child.peers)
     return has_keys or any(survives_in_descendants(regions, child.id) for child in children)
@@ -102,7 +102,7 @@ def survives_in_descendants(regions: Sequence[RegionInfo], region: int) -> bool:
 def describe_region(
     record: RegionRecord, space: ShardedSpace, reports: Mapping[int, PeerReport]
 ) -> RegionInfo:
-    """Combine a region's record with the reports of its peers. `reports` is keyed by peer ID."""
+    """Combine a region's catalog entry with its peers' status `reports`, keyed by peer ID."""
     own = [reports[peer.id] for peer in record.peers if peer.id in reports]
     term = max((report.term for report in own), default=0)
     leader = next((each for each in own if each.flags & LEADS and each.term == term), None)
@@ -130,13 +130,14 @@ def describe_region(
 def describe_unlisted(
     known: Iterable[PeerReport], reports: Mapping[int, PeerReport]
 ) -> list[RegionInfo]:
-    """Describe regions without the catalog, which a client may lack the permission to read.
+    """Describe regions from their peers' reports alone, for a client that may not read the catalog.
 
-    Their spaces and bounds are empty, and each is assumed to need the peers that have voted.
+    Space names and key ranges are left empty. The desired number of replicas is estimated from the
+    number of peers that are voters or damaged.
 
     Args:
         known: The latest report of each peer, even if its node no longer responds.
-        reports: Those that are current, by peer ID.
+        reports: The reports from the nodes that still respond, by peer ID.
     """
     by_region: defaultdict[int, list[PeerReport]] = defaultdict(list)
     for report in known:

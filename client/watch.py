@@ -151,7 +151,10 @@ class BaseWatch(Generic[V]):
             self._error = error
 
     def _divide_by_region(self, error: BaseException) -> bool:
-        """Switch to one revision per region if the first request has shown that this is needed."""
+        """Switch to a `ShardedWatchLoop` if the watch's first request failed with `CrossShard`.
+
+        Returns whether it switched.
+        """
         loop = self._loop
         if isinstance(error, CrossShard) and isinstance(loop, WatchLoop) and not loop.has_started:
             self._loop = ShardedWatchLoop(loop)
@@ -203,12 +206,12 @@ class Watch(BaseWatch[V]):
         self._transport = transport
         self._process = os.getpid()
         self._wakeups: SimpleQueue[None] = SimpleQueue()  # safe to use in a signal handler
-        self._checkpoint: list[Position] = []  # it is valid whenever another thread forks
+        self._checkpoint: list[Position] = []  # where a forked child process resumes the watch
         while not self._loop.has_started:
             self._start()
 
     def _start(self) -> None:
-        """Read the revision at which the watch starts, or those of some of its regions."""
+        """Request the watch's starting revision. A sharded watch may need several such calls."""
         try:
             for request in self._loop.requests(time.monotonic()):
                 response = self._transport.call(op.bind(request, self._space, BYTES))

@@ -75,7 +75,10 @@ def check_clerk(clerk: object, recipe: str) -> None:
 
 
 class SpaceCheck:
-    """Refuses a recipe in a sharded space, which has neither leases nor a common revision."""
+    """Checks that a lock, election, queue or cache is not used in a sharded space.
+
+    They need leases or a space-wide revision, and a sharded space has neither.
+    """
 
     def __init__(self, clerk: Clerk[Any], recipe: str) -> None:
         self._clerk = clerk
@@ -83,7 +86,7 @@ class SpaceCheck:
         self._has_passed = False
 
     def run(self) -> None:
-        """Raise `NotApplied` if the clerk's space is sharded. Only the first call asks."""
+        """Raise `NotApplied` if the clerk's space is sharded. A successful check is cached."""
         space = self._clerk.target.space
         if not self._has_passed and self._clerk.admin.is_sharded(space):
             raise NotApplied(

@@ -328,7 +328,7 @@ class Connections:
             self.router.on_unreachable(endpoint, now)
 
     def _check(self, connection: Connection, now: float) -> None:
-        """Receive a server's responses, and handle its connection being established or lost."""
+        """Receive a server's responses, and handle any connect or disconnect event."""
         is_up = bool(self._receive_all(connection, now) & WRITABLE)
         if connection.buffered is None and is_up is connection.is_up:
             return
@@ -419,7 +419,7 @@ _MOST_SPECIFIC_FIRST = [
 
 
 class _SharedContext:
-    """The ZeroMQ context of a process. All clients share it, and with it one I/O thread."""
+    """The ZeroMQ context, and its I/O thread, that all clients in a process share."""
 
     def __init__(self) -> None:
         self.context = context_for_many_sockets()

@@ -437,7 +437,7 @@ class LeaseInfo(NamedTuple):
 
 
 class CatalogPage(NamedTuple):
-    """The sharded spaces, and some of their regions in the order of their IDs."""
+    """One page of the region catalog: the sharded spaces, and regions ordered by ID."""
 
     spaces: list[ShardedSpace]
     regions: list[RegionRecord]
@@ -641,7 +641,7 @@ def decode_event(event: Event, codec: Codec[V]) -> Event[V]:
 
 
 def _beyond(keys: KeyRange, part: KeyRange, *, reverse: bool) -> KeyRange | None:
-    """Return what is left of a range after a scan has read its first part, or None."""
+    """Return the rest of the range `keys` after a scan has read `part`, or None if none is left."""
     if reverse:
         return (keys[0], part[0]) if part[0] != keys[0] else None
     return (part[1], keys[1]) if part[1] != keys[1] else None
@@ -1036,7 +1036,10 @@ def regions(
     consistency: Consistency = "linearizable",
     timeout: float | None = None,
 ) -> Request[CatalogPage]:
-    """Read the catalog's regions with an ID above `after`. See `Admin.regions`."""
+    """Read one page of the region catalog, starting after region ID `after`.
+
+    An empty `space` lists all sharded spaces. `Admin.regions` reads all pages.
+    """
 
     def parse(raw: "tuple[Any, ...]", _: "Codec[Any]") -> CatalogPage:
         return CatalogPage(
@@ -1222,7 +1225,7 @@ class Comparable:
         self._range = key_range(prefix, start, end)
         if key is not None:
             if prefix is not None or start or end:
-                raise ValueError("compare either a key or a range, not both")
+                raise ValueError("a compare takes either a key or a range, not both")
             self._range = encode_key(key), encode_key(key) + b"\0"
 
     def __eq__(self, operand: object) -> Compare:  # type: ignore[override]
@@ -1310,7 +1313,7 @@ class Paginator:
         self._remaining = limit
         self._revision = revision
         self._reverse = reverse
-        self._scope: KeyRange | None = None  # in a sharded space: where `_revision` holds
+        self._scope: KeyRange | None = None  # the range of the region that `_revision` is from
         self._page = partial(
             page,
             reverse=reverse,

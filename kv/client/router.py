@@ -193,7 +193,7 @@ class Router:
             self.session(region).cancel(call)
 
     def retire(self, region: int) -> None:
-        """Discard the session of a region that has been sealed, once it has no calls."""
+        """Discard a sealed region's session as soon as the session has no pending calls."""
         if region != SYSTEM_REGION and region in self._sessions:
             self._retired.add(region)
             self.session(region)
@@ -270,7 +270,10 @@ class Router:
         return completed
 
     def _on_own_call(self, token: Token, outcome: Outcome) -> Completion | None:
-        """Continue a call that takes several steps, and return its completion if it has ended."""
+        """Handle the outcome of one step of a follow-up read, or of a call to a named space.
+
+        Returns the application's completion if it is ready to be delivered, and otherwise None.
+        """
         if type(token) is FollowedCall:
             followed = self._follow_up(token, outcome)
             if followed is None:
@@ -296,7 +299,11 @@ class Router:
                 del self._active[region]
 
     def _follow_up(self, call: FollowedCall, outcome: Outcome) -> Outcome | None:
-        """Return a call's complete outcome, or request its next missing part and return None."""
+        """Handle one part of a result that is too large for a single response.
+
+        Returns the call's outcome if it is now complete. Otherwise, requests the next part and
+        returns None.
+        """
         if not isinstance(outcome, Ok):
             # If the results of a transaction cannot be fetched, it has still been applied.
             return Unknown(outcome.code) if call.reads and is_write(call.operation) else outcome

@@ -18,10 +18,11 @@ ALL_KEYS = b"", b""
 
 @dataclass(slots=True, eq=False)
 class Route:
-    """Where the calls for one range of keys go.
+    """Maps one key range to the region that serves it.
 
-    A route is *closed* once its region has refused a call for good. New calls are then held, until
-    the earlier writes have returned and the regions that replace it are known.
+    A route is *closed* once its region has responded that it no longer serves the range, such as
+    after a split. New calls are then queued in `held` until the writes in flight have returned and
+    the replacement regions are known.
     """
 
     region: int
@@ -32,13 +33,15 @@ class Route:
 
 
 class Routes:
-    """The routes of one space. Until the space is known to be sharded, it has one, to region 0.
+    """A client's routing table for one space.
+
+    Until the space is known to be sharded, a single route sends all keys to the system region.
 
     Attributes:
         sharding: How the space's keys are grouped, or None if it is not known to be sharded.
         all: The routes, in key order. They cover every key exactly once.
-        unconfirmed_errors: Calls that will fail, unless the next listing shows that the space
-            has been replaced by one that can run them.
+        unconfirmed_errors: Calls that the cached sharding settings reject. They fail unless the
+            next listing shows that the space was recreated with settings that allow them.
         list_at: The earliest time at which to list the space's regions again.
         is_listing: Whether a listing is in progress.
         has_failed: Whether the last listing failed.
@@ -69,16 +72,17 @@ class Routes:
         return [self.all[first], *later]
 
     def parent_of(self, region: int) -> int:
-        """Return the region that holds this region's earlier history, or 0 if there is none."""
+        """Return the ID of a region's parent, which has the history from before the split, or 0."""
         record = self._records.get(region)
         return record.parent if record and record.parent in self._records else 0
 
     def update(
         self, space: ShardedSpace | None, records: Mapping[int, RegionRecord]
     ) -> list[Route]:
-        """Replace the closed routes whose successors are in a new listing, and return the old ones.
+        """Update the routes from a new listing of the catalog, and return the replaced routes.
 
-        A route with writes in flight stays, because those writes may have to be resubmitted first.
+        Only closed routes are replaced. A route with writes in flight stays, because those writes
+        may have to be resubmitted first.
         """
         if space is None or space.is_dropping:
             return self._replace_all(None, [Route(SYSTEM_REGION, ALL_KEYS)])
@@ -111,7 +115,10 @@ class Routes:
         return contains(self.of_key(new.keys[0]).keys, new.keys)
 
     def _replace_all(self, sharding: Sharding | None, routes: list[Route]) -> list[Route]:
-        """Start afresh, because the space has been created or dropped."""
+        """Replace all routes after the space was created or dropped, and return the old ones.
+
+        While writes are in flight, this only closes the routes and returns an empty list.
+        """
         for route in self.all:
             route.is_closed = True
         if any(route.writes for route in self.all):
@@ -127,7 +134,10 @@ class Routes:
 def _leaves(
     record: RegionRecord, records: Mapping[int, RegionRecord], sealed: set[int]
 ) -> Iterator[RegionRecord]:
-    """Yield the regions that now serve a region's range. `sealed` lists those that have said so."""
+    """Yield the regions that now serve the range of `record`: itself, or its descendants.
+
+    `sealed` has the IDs of regions known to be sealed, even if the catalog still says SEALING.
+    """
     is_sealing = record.state is RegionState.SEALING
     if record.state is RegionState.SEALED or (is_sealing and record.id in sealed):
         for child in filter(None, map(records.get, record.children)):

@@ -178,7 +178,10 @@ NOT_EXECUTED = {
 commit what the old one proposed."""
 
 _SEALED = ErrorCode.REGION_SEALED, 0
-"""A sealed region's result for a read. After a recovery, it can come with an older revision."""
+"""The result with which a sealed region refuses a read.
+
+After a region recovery, its revision may be lower than one that the client has seen.
+"""
 
 Outgoing = tuple[str, ClientRequest]
 """A message and the host:port to send it to."""
@@ -480,13 +483,16 @@ class Writer:
         return True
 
     def on_sealed(self, reply: Sealed) -> None:
-        """Complete all writes. Those that were not executed fail with REGION_SEALED."""
+        """Complete all pending writes after the region was sealed.
+
+        Writes that the region did not execute fail with REGION_SEALED.
+        """
         if reply.session == self.queue.session:
             self._completed += self.queue.on_sealed(reply.through, reply.batches)
             self._restart(0)
 
     def on_region_gone(self, endpoint: str, reply: ErrorResponse) -> None:
-        """Fail all writes, once every request in flight has been refused.
+        """Handle REGION_GONE: fail all pending writes once every request in flight is refused.
 
         A write whose only transmission was refused can be sent to another region. Giving up earlier
         would leave its outcome unknown.
@@ -909,9 +915,9 @@ class Session:
             self._read_flow_control.back_off(self._now, ErrorCode.OVERLOADED)
 
     def _on_session_error(self, reply: ErrorResponse, *, is_current: bool) -> bool:
-        """Handle a fatal error or a rate-limited login, and return True.
+        """Handle the errors that affect all pending requests: fatal ones and login rate limits.
 
-        Both affect all pending requests. For any other error, do nothing and return False.
+        Returns False, and does nothing, for any other error.
         """
         if reply.code in FATAL:
             if is_current:
@@ -925,7 +931,10 @@ class Session:
         return False
 
     def _on_region_error(self, endpoint: str, reply: ErrorResponse) -> bool:
-        """Handle an error that says that the region has ended or is elsewhere, and return True."""
+        """Handle an error for a region that is sealed, dropped or not hosted on `endpoint`.
+
+        Returns False if `reply` is some other error.
+        """
         if reply.code == ErrorCode.REGION_GONE:
             self._completed += self._reads.fail_all(ErrorCode.REGION_GONE)
             self._completed += self._watches.fail_all(ErrorCode.REGION_GONE)

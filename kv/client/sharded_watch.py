@@ -1,8 +1,8 @@
 """The watch loop for a range of several shard keys, which may be in different regions.
 
 The range is divided into segments, each with a `WatchLoop` and a revision of its own. When a
-response covers only a part of its segment, because the region has split, the segment is divided.
-A child region continues its parent's revisions, so both parts resume from the same one.
+response covers only a part of its segment, because the region has split, the segment is divided. A
+child region continues its parent's revisions, so both parts resume from the same revision.
 """
 
 import math
@@ -20,7 +20,7 @@ from .watch import Position, WatchLoop, WatchRequest
 
 
 def encode_cursor(positions: Iterable[Position]) -> str:
-    """Encode the positions of a watch as text."""
+    """Encode a watch's resume points, `(start, end, revision)` for each range, as a cursor."""
     return urlsafe_b64encode(msgpack.packb(list(positions))).decode()
 
 
@@ -39,7 +39,9 @@ def decode_cursor(cursor: str, keys: KeyRange) -> list[Position]:
 
 
 class ShardedWatchLoop:
-    """Like `WatchLoop`, but events are ordered only within each shard key.
+    """Builds the requests and buffers the events of a watch that spans several shard keys.
+
+    It has the interface of `WatchLoop`, but events are ordered only within each shard key.
 
     Args:
         template: A loop with the watch's range and options.
@@ -58,19 +60,19 @@ class ShardedWatchLoop:
 
     @property
     def has_started(self) -> bool:
-        """Whether the starting revision of every segment is known."""
+        """Whether the starting revision is known for every segment of the watched range."""
         return all(segment.has_started for segment in self._segments)
 
     @property
     def after(self) -> int:
-        """Always 0, because the segments have no common revision."""
+        """Always 0, because a watch on several regions has no single revision."""
         return 0
 
     revision = after
 
     @property
     def positions(self) -> list[Position]:
-        """The point up to which all events have been consumed."""
+        """Where to resume: each segment's key range, and its last fully consumed revision."""
         positions = []
         for segment in self._segments:
             start, end = segment.range
@@ -98,7 +100,7 @@ class ShardedWatchLoop:
         requests = []
         has_started = self.has_started
         for segment in self._segments:
-            # Events that arrived before the last segment has started would delay that start.
+            # Poll only once all segments have started: buffered events would delay the others.
             for request in segment.requests(now) if has_started or not segment.has_started else ():
                 assert isinstance(request.command, Changes)
                 command = request.command._replace(options=request.command.options | PINNED)

@@ -50,7 +50,7 @@ LIST_INTERVAL_S, LIST_TIMEOUT_S = 0.02, 5.0
 """The pause before a space's regions are listed again, and the timeout of one listing."""
 
 LINEARIZABLE_LIST_S = 1.0
-"""After this long without a linearizable listing, any node's copy of the catalog will do."""
+"""The timeout of a linearizable catalog read. After it, the client falls back to a stale read."""
 
 _REROUTED = {ErrorCode.SHARDED, ErrorCode.REGION_SEALED, ErrorCode.REGION_GONE}
 _TRANSIENT = {ErrorCode.UNAVAILABLE, ErrorCode.OVERLOADED, ErrorCode.QUEUE_FULL}
@@ -70,7 +70,10 @@ def named_space(operation: Operation) -> bytes | None:
 
 @dataclass(slots=True, eq=False)
 class RoutedCall:
-    """A call for a named space. It is the token of the call that is sent to a region."""
+    """A client call for a named space, with its routing state.
+
+    The object is also the token that identifies the request's completion.
+    """
 
     token: Token | None  # None once it has been cancelled
     operation: Operation
@@ -82,13 +85,13 @@ class RoutedCall:
     route: Route | None = None
     region: int = 0  # the route's region, or an ancestor that is asked for its history
     read: ReadCall | None = None  # the read in flight
-    scope: KeyRange | None = None  # the part of its range that was sent, if that must be reported
+    scope: KeyRange | None = None  # for a scan or watch: the part of its range that was sent
     compacted: Failed | None = None  # the result if no ancestor has the history either
 
 
 @dataclass(slots=True, eq=False)
 class _Gathering:
-    """A call that has been divided among regions. It is the token of each part."""
+    """Collects the outcomes of a call that was sent to several regions, one part to each."""
 
     call: RoutedCall
     parts: int
@@ -97,7 +100,7 @@ class _Gathering:
 
 @dataclass(slots=True)
 class _Listing:
-    """A listing of a space's regions. It is the token of each page."""
+    """A paginated read of one space's regions from the catalog, with the records read so far."""
 
     space: bytes
     is_stale: bool  # regions keep serving while the system region has no quorum
@@ -134,7 +137,7 @@ class ShardRouter:
             `ROUTED_TOKENS` back to `on_completed`.
 
     Attributes:
-        stalled: The spaces that have closed routes, by name.
+        stalled: The routes of the spaces whose calls wait for a catalog refresh, by name.
     """
 
     def __init__(self, sessions: Sessions, completed: list[Completion]) -> None:
@@ -145,7 +148,7 @@ class ShardRouter:
         self._submitted = 0
 
     def is_cross_shard(self, reads: Iterable[tuple[bytes, KeyRange]]) -> bool:
-        """Return whether reads of these spaces and ranges lack a common revision.
+        """Return whether the `(space, key range)` reads cannot all be served at one revision.
 
         The result is reliable once a call for each of the spaces has returned.
         """
@@ -182,7 +185,7 @@ class ShardRouter:
                 self._finish(token.call, _combine(token.call.operation, token.outcomes))
 
     def turn(self, now: float) -> None:
-        """Fail the held calls that have timed out, and list the regions that others wait for."""
+        """Time out the calls that are waiting for a route, and refresh the routes for the rest."""
         for space, routes in list(self.stalled.items()):
             self._fail_held(routes, ErrorCode.UNAVAILABLE, now)
             if not (routes.unconfirmed_errors or any(route.held for route in routes.all)):
@@ -200,7 +203,7 @@ class ShardRouter:
         return min(times, default=NEVER)
 
     def fail_all(self, code: ErrorCode) -> None:
-        """Fail the calls that are being held."""
+        """Fail all calls that are waiting for a route, with the error `code`."""
         for routes in self.stalled.values():
             self._fail_held(routes, code)
 
@@ -330,7 +333,7 @@ class ShardRouter:
             self._list(listing, now)
             return
         if listing.is_stale and max(listing.records, default=0) < routes.newest_region:
-            return  # that node knows less than this client
+            return  # the node's catalog is older than this client's routes
         space: ShardedSpace | None = decode_space(spaces[0]) if spaces else None
         replaced = routes.update(space, listing.records)
         for route in replaced:

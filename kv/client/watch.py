@@ -105,13 +105,16 @@ class WatchLoop:
 
     @property
     def positions(self) -> list[Position]:
-        """The point up to which all events have been consumed."""
+        """Where to resume: the watched range, and its last fully consumed revision."""
         return [(*self.range, self.revision if self.has_started else NOW)]
 
     checkpoint = positions
 
     def for_range(self, start: bytes, end: bytes, after: int) -> "WatchLoop":
-        """Return a loop with the same filters for other keys, without periodic notifications."""
+        """Return a new loop with the same filters for `[start, end)`, from revision `after`.
+
+        The new loop sends no periodic progress notifications.
+        """
         return WatchLoop(start=start, end=end, after=after, **self._options)
 
     def next(self) -> WatchRequest:

@@ -209,7 +209,11 @@ class WriteQueue:
         return completed
 
     def on_sealed(self, through: int, executed: Sequence[BatchResult]) -> list[Completion]:
-        """Complete all writes, given the session's final state in a sealed region."""
+        """Complete all pending writes after the region was sealed, and return their completions.
+
+        Writes up to sequence number `through` get their results from `executed`. Later ones fail
+        with REGION_SEALED.
+        """
         completed = self.on_executed(through, executed)
         for call in islice(self._calls, max(0, through + 1 - self._first), None):
             call.unresolved_sends = 0
@@ -217,7 +221,7 @@ class WriteQueue:
         return completed + self.abandon_all(ErrorCode.REGION_SEALED)
 
     def expects_refusal(self, endpoint: str) -> bool:
-        """Return whether a request to `endpoint` may still be refused."""
+        """Return whether a write request sent to `endpoint` may still get an error response."""
         return any(
             sent.endpoint == endpoint and sent.may_be_refused for sent in self._transmissions
         )
