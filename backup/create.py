@@ -150,7 +150,8 @@ class Backup:
     def _sharded_entries(self, clerk: Clerk, name: bytes) -> Iterator[Entry]:
         """Yield the keys of a sharded space, and record its regions and revisions.
 
-        If a region splits meanwhile, the sealed region serves the rest of its pages.
+        If a region splits while it is being read, its remaining pages come from the parent's
+        history.
         """
         space, pages = clerk.space(name), op.Paginator()
         starts: list[bytes] = []
@@ -190,12 +191,15 @@ class Backup:
 
 
 def _entry(item: Item, clock_ms: int) -> Entry:
-    # An overdue key that has not been deleted yet must still get a TTL.
+    # A key that has expired but is not deleted yet gets 1 ms, because 0 would mean no TTL.
     return item.key, item.value, item.deadline_ms and max(1, item.deadline_ms - clock_ms)
 
 
 def _region_clock_ms(space: Clerk, key: bytes) -> int:
-    """Read the clock of the region that holds a key. Its deadlines mean nothing on other clocks."""
+    """Read the replicated clock of the region that holds `key`.
+
+    Each region has its own clock, and a key's TTL deadline is relative to that clock.
+    """
     reads: list[Request[Any]] = [op.page(key, key + b"\0", keys_only=True), op.clock()]
     clock_ms: int = space.txn(then=reads).results[1]
     return clock_ms

@@ -61,7 +61,7 @@ class ShardingSummary(NamedTuple):
     replicas: int
     splittable: bool
     boundaries: tuple[bytes, ...] = ()  # where each region but the first starts, in key order
-    revision: int = 0  # the highest at which a region was read
+    revision: int = 0  # the highest revision at which any of the regions was read
 
 
 class SpaceSummary(NamedTuple):

@@ -7,7 +7,7 @@ and whether another client has written.
 An expiring key would also advance the revision, and a write to the users space does not advance it.
 Both are therefore left out of the numbered blocks, and created in a second pass that can be
 repeated. Raising the revision once more marks that pass as complete.
-Sharded spaces do not advance the revision either, so they belong to that pass; see sharded.py.
+Sharded spaces do not advance the revision either, so the second pass restores them; see sharded.py.
 """
 
 from collections import deque
@@ -51,8 +51,9 @@ NOT_EMPTY = (
 class Restore:
     """Writes a backup to a cluster, resuming an earlier attempt if there was one.
 
-    The first pass writes the keys that have no TTL. A second pass writes the others, and the users
-    and roles, and the sharded spaces. With `force`, the first pass writes all unsharded spaces.
+    The first pass writes the keys that have no TTL. A second pass writes the keys with a TTL, the
+    users and roles, and the sharded spaces. With `force`, the first pass writes all unsharded
+    spaces.
 
     Attributes:
         block_count: The number of blocks (batches of keys) to write in the first pass.
@@ -120,13 +121,16 @@ class Restore:
             self._clerk.call(op.raise_revision(self._final_revision))
 
     def _check_sharded_spaces(self) -> None:
-        """Check that the cluster's sharded spaces can take the backup, and see what they hold."""
+        """Raise `BackupError` if the cluster's sharded spaces conflict with the backup.
+
+        This also finds the blocks of those spaces that an earlier attempt has restored.
+        """
         saved = {space.name for space in self._backup.summary.spaces}
         for name, _, _, _, *sharding in self._clerk.call(LIST_SPACES):
             if name in saved and bool(sharding) != (name in self._sharded):
                 raise BackupError(
                     f"space {name.decode(errors='replace')} is sharded only in the"
-                    f" {'cluster' if sharding else 'backup'}: drop it before you restore"
+                    f" {'cluster' if sharding else 'backup'}: drop it from the cluster first"
                 )
             must_match = sharding and not self._force
             if must_match and not (name in saved and self._sharded[name].find_restored_blocks()):

@@ -1,8 +1,8 @@
-"""Restores a sharded space.
+"""Restores a sharded space from a backup.
 
-Its regions have revisions of their own, and a transaction cannot span shard keys, so no revision
-shows how far a restore has come. Instead, each key is created by a request that can be repeated,
-and a later attempt compares the stored keys with the backup to find what is missing.
+Each region has its own revisions, and a transaction cannot span shard keys, so a revision cannot
+track the progress of the restore. Instead, each key is created by an idempotent request, and a
+later attempt compares the stored keys with the backup to find what is missing.
 """
 
 from collections import deque
@@ -27,7 +27,7 @@ class ShardedRestore:
 
     Attributes:
         name: The name of the space.
-        blocks_done: The indexes, among the space's blocks, of those that are already restored.
+        blocks_done: The blocks that are already restored, as indexes into `blocks()`.
     """
 
     def __init__(self, clerk: Clerk, backup: BackupReader, space: SpaceSummary) -> None:
@@ -44,7 +44,10 @@ class ShardedRestore:
         return (each for each in self._backup.blocks() if each.space == self.name and each.items)
 
     def find_restored_blocks(self) -> bool:
-        """Fill `blocks_done`. Return False if the space has a key that is not from the backup."""
+        """Compare the cluster's keys with the backup, and add the restored blocks to `blocks_done`.
+
+        Returns False if the space in the cluster has a key or value that is not from the backup.
+        """
         stored = self._clerk.scan(timeout=WRITE_TIMEOUT_S)
         item = next(stored, None)
         for index, block in enumerate(self.blocks()):
@@ -63,11 +66,11 @@ class ShardedRestore:
         return item is None
 
     def run(self, on_progress: OnProgress, revision_gap: int, *, force: bool) -> None:
-        """Create and split the space, and write the keys that are missing.
+        """Create the space with its saved region boundaries, and write the missing keys.
 
         Args:
-            on_progress: Called after each block.
-            revision_gap: How far above its highest saved revision a new space starts.
+            on_progress: Called after each block, with its number of keys.
+            revision_gap: A new space starts this far above its highest revision in the backup.
             force: Overwrite existing keys, and leave the regions of an existing space as they are.
 
         Raises:
@@ -98,7 +101,7 @@ class ShardedRestore:
             for key in _middle_first(self._sharding.boundaries):
                 self._clerk.admin.split_region(self.name, key)
         except NotApplied as error:
-            # A smaller cluster may not have room for as many regions. The keys fit all the same.
+            # A smaller cluster may reach its limit of peers. Restore into fewer regions then.
             if error.code is not ErrorCode.TOO_MANY_PEERS:
                 raise
 
@@ -111,14 +114,21 @@ class ShardedRestore:
 
 
 def _write_key(entry: Entry, *, force: bool) -> Request[Any]:
-    """Build a request that creates a key, or else reads it. An earlier attempt may have sent it."""
+    """Build the request that restores one key. With `force`, it overwrites an existing key.
+
+    Without `force`, the request reads an existing key instead, so that the caller can tell an
+    earlier attempt's write from another client's.
+    """
     key, value, ttl_ms = entry
     put = op.put(key, value, ttl=ttl_ms / 1000 or None, timeout=WRITE_TIMEOUT_S)
     return put if force else op.txn([op.missing(key)], [put], [op.get(key)], timeout=put.timeout)
 
 
 def _middle_first(keys: Sequence[bytes]) -> Iterator[bytes]:
-    """Yield sorted keys in an order in which every prefix divides them evenly."""
+    """Yield the median of sorted keys, then the median of each half, and so on.
+
+    The regions are then evenly sized even if the splitting stops early.
+    """
     parts = deque([keys])
     while parts:
         if part := parts.popleft():

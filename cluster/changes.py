@@ -429,7 +429,7 @@ class MemberChanges:
 
 
 def _unrepaired(node_id: int, regions: RegionMap) -> list[RegionInfo]:
-    """Return the regions whose peer on a wiped node has not been replaced with a voter yet."""
+    """Return the regions whose peer on the wiped node `node_id` is not yet a voter again."""
     return [
         region
         for region in regions.serving

@@ -87,7 +87,7 @@ class MembersSnapshot(NamedTuple):
 
     @property
     def draining(self) -> set[int]:
-        """The IDs of the removed nodes that stay members until their regions have moved."""
+        """The IDs of the nodes that are being removed, but still host regions."""
         return draining_nodes(self.statuses.values())
 
     @property

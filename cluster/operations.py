@@ -78,7 +78,7 @@ def describe_failure(name: str, report: Report) -> str:
 
 
 def check_regions_can_spare(cluster: ClusterHandle, name: str) -> None:
-    """Raise `ConfigError` if a region of a sharded space would lose its quorum without a node."""
+    """Raise `ConfigError` if stopping node `name` would leave a region without a quorum."""
     if not any(each.status.regions for each in query_running_nodes(cluster).values()):
         return
     node_id = cluster.config.node(name).node_id
@@ -122,7 +122,7 @@ def rolling_restart(
             lagging = partial(_lagging, node.node_id, regions.read(poller.poll()))
             maps = poll_regions(poller, regions)
             if obstacle := wait_for_regions(maps, name, lagging, on_regions):
-                raise OperationError(f"the nodes after {name} were not restarted: {obstacle}")
+                raise OperationError(f"the rolling restart stopped after {name}: {obstacle}")
         yield name
 
 
@@ -170,7 +170,7 @@ def _region_reader(cluster: ClusterHandle) -> RegionReader:
 
 
 def _restart_order(cluster: ClusterHandle, *, force: bool) -> tuple[list[str], bool]:
-    """Return the nodes to restart, and whether the restarts have to preserve every quorum."""
+    """Return the node names in restart order, and whether to check quorums before each restart."""
     names = list(cluster.request("report"))
     with MembersPoller(cluster) as poller:
         snapshot = poller.poll_all()
@@ -187,7 +187,10 @@ def _restart_order(cluster: ClusterHandle, *, force: bool) -> tuple[list[str], b
 
 
 def _lagging(node_id: int, earlier: RegionMap, regions: RegionMap) -> list[RegionInfo]:
-    """Return the regions whose peer on a node is behind where the other peers were `earlier`."""
+    """Return the regions whose peer on `node_id` has not caught up.
+
+    A peer has caught up once it reaches its region's highest applied index in `earlier`.
+    """
     goals = {
         region.id: max((peer.applied_index for peer in region.peers), default=0)
         for region in earlier.serving

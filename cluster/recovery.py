@@ -46,7 +46,7 @@ SESSION = 1
 
 
 class Recovery(NamedTuple):
-    """What a recovery from one node keeps."""
+    """The outcome of `kvorum recover`: the surviving node's last log entry, and its regions."""
 
     last_index: int  # of the node's log
     last_term: int

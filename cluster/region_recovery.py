@@ -7,17 +7,20 @@ from ..client.regions import RegionInfo, survives_in_descendants
 from .regions import RegionMap, client_address, has_quorum, is_running, show_range
 
 LogEnd = tuple[int, int]
-"""The term and the index of a log's last entry. The greater one belongs to the more recent log."""
+"""The term and the index of a log's last entry. A greater tuple means a more up-to-date log."""
 
 
 def survivors(region: RegionInfo) -> list[int]:
     """Return the nodes whose peer is running and has the region's keys."""
-    oldest = {peer.node: peer for peer in reversed(region.peers)}  # a recovery uses that one
+    oldest = {peer.node: peer for peer in reversed(region.peers)}  # recovery uses the oldest peer
     return sorted(node for node, peer in oldest.items() if is_running(peer) and peer.applied_index)
 
 
 def missed_parent(regions: RegionMap, region: RegionInfo) -> RegionInfo | None:
-    """Return the ancestor that has the only surviving keys, because its peer missed a split."""
+    """Return the ancestor region from which the keys of `region` must be recovered, or None.
+
+    If the surviving node missed a split, it has the keys only in its peer of that ancestor.
+    """
     parent = regions.find(region.parent) if region.parent else None
     if parent is None or survives_in_descendants(regions.regions, parent.id):
         return None
@@ -59,7 +62,7 @@ def recovery_obstacle(regions: RegionMap, region: RegionInfo, node: int, *, is_e
 
 
 def log_ends(admin: Admin, regions: RegionMap, region: RegionInfo) -> dict[int, LogEnd]:
-    """Return where the log of each surviving peer ends, by node."""
+    """Return a dict from node ID to the last log `(term, index)` of its surviving peer."""
     ends = {peer.node: (0, peer.applied_index) for peer in region.peers if is_running(peer)}
     for node in ends:
         with suppress(NotApplied):
@@ -74,7 +77,7 @@ def log_ends(admin: Admin, regions: RegionMap, region: RegionInfo) -> dict[int, 
 def describe_loss(
     regions: RegionMap, region: RegionInfo, node: int, ends: dict[int, LogEnd]
 ) -> str:
-    """Say which writes a recovery on `node` loses, and whether another survivor has more."""
+    """Describe which writes a recovery on `node` would lose, and any node that would lose fewer."""
     keys = show_range(region.space, region.start, region.end)
     if node not in ends:
         return f"region {region.id} has no peer left, so {keys} are lost"

@@ -1,4 +1,4 @@
-"""Reads the condition of the regions of sharded spaces, and waits for their repair."""
+"""Reads the status of the regions of sharded spaces, and waits for repairs and moves."""
 
 import time
 from collections.abc import Callable, Collection, Iterator, Mapping
@@ -19,13 +19,13 @@ ELECTION_WAIT_S = 2.0
 """How long a region that has a quorum may be without a leader before that is reported."""
 
 NAMED_MAX = 5
-"""The most regions that one message names."""
+"""The maximum number of region IDs to list in one message."""
 
 NO_ACCESS = "this login may not list the regions: pass --user or --login"
 
 
 class RegionMap(NamedTuple):
-    """The regions of all sharded spaces at one moment. It is empty if there is no such space.
+    """A snapshot of the regions of all sharded spaces. It is empty if no space is sharded.
 
     Attributes:
         members: The members of the cluster, which are the stores.
@@ -44,7 +44,7 @@ class RegionMap(NamedTuple):
 
     @property
     def serving(self) -> list[RegionInfo]:
-        """The regions that currently hold keys, including a new space's unplaced region."""
+        """The regions that own a key range now, even a new space's region that has no peers yet."""
         return [each for each in self.regions if each.is_serving or not _is_related(each)]
 
     @property
@@ -87,9 +87,10 @@ def _is_related(region: RegionInfo) -> bool:
 
 
 def has_quorum(region: RegionInfo, among: Collection[int] | None = None) -> bool:
-    """Return whether a majority of a region's voters is running, on the nodes `among` if given.
+    """Return whether a majority of a region's voters is running.
 
-    A peer that is down counts as a voter, because only the peer itself could say otherwise.
+    If `among` is given, only peers on those nodes count as running. A peer that is down is assumed
+    to be a voter, because its role cannot be queried.
     """
     voters = [peer for peer in region.peers if peer.votes or not is_running(peer)]
     running = [peer for peer in voters if peer.votes and (among is None or peer.node in among)]
@@ -97,7 +98,7 @@ def has_quorum(region: RegionInfo, among: Collection[int] | None = None) -> bool
 
 
 def has_lost_quorum(region: RegionInfo) -> bool:
-    """Return whether a region can neither serve nor be repaired with the peers that are running."""
+    """Return whether a serving region has no leader, and too few running voters to elect one."""
     return region.is_serving and not region.leader and not has_quorum(region)
 
 
@@ -138,7 +139,7 @@ class RegionReader:
     """A context manager that reads the regions. It connects only if a sharded space exists.
 
     Args:
-        target: Returns the login and encryption. Its endpoints are ignored.
+        target: Returns a `Target` with the credentials and encryption. Its endpoints are ignored.
     """
 
     def __init__(self, target: Callable[[], Target]) -> None:
@@ -176,7 +177,10 @@ class RegionReader:
         return RegionMap(members, tuple(regions), frozenset(reports), is_stale)
 
     def read_steady(self, members: MembersSnapshot) -> RegionMap:
-        """Like `read`, but wait out the elections that are part of every split and transfer."""
+        """Read the regions, retrying briefly while any of them is electing a leader.
+
+        Every split and leadership transfer causes a short election, which is not an outage.
+        """
         deadline = time.monotonic() + ELECTION_WAIT_S
         while True:
             regions = self.read(members)
@@ -190,7 +194,7 @@ class RegionReader:
             time.sleep(READ_INTERVAL_S)
 
     def _connect(self, members: MembersSnapshot) -> Clerk:
-        # A stale read should come from the node that knows the most.
+        # Without a leader, read the catalog from the node with the highest applied index.
         statuses = members.statuses
         node = members.leader or max(statuses, key=lambda each: statuses[each].applied_index)
         endpoints = [client_address(members, node)]
@@ -220,7 +224,10 @@ def with_all_statuses(clerk: Clerk, members: MembersSnapshot) -> MembersSnapshot
 
 
 def _has_regions_now(clerk: Clerk, members: MembersSnapshot) -> bool:
-    """Tell a catalog that is hidden from the user from one whose last space was just dropped."""
+    """Return whether the connected node's status still reports any regions.
+
+    If so, an empty listing means missing permissions, not that the last space was just dropped.
+    """
     statuses = clerk.admin.statuses(clerk.target.endpoints).values()
     return all(status.regions if status else members.has_regions for status in statuses)
 
@@ -262,7 +269,7 @@ def wait_for_regions(
     find_pending: Callable[[RegionMap], list[RegionInfo]],
     on_progress: Callable[[RegionProgress], None],
 ) -> str:
-    """Wait until `find_pending` finds no more regions of the node `name`.
+    """Poll `maps` until `find_pending` returns no regions, reporting progress for node `name`.
 
     Returns:
         "" on success. Otherwise, why the remaining regions make no progress, and what to do.

@@ -1,4 +1,4 @@
-"""Checks whether an operation could cost the cluster, or one of its regions, the quorum.
+"""Checks whether an operation could leave the cluster, or a region, without a quorum.
 
 Each function returns a description of the risk, or "" if the operation is safe.
 """

@@ -23,12 +23,12 @@ from ..storage.peers import PeerDirectory, check_state
 
 
 class RegionPlan(NamedTuple):
-    """What becomes of each region. All of its lists are empty if there is no sharded space.
+    """Which regions `kvorum recover` keeps and loses. The lists are empty without sharded spaces.
 
     Attributes:
         kept: The regions of which the node has an intact peer.
-        deferred: Those of `kept` that must be recovered later, because each recovery needs a second
-            peer for a while, and the node has too many.
+        deferred: The regions in `kept` that must be recovered later. Each recovery temporarily
+            needs a second peer, and the node is at its limit of peers.
         lost: The other regions. They stay in the catalog, so that their keys never look deleted.
         peers: The region and the ID of each peer to copy.
         commands: The changes to the catalog that start the recoveries.
@@ -50,7 +50,7 @@ def intact_peers(directory: NodeDirectory, catalog: RegionCatalog) -> set[int]:
         if is_damaged or peer not in logs or catalog.has_dropped(region, peer):
             continue
         with suppress(Damaged, CorruptRecord), closing(states):
-            check_state(identity, states.path(region, peer))  # there will be no other copy
+            check_state(identity, states.path(region, peer))  # it will be the only replica
             state = states.open(region, peer)
             base = load_region(log, state, peer, logs[peer]).base
             if load_machine(StateMachine, state, base).shard:  # a new peer may still be empty
@@ -59,7 +59,7 @@ def intact_peers(directory: NodeDirectory, catalog: RegionCatalog) -> set[int]:
 
 
 def plan_regions(catalog: RegionCatalog, node: int, intact: Container[int]) -> RegionPlan:
-    """Decide which regions to recover on `node`, whose usable peers are `intact`."""
+    """Decide which regions can be recovered on `node`. `intact` has its undamaged peers' IDs."""
     plan = RegionPlan([], [], [], [], [])
     # The copy will be a new store. Any server ID that no peer is bound to can stand in for it.
     editor = CatalogEditor(catalog, Membership((_unused_store(catalog, node),)))
@@ -75,7 +75,7 @@ def plan_regions(catalog: RegionCatalog, node: int, intact: Container[int]) -> R
         if record.state is RegionState.SEALED:
             is_unbuilt = children and not any(map(own_peer, editor.catalog.descendants(region)))
             if is_unbuilt and own_peer(record) and all(_starts_on(each, node) for each in children):
-                _keep(plan, editor, record, node, own_peer(record))  # the node lags by a split
+                _keep(plan, editor, record, node, own_peer(record))  # the node missed a split
         elif record.state is RegionState.SEALING and children and all(map(own_peer, children)):
             # The children have started, and may have writes that the parent lacks.
             editor.advance(region, 0, RegionState.SEALED)

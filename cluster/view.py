@@ -68,7 +68,7 @@ class ClusterView(NamedTuple):
 
     @property
     def snapshot(self) -> MembersSnapshot:
-        """The same information, keyed by node ID."""
+        """The nodes' addresses, memberships and statuses, keyed by node ID."""
         return MembersSnapshot(
             {node.address.node_id: node.address for node in self.nodes},
             {member.node: member for member in self.listed},
@@ -207,7 +207,7 @@ def query_nodes(
 
 
 def query_running_nodes(cluster: ClusterHandle) -> dict[str, NodeReport]:
-    """Like `query_nodes`, but do not wait for nodes that the supervisor knows to be down."""
+    """Fetch each node's status by name, skipping nodes that the supervisor knows to be down."""
     endpoints = _endpoints(cluster.config.nodes, cluster.reports())
     return poll_once(endpoints, STATUS_TIMEOUT_S, configured_encryption(cluster.config))
 

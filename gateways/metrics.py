@@ -148,7 +148,7 @@ REGION_GAUGES = (
     ),
     Definition(
         "kvorum_regions_short_of_replicas",
-        "Regions in the cluster with too few running voters. Reported by the same leader only.",
+        "Regions with too few running voters. Reported by the system region's leader only.",
         "regions_short_of_replicas",
     ),
     Definition(
@@ -184,7 +184,7 @@ REGION_GAUGES = (
         "region_sessions",
     ),
 )
-"""These and `REGION_COUNTERS` are exported only while a sharded space exists."""
+"""The region gauges. Like `REGION_COUNTERS`, they are exported only if a sharded space exists."""
 
 HISTOGRAMS = (
     Definition(

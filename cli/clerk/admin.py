@@ -49,7 +49,7 @@ def space() -> None:
     "--shard-separator",
     type=BYTES,
     metavar="TEXT",
-    help="With --sharded: keys that are equal up to the first TEXT stay together.",
+    help="With --sharded: keys with the same prefix up to the first TEXT stay in one region.",
 )
 @click.option(
     "--replicas",
@@ -57,7 +57,7 @@ def space() -> None:
     metavar="N",
     help="With --sharded: store each key on N nodes. Default: 3.",
 )
-@click.option("--no-split", is_flag=True, help="With --sharded: keep all keys together.")
+@click.option("--no-split", is_flag=True, help="With --sharded: keep all keys in one region.")
 @pass_session
 def create(
     session: Session,

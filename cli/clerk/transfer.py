@@ -76,8 +76,8 @@ def export_keys(
 ) -> None:
     """Export keys and values as JSON Lines.
 
-    All keys are read at one revision, or in a sharded space, those of each shard key. A key with a
-    TTL is exported with its remaining seconds. Leases are not exported.
+    All keys are read at one revision. In a sharded space, that holds only within each shard key. A
+    key with a TTL is exported with its remaining seconds. Leases are not exported.
     """
     from ..progress import KeyCounter  # noqa: PLC0415 - slower to import than most commands run
 
@@ -172,7 +172,7 @@ def _count(keys: int) -> str:
 
 
 def _ttl_reader(clerk: Clerk, consistency: Consistency) -> Callable[[list[Item]], dict[bytes, int]]:
-    """Return a function that converts the deadlines of items to milliseconds from now, by key."""
+    """Return a function that maps each item's key to its remaining TTL in milliseconds."""
     clock_ms = cache(lambda: clerk.call(op.clock(consistency=consistency)))
     has_region_clocks = cache(lambda: is_sharded(clerk, clerk.target.space))
 

@@ -36,7 +36,7 @@ VARIABLE_BYTES_MAX = 100_000
 @etcdctl_range
 @click.option("--rev", type=click.IntRange(0), metavar="N", help="Start at this revision.")
 @click.option("--after", type=click.IntRange(0), metavar="N", help="Start after this revision.")
-@click.option("--cursor", metavar="TEXT", help="Resume a watch on a sharded space.")
+@click.option("--cursor", metavar="TEXT", help="Resume from the cursor of an earlier watch.")
 @click.option(
     "previous", "--prev-kv", "--previous", is_flag=True, help="Also print the previous value."
 )
@@ -133,7 +133,11 @@ def _starting_revision(
 
 
 def _until_pipe_closes(events: Watch, *, with_cursors: bool) -> Iterator[tuple[Event, str]]:
-    """Yield each event with the cursor from before it, or with "" unless `with_cursors` is set."""
+    """Yield `(event, cursor)` pairs, and raise `BrokenPipeError` once stdout is closed.
+
+    A watch that resumes from the cursor starts with that event. The cursor is "" unless
+    `with_cursors` is set.
+    """
     output = select.poll()
     output.register(sys.stdout, 0)  # reports only errors, such as a closed pipe
     while True:

@@ -101,7 +101,7 @@ def down(selector: Selector) -> None:
     examples=["kvorum status", "kvorum status --watch", "kvorum status --json | jq .leader"],
     exit_codes={
         ExitCode.OK: "The cluster has a leader.",
-        ExitCode.FAILED: "It has no leader, or a part of a sharded space has none.",
+        ExitCode.FAILED: "The cluster, or a region of a sharded space, has no leader.",
     },
 )
 @click.option("-w", "--watch", is_flag=True, help="Refresh until Ctrl-C.")

@@ -41,7 +41,7 @@ def client_target(selector: Selector, connection: ConnectionOptions) -> Target:
 
 
 def region_reader(selector: Selector, connection: ConnectionOptions) -> RegionReader:
-    """Return a reader for the regions. It logs in only if a sharded space exists."""
+    """Return a `RegionReader`, which connects and logs in only if a sharded space exists."""
     return RegionReader(partial(client_target, selector, connection))
 
 

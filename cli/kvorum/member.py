@@ -84,8 +84,8 @@ def add(
 def remove(selector: Selector, connection: ConnectionOptions, name: str, *, force: bool) -> None:
     """Remove a node from the cluster.
 
-    NODE is a name or an ID. Its data directory is not deleted. If it hosts parts of sharded spaces,
-    they are first moved to other nodes.
+    NODE is a name or an ID. Its data directory is not deleted. If it hosts replicas of sharded
+    spaces, they are first moved to other nodes.
     """
     _change(selector, connection, lambda changes: changes.remove(name), force=force)
 

@@ -90,7 +90,7 @@ def start(selector: Selector, name: str) -> None:
 
 @node.command(examples=["kvorum node stop node2"])
 @node_argument()
-@click.option("--force", is_flag=True, help="Stop it even if a sharded space needs it.")
+@click.option("--force", is_flag=True, help="Stop even if a region would lose its quorum.")
 @cluster_options
 def stop(selector: Selector, name: str, *, force: bool) -> None:
     """Stop a node gracefully.

@@ -57,7 +57,7 @@ timeout_option = click.option(
 
 
 class Regions(NamedTuple):
-    """The connections of a `kvorum region` command."""
+    """The client and the status readers that every `kvorum region` subcommand uses."""
 
     clerk: Clerk
     status: StatusReader
@@ -74,7 +74,7 @@ class Regions(NamedTuple):
         return regions
 
     def read_to_change(self) -> RegionMap:
-        """Like `read`, but also fail if the catalog of regions cannot be changed."""
+        """Return the current regions, or raise `OperationError` if the cluster has no leader."""
         regions = self.read()
         if not regions.members.leader:
             raise OperationError(
@@ -133,7 +133,7 @@ def list_regions(cluster: Regions, *, show_all: bool) -> None:
 def split(cluster: Regions, space: str, key: bytes, timeout: float) -> None:
     """Split a sharded space so that a region starts at KEY.
 
-    KEY is rounded down to its shard key.
+    Keys with the same shard key stay together, so the split is made at the shard key of KEY.
     """
     regions = cluster.read_to_change()
     _check_splittable(cluster.clerk, space)
@@ -211,7 +211,7 @@ def transfer(cluster: Regions, region_id: int, name: str, timeout: float) -> Non
 )
 @region_argument
 @node_argument()
-@click.option("--empty", is_flag=True, help="Give up the keys of a region that has no peer left.")
+@click.option("--empty", is_flag=True, help="Recreate the region empty if no replica is left.")
 @click.option("--yes", is_flag=True, help="Recover, instead of only showing what would be lost.")
 @timeout_option
 @with_regions
@@ -220,8 +220,8 @@ def recover(
 ) -> None:
     """Recover a region from the permanent loss of its quorum.
 
-    Replaces it with a new region that has the keys of its peer on NODE. Writes that this peer had
-    not received are lost. The nodes of the other peers must have been removed or wiped.
+    The region is replaced by a new one, built from the replica on NODE. Writes that this replica
+    had not received are lost. The nodes of the other replicas must have been removed or wiped.
     """
     deadline = time.monotonic() + GRACE_S
     while True:  # a node that has just started may not run its peers yet
@@ -297,7 +297,7 @@ def _region_with(regions: RegionMap, space: str, key: bytes) -> RegionInfo | Non
 
 
 def _successor(regions: RegionMap, region_id: int) -> int:
-    """Return the region that has replaced a recovered one or is about to, or 0."""
+    """Return the ID of the region that a recovery has created to replace `region_id`, or 0."""
     info = regions.find(region_id)
     if info is None or len(info.children) != 1:  # a split has two
         return 0

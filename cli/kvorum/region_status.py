@@ -19,7 +19,7 @@ def summary(regions: RegionMap) -> Text:
 
 
 def warnings(regions: RegionMap) -> Iterator[Text]:
-    """Yield a line for each problem that regions have."""
+    """Yield a warning line for each kind of region problem, and for each draining node."""
     if regions.error:
         yield Text(f"the regions are unknown: {regions.error}", "yellow")
     lost = list(filter(has_lost_quorum, regions.leaderless))
@@ -51,13 +51,13 @@ def node_fields(regions: RegionMap, node: int) -> dict[str, int | None]:
 
 
 def node_cells(regions: RegionMap, node: int) -> dict[str, str]:
-    """Return a node's cells for `COLUMNS`."""
+    """Return a node's region count, leader count and data size as text, keyed by column name."""
     count, leaders, size = node_fields(regions, node).values()
     return dict(zip(COLUMNS, (str(count), str(leaders), format_bytes(size or 0)), strict=True))
 
 
 def summary_fields(regions: RegionMap) -> dict[str, object] | None:
-    """Build the `regions` field of `kvorum status --json`. It is None if they are unknown."""
+    """Build the `regions` field of `kvorum status --json`, or None if the catalog is unreadable."""
     if regions.error:
         return None
     return {

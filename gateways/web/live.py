@@ -42,7 +42,7 @@ T = TypeVar("T")
 
 @dataclass(slots=True)
 class _Viewer:
-    """What has been sent to one browser."""
+    """The last region map and the last event that were sent to one browser."""
 
     map_number: int  # the region map is large, so it is sent only when it has changed
     last_event: int = 0

@@ -50,7 +50,10 @@ class Monitoring:
         self._clerk.close()
 
     async def _describe_regions(self, status: Status, deadline: float) -> str:
-        """Ask the leader about the regions, but never delay the response past `deadline`."""
+        """Return the region summary line for /health, from the system region leader's counters.
+
+        At `deadline`, this stops waiting and uses the counters that it has.
+        """
         admin = self._clerk.admin
         counters: dict[str, int] = {}
         with suppress(NotApplied, TimeoutError):

@@ -83,7 +83,7 @@ class _NodeState:
     def role(self) -> str | None:
         if self.raft:
             return ROLES[self.raft["role"]]
-        # A status has the role in the system region, and serves until the node has a Raft view.
+        # Until the first Raft view arrives, use the status, which has the system region's role.
         return self.status.role if self.status and self.clock_offset is None else None
 
     @property

@@ -1,6 +1,6 @@
-"""Combines the catalog and the nodes' reports into the region map. docs/web.md lists its fields.
+"""Builds the web page's region map from the catalog and the nodes' status reports.
 
-Times are Unix times in milliseconds.
+docs/web.md lists the map's fields. Times are Unix times in milliseconds.
 """
 
 from base64 import b64encode
@@ -12,7 +12,7 @@ from ....client import PeerReport, RegionInfo, op
 from ....client.regions import describe_region, describe_unlisted
 
 PROBLEM_MS = 2_000
-"""A region is marked once it has had a problem for this long. Elections and splits are faster."""
+"""A region's problem is shown only after this long, which hides normal elections and splits."""
 
 CATALOG_MS = 10_000
 """An unchanged catalog is read again after this long, in case authentication has been enabled."""
@@ -42,13 +42,14 @@ class RegionMap:
         self._settled_on: object = None  # the inputs of `_map`, unless time alone will change it
 
     def expire_catalog(self) -> None:
-        """Require the catalog to be read again, which checks that the page may still do so."""
+        """Force the catalog to be read again, to check that the web page still has access to it."""
         self._version = None
 
     def needs_catalog(self, version: int, now: float) -> bool:
-        """Return whether to read the catalog, whose `version` the nodes report once a second.
+        """Return whether the cached catalog has expired or is older than what the nodes report.
 
-        Each read shows up in the cluster's metrics, so an idle cluster is rarely asked.
+        `version` is the latest catalog version that any node has reported. The catalog is cached
+        because each read shows up in the cluster's metrics.
         """
         if version != self._version or now - self._read_at >= CATALOG_MS:
             return True
@@ -67,11 +68,11 @@ class RegionMap:
         self._pages, self._version, self._read_at = pages, version, now
 
     def on_reports(self, node: int, reports: Sequence[PeerReport]) -> None:
-        """Record the condition of a node's peers."""
+        """Store the latest status reports of a node's peers."""
         self._reports[node] = reports
 
     def update(self, up: Collection[int], members: int, now: float) -> dict[str, Any]:
-        """Return the map, and record what has changed since the last call.
+        """Return the region map as a JSON object, and add recent changes to its change list.
 
         Args:
             up: The IDs of the nodes that respond. The reports of other nodes are out of date.

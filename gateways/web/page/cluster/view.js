@@ -187,7 +187,7 @@ export class ClusterView {
     this.#details.update(this.#group.live.buffer.latest ?? frame);
   }
 
-  /** A frame has the map only if it has changed. */
+  /** Update the region map from a frame, which includes the map only if it has changed. */
   #updateRegions(frame) {
     const before = this.#map;
     this.#map = frame.sharded ? (frame.regions ?? before) : null;
