@@ -33,7 +33,7 @@ from ...messages.peer import (
 from ..nodes.disk import EMPTY_BASE, LogDisk
 
 WITHOUT_PROMISES = PreVote | PreVoteReply | ServerMessage | PeerAddress | StoreHeartbeat
-"""The messages that promise nothing about the sender's disk."""
+"""The message types that may be sent before the sender's term, vote or entries are durable."""
 
 
 class MachineOptions(NamedTuple):
@@ -51,8 +51,8 @@ class GroupInvariants:
     A violation raises AssertionError.
 
     Attributes:
-        membership: The last one that was applied. In the system region, it is empty until the
-            first change.
+        membership: The last applied membership. In the system region, it is empty until the
+            first membership change.
     """
 
     def __init__(self, stats: Counter[str], base: Snapshot = EMPTY_BASE) -> None:
@@ -138,7 +138,7 @@ class GroupInvariants:
 
 
 class SystemInvariants(GroupInvariants, ABC):
-    """The checker of the system region, through which nodes reach those of the other regions."""
+    """The invariant checker for the system region. `group` returns the other regions' checkers."""
 
     @property
     @abstractmethod
@@ -159,7 +159,7 @@ class SystemInvariants(GroupInvariants, ABC):
         """Return a factory for state machines that report to the region's checker."""
 
     def group(self, region: int) -> GroupInvariants:
-        """Return the checker of a region."""
+        """Return the invariant checker for the region with this ID."""
         assert region == SYSTEM_REGION, f"regions: region {region} was never created"
         return self
 

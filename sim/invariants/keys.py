@@ -34,11 +34,11 @@ ROUTING_ERRORS = {
     ErrorCode.FUTURE_REVISION,
     ErrorCode.BAD_REQUEST,
 }
-"""The errors with which no call of the simulation may fail."""
+"""The errors that reveal a routing bug if a simulated client's call fails with one of them."""
 
 
 class Version(NamedTuple):
-    """One state of a key. `time` is logical."""
+    """One version of a key. `time` is a logical clock that counts the changes to all keys."""
 
     time: int
     revision: int
@@ -47,7 +47,7 @@ class Version(NamedTuple):
 
 
 class KeyHistory:
-    """Every version of every key.
+    """Records every version of every key in the sharded space, to check reads against.
 
     Attributes:
         time: The number of changes so far.
@@ -60,7 +60,7 @@ class KeyHistory:
         self.versions = {key: [Version(0, 0, None, is_event=False)] for key in sorted(keys)}
 
     def keys_in(self, keys: KeyRange) -> list[bytes]:
-        """Return the keys in a range that the simulation uses."""
+        """Return the simulation's keys that lie in the range `keys`."""
         return [key for key in self.versions if keys[0] <= key and (not keys[1] or key < keys[1])]
 
     def add(
@@ -82,7 +82,7 @@ class KeyHistory:
         return versions[first:]
 
     def check_read(self, values: Mapping[bytes, bytes | None], called: int) -> None:
-        """Check that the keys had these values, all at once, at some time since `called`."""
+        """Check that all keys had `values` at one instant between logical time `called` and now."""
         times = set(range(called, self.time + 1))
         for key, value in values.items():
             versions = self.since(key, called)
@@ -116,7 +116,7 @@ class KeyHistory:
 
 
 class Execution(NamedTuple):
-    """What one region did for a write."""
+    """A write that one region executed, with its result and the region's reference model."""
 
     operation: Operation
     result: Result
@@ -125,7 +125,7 @@ class Execution(NamedTuple):
 
 @dataclass(slots=True, eq=False)
 class ShardCall:
-    """One call by one client."""
+    """A simulated client's call, with its outcome and its executions in the regions."""
 
     clerk: str
     number: int
@@ -139,7 +139,7 @@ class ShardCall:
 
 
 class ShardCalls:
-    """Checks that writes are executed once and in order, and that their outcomes are true.
+    """Checks that writes execute once and in order, and that clients get the correct outcomes.
 
     Attributes:
         pending: The calls whose clients are waiting for an outcome.
@@ -176,7 +176,7 @@ class ShardCalls:
         self.pending = {call for call in self.pending if call.clerk != clerk}
 
     def on_executed(self, session: int, sequence: int, execution: Execution) -> None:
-        """Check an operation that a region has just applied."""
+        """Check that a write that was just applied is not a duplicate, out of order or failed."""
         if execution.operation == NOOP:
             return
         call = self._by_sequence[session, sequence]

@@ -48,7 +48,7 @@ from .model import Model, State
 from .region import executed_writes
 
 USER = b"user"
-"""The user whose access to the sharded space is revoked at times."""
+"""The simulated user whose access to the sharded space is revoked at random."""
 
 
 class ReplicaStates:
@@ -69,7 +69,7 @@ class ReplicaStates:
 
 
 class ShardInvariants(GroupInvariants):
-    """The checker of one region of a sharded space.
+    """The invariant checker for one region of a sharded space.
 
     Attributes:
         record: The region's record when it got its peers.
@@ -96,7 +96,7 @@ class ShardInvariants(GroupInvariants):
             self.promised.add(message.source)
 
     def on_load(self, node: int, machine: StateMachine) -> None:
-        """Check a state that was created, copied from a parent, received, or found at startup."""
+        """Compare a newly loaded state machine with the other replicas and the reference model."""
         if self.model is None:
             self.model = self._first_model(machine.catalog.spaces[SPACE])
         self.states.check(node, machine, in_full=True)
@@ -125,7 +125,7 @@ class ShardInvariants(GroupInvariants):
     def on_executed(
         self, session: int, sequence: int, operation: Operation, result: Result
     ) -> None:
-        """Check a write that the first replica has executed."""
+        """Check a write against the reference model, when the first replica executes it."""
         assert self.model is not None
         assert not self.is_sealed, f"one owner: region {self.record.id} wrote after its seal"
         self._system.calls.on_executed(session, sequence, Execution(operation, result, self.model))
@@ -133,7 +133,7 @@ class ShardInvariants(GroupInvariants):
         assert result == expected, f"result: expected {expected}, got {result}: {operation}"
 
     def after_entry(self, machine: StateMachine) -> None:
-        """Add the entry's changes to the history of the keys."""
+        """Add the changes of the log entry that was just applied to the `KeyHistory`."""
         model = self.model
         assert model is not None
         model.end_entry()
@@ -167,7 +167,7 @@ class ShardInvariants(GroupInvariants):
 
 
 class CatalogInvariants(SystemInvariants):
-    """The checker of the system region, which creates a checker for each other region.
+    """Checks the system region and its catalog, and creates a checker for each other region.
 
     Attributes:
         catalog: The system region's state after the last applied entry.
@@ -233,7 +233,7 @@ class CatalogInvariants(SystemInvariants):
         self.history.add(revision, dict.fromkeys(self.history.versions), is_event=False)
 
     def has_lost_history(self, keys: KeyRange, after: int) -> bool:
-        """Return whether a change to these keys after a revision may no longer be readable."""
+        """Return whether any change to `keys` after revision `after` may have been compacted."""
         for shard in self.shards.values():
             model, record = shard.model, self.records.get(shard.record.id)
             if model and model.revision > after and intersection(keys, shard.record[2:4]):
@@ -331,7 +331,7 @@ class _ReportingMachine(StateMachine):
 
 
 class SystemMachine(_ReportingMachine):
-    """A replica of the system region."""
+    """The system region's state machine, instrumented to report to `CatalogInvariants`."""
 
     _invariants: CatalogInvariants
 
@@ -344,7 +344,7 @@ class SystemMachine(_ReportingMachine):
 
 
 class ShardMachine(_ReportingMachine):
-    """A replica of a region of the sharded space."""
+    """A region's state machine, instrumented to report to `ShardInvariants`."""
 
     _invariants: ShardInvariants
 

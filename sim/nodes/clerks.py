@@ -51,7 +51,7 @@ OPERATOR_COMMANDS = (SetMember, SetLearner, RemoveMember, MoveLeader, SetAlarm)
 UNSHARDED_COMMANDS = [
     spec for spec in COMMANDS.values() if spec.command.__module__ != ListRegions.__module__
 ]
-"""The commands that need no sharded space. The region simulation covers the others."""
+"""The commands that work without a sharded space. sim/regions/ covers the other commands."""
 
 UNVERSIONED_READS = (TimeToLive, ListLeases, ListAlarms, Ttl, Clock)
 """Read commands whose results can change without a new revision, such as a remaining TTL.

@@ -14,7 +14,7 @@ from .node import Environment, endpoints
 from .writers import UNITS_PER_S
 
 WATCH_LOST_S = 1.0
-"""The default is longer than a whole simulation."""
+"""How long a client waits before it resends an overdue watch. The default outlasts a simulation."""
 
 
 class ClientProcess(ABC):
@@ -53,7 +53,7 @@ class ClientProcess(ABC):
         self._is_paused = True
 
     def resume(self) -> None:
-        """Undo `pause`."""
+        """Resume a paused client process."""
         self._is_paused = False
         self._wake()
 
@@ -99,7 +99,7 @@ class ClientProcess(ABC):
         """Check a response before the router handles it."""
 
     def _on_connection_lost(self) -> None:  # noqa: B027 - optional
-        """Note that the client may now retry at once."""
+        """React to a broken connection, after which the client may retry without a delay."""
 
     def _start(self) -> None:
         self._runs += 1

@@ -77,7 +77,10 @@ class NodeCluster:
         self._feature_levels[number] = UPGRADED_LEVEL
 
     def keep_down(self, number: int) -> None:
-        """Crash a node, and do not restart it until this is called again. Pass 0 for no node."""
+        """Crash node `number` and keep it down, and restart the node that was kept down before.
+
+        Pass 0 to only restart that node.
+        """
         released, self._kept_down = self._kept_down, number
         if number in self.servers:
             self.servers[number].crash()

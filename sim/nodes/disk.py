@@ -36,7 +36,7 @@ class LogDisk:
         self.hard_state, self.base, self.entries = hard_state, snapshot, []
 
     def write(self, write: LogWrite) -> None:
-        """Apply this region's part of a log write."""
+        """Store one region's log write: its hard state, new entries and compaction point."""
         _, hard_state, base, first_index, entries = write
         self.hard_state = hard_state
         if base is not None and (self.base, self.entries) == (EMPTY_BASE, []):
@@ -50,12 +50,12 @@ class LogDisk:
 
 
 class NodeDisk:
-    """A node's data directory.
+    """A simulated node's data directory.
 
     Attributes:
-        logs: Each log that has been written, by peer. The system region's has the ID 0.
-        states: Each state, by the same IDs.
-        regions: The region of each state.
+        logs: The Raft logs, by peer ID. The system region uses the ID 0.
+        states: The stored state machines, by peer ID.
+        regions: The region ID of each stored state, by peer ID.
         damaged: The peers whose states cannot be read.
         has_space: Whether there is free space, not counting the emergency reserve.
         is_full: Whether the disk is completely full, including the emergency reserve.
@@ -94,7 +94,7 @@ class NodeDisk:
         self._set_space(has_space=self.has_space)
 
     def bootstrap(self) -> None:
-        """Make the cluster's initial members the voters of the system log, if that is empty."""
+        """Write the initial membership to the system region's log, if the log is still empty."""
         voters = tuple(node for node, _ in self.member_state.initial_members)
         log = self.logs[SYSTEM_REGION]
         if log.base == EMPTY_BASE and log.hard_state == EMPTY_HARD_STATE:

@@ -173,7 +173,7 @@ class SimulatedNode(Process):
         self._actor.raft.put(self._on_local, [TransferLeadership(each, target) for each in regions])
 
     def report_damage(self, region: int, peer: int) -> None:
-        """Make the KVServer find a peer's state damaged, as a read or a hash check would."""
+        """Report a peer as damaged to the KVServer, as a failed read or hash check would."""
 
         def quarantine(_: object) -> None:
             if region in self.server.regions and self.server.regions[region].server_id == peer:

@@ -165,7 +165,7 @@ class SimulatedStore:
         self._disk.durable = Durable(frozen.snapshot, frozen.meta, installed=False, rows=rows)
 
     def frozen_keys(self, database: int) -> Iterable[bytes]:
-        """Return the keys that the next `flush` changes."""
+        """Return the keys in `database` that the next `flush` will write or delete."""
         return self._frozen.changes.keys_of(database) if self._frozen else ()
 
     @contextmanager

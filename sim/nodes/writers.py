@@ -69,7 +69,10 @@ RESPONSE_STATS = {
 """Maps each type of `StateWriter` response to the name of the statistic that counts it."""
 
 CRASH_SHARES = {StateInstalled: 1.0, StateDeleted: 0.5, StateCreated: 0.2, StateDamaged: 0.5}
-"""The responses that a crash often prevents, and how often relative to `Swarm.crash_installing`."""
+"""The chance of a crash just before each StateWriter response type is delivered.
+
+Each value is multiplied by `Swarm.crash_installing`.
+"""
 
 
 class SimulatedLog:
@@ -102,7 +105,10 @@ class SimulatedLog:
         self._stats["writes shared by two regions"] += len(writes) > 1
 
     def reset(self, region: int, hard_state: HardState, snapshot: Snapshot) -> None:
-        """Empty a region's log because `snapshot` was installed, or delete it if that is empty."""
+        """Discard a region's log entries after `snapshot` was installed.
+
+        An empty snapshot deletes the whole log, including its term and vote.
+        """
         if snapshot == EMPTY_BASE:
             self._disk.logs.pop(region, None)
         else:
@@ -203,7 +209,7 @@ class LogWriterThread:
 
 
 class SimulatedState(SimulatedStore):
-    """An open state on a node's disk, which can be full or damaged."""
+    """One peer's state store on a simulated disk, which may be full or damaged."""
 
     def __init__(self, disk: NodeDisk, peer: int) -> None:
         self.disk = disk

@@ -46,7 +46,7 @@ class _Token(NamedTuple):
 
 
 class _TracingRouter(Router):
-    """Tells the checker which call each write to a region is a part of."""
+    """A `Router` that tells the checker which client call each write to a region belongs to."""
 
     calls: ShardCalls
 

@@ -50,7 +50,10 @@ class RegionHealing:
                     self._invariants.shards[region].check_keys(node.number, node.machine(region))
 
     def run_without_a_node(self, operator: RegionOperator) -> None:
-        """Check that the space serves while a node is dead, and at times that it can be removed."""
+        """Keep a random node down, and check that the sharded space stays available.
+
+        In half of the runs, also check that the dead node can be removed from the cluster.
+        """
         cluster, random, roster = self._cluster, self._timeline.random, self._cluster.roster
         number = cluster.pick().number
         is_placed = all(record.peers for record in self._invariants.records.values())
@@ -67,7 +70,7 @@ class RegionHealing:
         cluster.keep_down(0)
 
     def rest(self) -> None:
-        """Check that, without requests, balancing ends and TTLs expire. Regions become idle."""
+        """Let the cluster idle, and check that balancing finishes and all TTLs expire."""
         invariants, config = self._invariants, self._timeline.swarm.config
         quiet_units = (IDLE_TIMEOUTS + 1) * config.election_ticks_max * TICK
         catalog, changed_at = invariants.catalog, self._timeline.now

@@ -16,7 +16,10 @@ DELAY_TICKS_MAX, REPORT_DELAY_TICKS_MAX = 10, 40
 
 
 class RegionNemesis(NodeNemesis):
-    """Also makes single regions lag, delays reports, damages peers and revokes a permission."""
+    """Injects region faults as well as node faults.
+
+    It makes single regions lag, delays store reports, damages peers and revokes a permission.
+    """
 
     _operator: RegionOperator
 
@@ -41,7 +44,7 @@ class RegionNemesis(NodeNemesis):
         self._start(fault, self._fault_duration())
 
     def _freeze_system(self) -> None:
-        """Keep a node's catalog and users outdated, while its other regions work."""
+        """Drop the system region's messages to one node, so that its catalog and users go stale."""
         fault = RegionFault(SYSTEM_REGION, None, self._nodes.pick().number)
         self._start(fault, 2 * self._fault_duration())
 
@@ -67,7 +70,10 @@ class RegionNemesis(NodeNemesis):
                     node.report_damage(node.disk.regions[peer], peer)
 
     def _revoke(self) -> None:
-        """Revoke the user's access, and keep the news from one node for longer than the bound."""
+        """Revoke the user's access while one node is cut off from the system region.
+
+        The node stays cut off for longer than it is allowed to use stale permissions.
+        """
         if self._operator.denies_access:
             return
         bound = FRESH_REPORTS * self._nodes.env.plan.placement.report_ms * UNITS_PER_MS

@@ -1,4 +1,4 @@
-"""A simulated operator, who also creates, splits, moves and drops the sharded space."""
+"""A simulated operator who manages the sharded space and its regions, as well as the nodes."""
 
 from collections.abc import Collection
 
@@ -20,7 +20,7 @@ ROLE = b"writer"
 
 
 class RegionOperator(Operator):
-    """Keeps the sharded space in existence, and changes its regions at random.
+    """Creates the sharded space whenever it is missing, and changes its regions at random.
 
     Attributes:
         denies_access: Whether USER should have no access to the space.
@@ -64,7 +64,10 @@ class RegionOperator(Operator):
             super().wipe(number)
 
     def may_lose(self, number: int, only: int = 0) -> bool:
-        """Return whether all regions keep a quorum without a node's peers, or without one peer."""
+        """Return whether every region would keep a quorum if node `number` lost its peers.
+
+        If `only` is a peer ID, only that peer is assumed to be lost.
+        """
         records = self._invariants.records.values()
         peers = [peer.id for record in records for peer in record.peers if peer.node == number]
         lost = [only] if only else peers
@@ -90,7 +93,7 @@ class RegionOperator(Operator):
             self._submit(request.command)
 
     def update_access(self) -> None:
-        """Grant or revoke USER's access, if it differs from `denies_access`."""
+        """Grant or revoke the simulated user's access to the space, to match `denies_access`."""
         is_denied = self._invariants.denied_since is not None
         if self._invariants.is_auth_enabled and is_denied != self.denies_access:
             permissions = (access.Permission(access.READ | access.WRITE, SPACE),) * is_denied
@@ -146,7 +149,7 @@ class RegionOperator(Operator):
         return 2 * failed < min(map(len, groups))
 
     def _is_intact(self, record: RegionRecord, peer: RegionPeer, lost: Collection[int]) -> bool:
-        """Return whether a peer has its data, or can get it without a leader of its region."""
+        """Return whether a peer has its data, or can build it locally without a snapshot."""
         disk = self._roster.disks[peer.node]
         is_there = not self._roster.is_absent(peer.node) and (
             server_of(peer.node, disk.member_state) == peer.store

@@ -25,10 +25,10 @@ RECONNECT_CHANCE = 0.8
 """The chance that the clerks reconnect after the faults, which saves waiting for their timeouts."""
 
 REST_CHANCE = 0.1
-"""The chance that the cluster gets time to come to rest once the faults have ended."""
+"""The chance that the cluster is left idle after the fault phase, until balancing finishes."""
 
 DEAD_NODE_CHANCE = 0.3
-"""The chance that a node then dies for a long time, even in the middle of a change."""
+"""The chance that a node stays down after the fault phase, even during a split or move."""
 
 OPERATOR_CLERK, WATCH_CLERK = 8, 9
 

@@ -35,7 +35,7 @@ FAULTS = {
 """Maps each kind of fault to its possible mean intervals in ticks."""
 
 REQUESTS: dict[str, tuple[int, ...]] = {"move": (15, 40), "transfer": (15, 50), "drop": (150, 400)}
-"""The same for the operator's commands. Every run has splits in addition."""
+"""Maps each operator command to its possible mean intervals in ticks. Splits are always added."""
 
 UNLIMITED = 2**40
 
@@ -65,7 +65,10 @@ def draw_regions(random: Random) -> tuple[Swarm, NodePlan, RegionPlan]:
 
 
 def _draw_swarm(random: Random) -> Swarm:
-    """Choose shorter delays than the other simulations, because a split takes many round trips."""
+    """Randomly choose the Raft, network and fault settings.
+
+    Delays are shorter than in the other simulations, because a split takes many round trips.
+    """
     swarm, choice = draw(random), random.choice
     config = swarm.config._replace(
         election_ticks_min=(election_ticks := choice((6, 8))),

@@ -15,7 +15,7 @@ from ..swarm import units_until
 from .clerks import ShardClerk, Workload
 
 PROGRESS_CHANCE, RESUME_CHANCE = 0.1, 0.05
-"""The chances that a watcher requests a notification, and resumes from its cursor, in each turn."""
+"""The chances per step that a watcher requests progress, and that it resumes from its cursor."""
 
 
 class ShardWatcher:
