@@ -88,10 +88,11 @@ def crash_reports(
 def _diagnose(
     node: Path, report: str, file: TextIO, check_state: Callable[[Path], None]
 ) -> list[Damaged]:
-    """Return the environments to blame for a crash.
+    """Return a `Damaged` error for each LMDB environment that may have caused the last crash.
 
-    A stack shows that a state was in use, but not which. If the node has several, they are read one
-    by one. That may crash again, so each one's name is first appended to the report.
+    A stack trace shows that a region's state was in use, but not which region's. If the node has
+    several, each is read in full. That may crash again, so each state's name is first appended to
+    the crash report.
     """
     if crashed := _CRASHED_CHECK.search(report):
         return [Damaged(crashed[1], f"it crashed the process inside LMDB ({crashed[2]})")]
@@ -114,7 +115,10 @@ def _diagnose(
 
 
 def _next_suspects(node: Path, peers: list[str]) -> list[str]:
-    """Blame the system state for a crash that no check explains, and the peers for the next one."""
+    """Return the directories to mark as damaged after a crash whose cause was not found.
+
+    The first time, that is the system region's state. The next time, it is the peers' states.
+    """
     marker = node / REGIONS / UNEXPLAINED
     if marker.exists():
         marker.unlink()

@@ -1,7 +1,7 @@
 """The Raft log on disk: the hard state and entries of all regions in one LMDB environment.
 
 Each log has an ID, which this module calls its region: 0 for the system region, and otherwise the
-ID of the peer. A region that returns to a node thus shares nothing with its earlier peer.
+ID of the peer. If a region moves away from a node and back, its new peer therefore gets a new log.
 
 An entry's key is its region and index, each as 8 big-endian bytes. Its value is the term, kind and
 payload, followed by a CRC-32 of key and value, which detects both flipped bits and misplaced pages.
@@ -112,7 +112,7 @@ class LogStore:
         return self.load_all().get(region, EMPTY_LOG)
 
     def load_all(self) -> dict[int, LoadedLog]:
-        """Read every log that has been written, by region. The errors are those of `load`."""
+        """Read all Raft logs, and return them by log ID. Raises `Damaged` if any is corrupt."""
         logs = {}
         try:
             with self._environment.begin() as txn:

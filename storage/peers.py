@@ -1,4 +1,4 @@
-"""The states of a node's peers in sharded spaces. Each is an LMDB environment of its own.
+"""Stores the state machine of each of a node's peers in its own LMDB environment.
 
     regions/REGION-PEER/           a peer's state
     regions/REGION-PEER.damaged/   the same, after it was found damaged
@@ -27,7 +27,7 @@ from .page_check import check_pages
 from .state import UNMAP_BYTES, StateStore
 
 MAP_BYTES = 1 << 38
-"""The address space of one peer. A store's peers together take at most half of what Linux has."""
+"""The LMDB map size of one peer. A full store's peers use half of a process's address space."""
 
 _NAME = re.compile(r"(\d+)-(\d+)(\.damaged)?")
 
@@ -41,7 +41,7 @@ class StoredPeer(NamedTuple):
 
 
 def check_state(identity: Identity, path: Path) -> None:
-    """Read all pages and rows of a state that is not open, and raise `Damaged` at any fault.
+    """Read all pages and rows of a closed state store, and raise `Damaged` if any is corrupt.
 
     `path` is the directory of a peer's state, or of the system region's.
     """
@@ -59,7 +59,7 @@ def check_state(identity: Identity, path: Path) -> None:
 
 
 class PeerDirectory:
-    """Opens, creates and deletes the states of a node's peers.
+    """Opens, creates and deletes the state store (LMDB environment) of each peer on a node.
 
     The StateWriter's thread creates and deletes states. The KVServer's thread calls `get` for a
     state that has been announced to it, and stops using the state before it asks for its deletion.
@@ -79,7 +79,7 @@ class PeerDirectory:
     def load(
         self, log: LogStore, logs: dict[int, LoadedLog], log_event: Callable[..., None]
     ) -> list[StoredPeer]:
-        """Open the state of each peer that has one of these logs, and delete the other states."""
+        """Open and return the peers that have a Raft log in `logs`. Delete states without a log."""
         peers = {peer: StoredPeer(0, peer, None) for peer in logs if peer != SYSTEM_REGION}
         for region, peer, is_damaged in self.listing():
             if peer not in peers:
@@ -97,7 +97,7 @@ class PeerDirectory:
         return list(peers.values())
 
     def listing(self) -> list[tuple[int, int, bool]]:
-        """Return each state's region and peer, and whether it was set aside as damaged."""
+        """Return `(region ID, peer ID, is damaged)` for each peer directory on disk."""
         names = sorted(path.name for path in self._path.glob("*"))
         matches = filter(None, map(_NAME.fullmatch, names))
         return [(int(match[1]), int(match[2]), bool(match[3])) for match in matches]
@@ -107,7 +107,7 @@ class PeerDirectory:
         return self._path / f"{region}-{peer}"
 
     def get(self, peer: int) -> StateStore:
-        """Return an open state."""
+        """Return the state store of a peer, which must already be open."""
         return self._open[peer]
 
     def is_open(self, peer: int) -> bool:

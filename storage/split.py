@@ -4,7 +4,7 @@ Each store copies its own replica's flushed keys, so a split sends no data over 
 that change meanwhile are copied again after their flush. Once the parent is sealed, only its last
 flush remains to be copied, so writes pause briefly however large the region is.
 
-An unfinished copy means nothing after a crash, and starts again.
+After a crash, an unfinished copy is discarded and starts again.
 """
 
 from collections.abc import Iterable, Mapping
@@ -29,7 +29,7 @@ _INDEX_ROW = Record(INITIAL_REVISION, INITIAL_REVISION, 1, b"")
 
 
 class CopyableState(Protocol):
-    """The part of `StateStore` that a split uses."""
+    """The methods of `StateStore` that are needed to copy a region's keys during a split."""
 
     @property
     def layout(self) -> Layout:
@@ -43,7 +43,7 @@ class CopyableState(Protocol):
         """Return whether the disk has free space beyond its reserve."""
 
     def freeze(self, meta: bytes, snapshot: Snapshot, retention: Mapping[int, int], /) -> None:
-        """Set the memtables aside for `flush`."""
+        """Freeze the current memtables for `flush` to write, and start new ones."""
 
     def flush(self) -> None:
         """Write the frozen memtables, or raise `OutOfSpace`."""
@@ -52,7 +52,7 @@ class CopyableState(Protocol):
         """Drop the flushed memtables."""
 
     def frozen_keys(self, database: int, /) -> Iterable[bytes]:
-        """Return the keys that the next `flush` changes."""
+        """Return the keys in `database` that the next `flush` will write or delete."""
 
     def read_flushed(self) -> AbstractContextManager[Databases]:
         """Open a view of the state on disk."""
@@ -107,17 +107,17 @@ class StateCopy(Generic[S_co]):
 
     @property
     def is_final(self) -> bool:
-        """Whether the parent's state on disk will not change again."""
+        """Whether the parent region is sealed and flushed, so its keys will not change again."""
         return self._children[0].initial is not None
 
     @property
     def has_work(self) -> bool:
-        """Whether `step` can make progress."""
+        """Whether there is copying left to do, and the disk is not full."""
         is_behind = bool(self._changed) or not self._is_prepared
         return (is_behind or self.is_final) and not self._is_disk_full
 
     def update(self, children: tuple[ChildCopy, ...]) -> None:
-        """Record the children's initial metadata."""
+        """Store the children's initial metadata, which is known once the parent is sealed."""
         self._children = children
 
     def before_flush(self) -> None:
@@ -128,24 +128,24 @@ class StateCopy(Generic[S_co]):
         self._changed.update(dict.fromkeys(keys))
 
     def resume(self) -> None:
-        """Try again if the disk was full."""
+        """Allow the copy to continue after it stopped because the disk was full."""
         self._is_disk_full = False
 
     def restart(self) -> None:
-        """Start from scratch, because a snapshot has replaced the parent's state."""
+        """Discard the partial copies and start again, as after the parent installs a snapshot."""
         self.abandon()
         self._unread: KeyRange | None = b"", b""
         self._changed: dict[bytes, None] = {}
         self._is_prepared = self._is_disk_full = False
 
     def abandon(self) -> None:
-        """Delete the unfinished children."""
+        """Delete the partly copied states of the child regions."""
         self.states.clear()
         for child in self._children:
             self._peers.delete(child.region, child.peer)
 
     def step(self) -> list[FromStateWriter]:
-        """Copy and sync some keys, and return the responses that are now due."""
+        """Copy and sync the next keys. Return any `CopyPrepared` or `StateCreated` responses."""
         try:
             return self._step()
         except OutOfSpace:
@@ -205,7 +205,7 @@ class StateCopy(Generic[S_co]):
 
 
 def finish(state: CopyableState, initial: InitialState) -> None:
-    """Durably make the keys of a new state the initial state of its region."""
+    """Flush a new peer's state with its region's initial metadata, so that the peer can start."""
     revisions = {REGION_DATABASE: initial.revision, INDEX_DATABASE: INITIAL_REVISION}
     for database, revision in revisions.items():
         state.keyspaces[database].skip_to(revision)

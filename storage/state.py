@@ -211,7 +211,7 @@ class StateStore:
         self.disk.unmap_pages()
 
     def frozen_keys(self, database: int) -> Iterable[bytes]:
-        """Return the keys that the next `flush` changes. This runs on a background thread."""
+        """Return the keys that the next `flush` writes or deletes. Runs on a background thread."""
         frozen = self._frozen
         return frozen.changes.keys_of(database) if frozen else ()
 

@@ -118,7 +118,7 @@ class StateWriter(Generic[StateT]):
         self._peers = peers
         self._copies: dict[int, StateCopy[StateT]] = {}  # by the parent's region
         self._held_creations: dict[int, CreateState] = {}  # by peer; they wait for disk space
-        self._damaged: set[int] = set()  # regions that the KVServer has yet to stop
+        self._damaged: set[int] = set()  # damaged regions that the KVServer has yet to stop
         self._open_reader = open_reader
         self._open_stager = open_stager
         self._clock = clock
@@ -143,11 +143,11 @@ class StateWriter(Generic[StateT]):
 
     @property
     def has_copies(self) -> bool:
-        """Whether `copy_step` has something to do."""
+        """Whether a region split has keys waiting to be copied by `copy_step`."""
         return any(copy.has_work for copy in self._copies.values())
 
     def copy_step(self) -> list[FromStateWriter]:
-        """Copy a few more keys for a split. A region that is already sealed goes first."""
+        """Copy a few more keys for a split. Sealed regions go first, as their writes are paused."""
         waiting = [item for item in self._copies.items() if item[1].has_work]
         if not waiting:
             return []
@@ -166,7 +166,10 @@ class StateWriter(Generic[StateT]):
     def _guarded(
         self, region: int, action: Callable[[T], list[FromStateWriter]], argument: T
     ) -> list[FromStateWriter]:
-        """Run an action on a region's state. Damage stops the node only in the system region."""
+        """Call `action(argument)`. Return `StateDamaged` if the region's state is corrupt.
+
+        Corruption in the system region is raised instead, which stops the node.
+        """
         if region in self._damaged:
             return []
         try:

@@ -57,7 +57,7 @@ class Verification:
         return self.due_region() is not None
 
     def counters(self) -> CounterList:
-        """Return the metrics. Any thread may call this."""
+        """Return the counts of completed passes and verified bytes. Any thread may call this."""
         return ("verifications", self._completed), ("verified_bytes", self._checked_bytes)
 
     def restart(self, region: int, *, is_new: bool = False) -> None:
