@@ -186,7 +186,10 @@ class Node:
             return self._process.run_actors(self._plans())
 
     def _check_metadata(self, stored: StoredPeer) -> StoredPeer:
-        """Set aside a peer that cannot be loaded, before an actor blames the system state."""
+        """Return the peer, marked as damaged if its state machine's metadata cannot be loaded.
+
+        If an actor hit that error later, the node would treat the system region as damaged.
+        """
         region, peer, saved = stored
         try:
             if saved:

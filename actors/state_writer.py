@@ -40,7 +40,7 @@ class StateWriterActor(Actor):
         self._has_ticked = True
 
     def flush(self) -> None:
-        """Copy more keys for a split, or else check more of the stored data for corruption."""
+        """Do background work: copy keys for a region split, or check stored data for damage."""
         verification, now = self._writer.verification, time.monotonic()
         if self._writer.has_copies:
             self._respond(self._writer.copy_step())

@@ -155,7 +155,7 @@ class WriteResponse(NamedTuple):
 
 
 class Sealed(NamedTuple):
-    """The region's state is final. This is the last `WriteResponse` of the session.
+    """The response to a write in a sealed (split or dropped) region, with the session's results.
 
     The writes after `through` were not executed and never will be, so the client sends them to the
     regions that replace this one.
@@ -305,7 +305,7 @@ class Samples(NamedTuple):
 
 
 class PeersRequest(NamedTuple):
-    """Ask a node for the condition of the region replicas that it hosts."""
+    """Ask a node for the status of the region replicas that it hosts."""
 
     request_id: int
 

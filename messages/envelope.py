@@ -33,7 +33,7 @@ CRC_BYTES = 4
 
 
 class Envelope(NamedTuple):
-    """A decoded frame whose messages are still encoded."""
+    """A frame from another node, with its header decoded and its messages still encoded."""
 
     version: int
     cluster: str  # the random cluster ID, because two clusters may have the same name

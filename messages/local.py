@@ -162,7 +162,7 @@ class ChunkRead(NamedTuple):
 
 
 class SnapshotUnavailable(NamedTuple):
-    """The snapshot that `peer` is receiving cannot be read at the requested index or offset."""
+    """Tells Raft that the snapshot being sent to `peer` can no longer be read from disk."""
 
     region: int
     peer: int
@@ -260,11 +260,11 @@ class FlushFailed(NamedTuple):
     region: int
 
 
-# The life of a peer in a sharded space
+# The lifecycle of a peer in a sharded space
 
 
 class InitialState(NamedTuple):
-    """The metadata with which a new region starts, at log index 1."""
+    """The snapshot position (log index 1), metadata and revision with which a new region starts."""
 
     snapshot: Snapshot
     meta: bytes
@@ -280,7 +280,7 @@ class CreateState(NamedTuple):
 
 
 class ChildCopy(NamedTuple):
-    """A new peer that gets the keys in `[start, end)` from its parent."""
+    """One child of a splitting region: its new peer, and the key range to copy from the parent."""
 
     region: int
     peer: int
@@ -290,10 +290,11 @@ class ChildCopy(NamedTuple):
 
 
 class CopyState(NamedTuple):
-    """Copy a region's keys to these children, and abandon any copies to others.
+    """Ask the StateWriter to copy a splitting region's keys to `children`.
 
-    The response is `CopyPrepared` once the copies have caught up. They then follow each flush. If
-    the children have their initial metadata, the response is a `StateCreated` for each.
+    Copies to any other children are abandoned. The response is `CopyPrepared` once the copies have
+    caught up, and they are then updated after each flush. If the children have `initial` set, the
+    copies are completed, and the response is a `StateCreated` for each.
     """
 
     region: int
@@ -301,14 +302,14 @@ class CopyState(NamedTuple):
 
 
 class CopyPrepared(NamedTuple):
-    """The copies of a region's keys have caught up with its state on disk."""
+    """The StateWriter has copied all flushed keys of a splitting region to its children."""
 
     region: int
     children: tuple[int, ...]  # the IDs of the new peers
 
 
 class StateCreated(NamedTuple):
-    """A new peer's state is durable, so the peer can start."""
+    """The StateWriter has durably created a new peer's state, so the peer can start."""
 
     region: int
     peer: int
@@ -319,7 +320,7 @@ class DeleteState(NamedTuple):
 
     region: int
     peer: int
-    is_damaged: bool = False  # only move it aside
+    is_damaged: bool = False  # keep the state for inspection instead of deleting it
 
 
 class StateDeleted(NamedTuple):
@@ -361,7 +362,7 @@ class PeerStopped(NamedTuple):
 
 
 class DesiredPeers(NamedTuple):
-    """Tells Raft what the catalog says about a region's peers."""
+    """Tells Raft which voters and which leader a region should have, according to the catalog."""
 
     region: int
     voters: tuple[int, ...]

@@ -28,7 +28,7 @@ DATABASES = SPACES_MAX + 1
 
 ALL_DATABASES = tuple(range(DATABASES))
 SHARD_DATABASES = REGION_DATABASE, INDEX_DATABASE
-"""The database numbers of the system region, and of a region in a sharded space."""
+"""The LMDB database numbers that the system region uses, and those that other regions use."""
 
 INITIAL_REVISION = 1
 """The revision of an empty store, as in etcd."""

@@ -306,7 +306,7 @@ class SupportedLevel(NamedTuple):
 
 
 class StoreReport(NamedTuple):
-    """Tells the system region's leader the condition of the sender's store and its peers."""
+    """Reports a store's free space and the status of its peers to the system region's leader."""
 
     group: int
     source: int

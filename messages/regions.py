@@ -22,7 +22,7 @@ SEPARATOR_BYTES_MAX = 16
 REPLICAS_MAX = 9
 
 STORE_PEERS_MAX = 256
-"""The most peers on one store. Each has an LMDB environment, which takes address space."""
+"""The maximum number of peers per store. Each reserves address space for an LMDB environment."""
 
 REGION_DATABASE = 0
 """The number of the database that holds a region's keys."""
@@ -32,7 +32,7 @@ SHARD_SPACE_ID = 1
 
 
 class RegionState(IntEnum):
-    """Where a region is in its life. The numbers are part of the log and wire formats."""
+    """The lifecycle state of a region. The numbers are part of the log and wire formats."""
 
     PENDING = 0  # it has no peers yet, or its parent is not known to be sealed
     ACTIVE = 1
@@ -42,10 +42,10 @@ class RegionState(IntEnum):
 
 
 class Sharding(NamedTuple):
-    """How the keys of a sharded space are grouped. A region never divides such a group."""
+    """How a sharded space derives shard keys. Keys with the same shard key stay in one region."""
 
     separator: bytes
-    splittable: bool = True  # if False, all keys form one group
+    splittable: bool = True  # if False, all keys have the same shard key
 
     def shard_key(self, key: bytes) -> bytes:
         """Return a key's prefix through the first separator, or the whole key if it has none."""
@@ -123,7 +123,7 @@ class RegionRecord(NamedTuple):
     parent: int = 0
     children: tuple[int, ...] = ()
     revision_offset: int = 0  # its first revision is the parent's last one plus this
-    operator_generation: int = 0  # the generation that an operator's last command produced
+    operator_generation: int = 0  # the generation after the last manual move or transfer
     is_recovering: bool = False  # it lost its quorum, and its only peer must carry on alone
 
     @property
@@ -194,7 +194,7 @@ def decode_catalog(fields: Any) -> RegionCatalog:  # noqa: ANN401 - from msgpack
 
 
 class Shard(NamedTuple):
-    """What a region's own state machine knows about its place in a sharded space."""
+    """A region's space, key range and seal status, as stored in the region's own state machine."""
 
     space: bytes
     start: bytes
@@ -212,7 +212,7 @@ the limit for a while. INDIVISIBLE means that it should split, but holds only on
 
 
 class PeerReport(NamedTuple):
-    """The condition of one peer."""
+    """The status of one peer (region replica), as its store reports it to the controller."""
 
     region: int
     peer: int
@@ -233,7 +233,7 @@ REPORT_NUMBERS = PeerReport._fields.index("removed")
 
 
 class StoreStatus(NamedTuple):
-    """The condition of one store and its peers."""
+    """A store's free disk space and the status of its peers."""
 
     free_bytes: int  # 0 if its disk is full
     peers: tuple[PeerReport, ...]

@@ -106,7 +106,7 @@ __all__ = [
 ]
 
 FORCED_TERMS = 2**20
-"""How far `force_single_voter` advances the term, to outrank any server that it leaves behind."""
+"""How far `force_single_voter` advances the term, so that it exceeds any removed server's term."""
 
 
 def start(
@@ -167,7 +167,10 @@ def create(
 
 
 def suspend(raft: Raft) -> None:
-    """Prepare for a period without ticks. A lease is measured in ticks, so it must end now."""
+    """Prepare an idle server for a pause in `tick` calls.
+
+    This resets the election timer and gives up the read lease, which is measured in ticks.
+    """
     raft.election_elapsed = raft.lease_until = 0
     raft.rounds_sent.clear()
 

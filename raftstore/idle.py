@@ -21,17 +21,18 @@ IDLE_TIMEOUTS = 3
 """A leader is suspended after this many election timeouts without input."""
 
 BACKOFF_TIMEOUTS, SLOWDOWN_MAX = 2, 6
-"""A peer without a leader skips one more tick after each BACKOFF_TIMEOUTS election timeouts.
+"""The election backoff for peers that have no leader.
 
-Its timers run at most SLOWDOWN_MAX times slower. Otherwise the futile elections of hundreds of
-regions could overload a store, until even those that have a quorum time out before they finish.
+Such a peer's timers slow down further every BACKOFF_TIMEOUTS election timeouts, until they are
+SLOWDOWN_MAX times slower. Otherwise the futile elections of hundreds of regions could overload a
+store, until even regions that have a quorum could not finish an election.
 """
 
 _ROW = Struct(">QQQ")  # region, term, commit index
 
 
 class IdleRegions:
-    """Tracks which of a store's peers need ticks. The system region always does.
+    """Suspends and resumes the Raft timers of a store's peers. The system region is never idle.
 
     Args:
         peers: All peers on the store, by region.
@@ -58,7 +59,10 @@ class IdleRegions:
             self._lists = None
 
     def due(self, ticks: int) -> dict[int, Peer]:
-        """Return the peers that take part in the store's tick number `ticks`, by region."""
+        """Return the peers to tick when the store's tick count is `ticks`, by region ID.
+
+        Suspended peers are left out, and peers that have long had no leader skip some ticks.
+        """
         if len(self.awake) == 1:
             return self.awake
         step = BACKOFF_TIMEOUTS * self._system.config.election_ticks_max
@@ -102,7 +106,10 @@ class IdleRegions:
         ]
 
     def on_heartbeat(self, message: StoreHeartbeat) -> None:
-        """Suspend the followers of the listed regions, and resume the sender's other followers."""
+        """Suspend the local followers of the regions that a store's heartbeat lists as idle.
+
+        The followers of the other regions that the sending store leads are resumed.
+        """
         node, listed = node_of(message.source), message.idle_regions
         if node not in self._heard_at:
             self._on_store_changed(node, 0)

@@ -172,12 +172,18 @@ class Peer:
             self._follow_catalog(self._placement)
 
     def campaign_early(self) -> None:
-        """Campaign on every tick for a while, because the other peers start at about this time."""
+        """Start an election now, and retry on every tick for one election timeout.
+
+        The other peers of a new region may not be running yet when the first attempt is made.
+        """
         self._campaigns_until = self.raft.clock + self.raft.config.election_ticks_min
         core.campaign(self.raft)
 
     def is_settled(self, live_nodes: Container[int]) -> bool:
-        """Return whether the peers and the leader match the catalog, as far as they can."""
+        """Return whether the catalog requires no membership change and no leadership transfer.
+
+        A transfer to a node that is not in `live_nodes` is ignored.
+        """
         raft, placement = self.raft, self._placement
         if placement is None:
             return True

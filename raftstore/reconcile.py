@@ -89,8 +89,8 @@ def next_peer_changes(raft: Raft, desired: DesiredPeers) -> list[Change]:
     """Return the next membership changes that move a region toward its peers in the catalog.
 
     An outdated catalog cannot undo a move: only peers that it marks as leaving are removed, and
-    Raft never readmits those. So that this holds for a leaving peer that was never a member, it is
-    added first.
+    Raft never readmits those. A leaving peer that never joined is first added and then removed, so
+    that Raft records its ID as removed too.
     """
     membership = raft.membership
     missing = {*desired.voters, *desired.leaving} - membership.servers() - set(membership.removed)

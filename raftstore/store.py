@@ -58,7 +58,10 @@ ANNOUNCEMENT_TTL_TICKS = 4 * ANNOUNCE_TICKS
 """How long an address announced by another node stays valid. Expiry clears wrong addresses."""
 
 TRAILING_BYTES_MIN = 1_048_576
-"""The regions of sharded spaces share `log_trailing_bytes`, but each retains at least this much."""
+"""The minimum log size that a region keeps for lagging followers.
+
+The regions of sharded spaces otherwise divide `log_trailing_bytes` equally.
+"""
 
 _RAFT = attrgetter("raft")
 
@@ -343,7 +346,7 @@ class PeerLogs:
     The LogWriter takes one write per log at a time, so a deletion waits for the write in flight.
 
     Attributes:
-        stopping: The requests whose log has yet to be deleted, by peer.
+        stopping: The `StopPeer` requests of the peers whose logs await deletion, by peer ID.
     """
 
     def __init__(self) -> None:
@@ -355,7 +358,7 @@ class PeerLogs:
         self.stopping[request.peer] = request
 
     def take_deletions(self) -> list[WriteLog]:
-        """Return the writes that delete logs. The caller must pass each to `on_write`."""
+        """Return the writes that delete stopped peers' logs. Pass each of them to `on_write`."""
         empty = HardState(0, NOBODY, 0), Snapshot(0, 0, Membership())
         idle = [peer for peer in self.stopping if peer not in self._writing]
         return [WriteLog(peer, 0, *empty, None, 0, ()) for peer in idle]
@@ -365,7 +368,7 @@ class PeerLogs:
         self._writing.add(write.region)
 
     def on_written(self, message: LogWritten) -> PeerStopped | None:
-        """Record that a write has finished. Return the response to send if it deleted a log."""
+        """Record a finished log write. Return `PeerStopped` if it deleted a peer's log."""
         self._writing.discard(message.region)
         return None if message.number else PeerStopped(*self.stopping.pop(message.region)[:2])
 

@@ -160,7 +160,7 @@ class Keys(KeyReader, Protocol):
 
 
 class Leases(Protocol):
-    """The operations that change leases."""
+    """The interface through which commands grant, renew and revoke leases."""
 
     def grant(self, lease: int, ttl_ms: int) -> int:
         """Grant a lease and return its ID, or 0 if the ID is taken. An ID of 0 allocates one."""
@@ -185,7 +185,7 @@ class Admin(Protocol):
         """Return a context manager in which the catalog of regions can be changed."""
 
     def seal(self) -> None:
-        """Make this region's state final when the transaction commits."""
+        """Seal this region when the transaction commits, so that it executes no more writes."""
 
     def drop_space(self, name: bytes) -> bool:
         """Delete a keyspace and its keys. Return False if it does not exist."""
@@ -246,7 +246,7 @@ class View(Protocol):
         """The catalog of regions."""
 
     def sharded_spaces(self, name: bytes) -> Mapping[bytes, ShardedSpace]:
-        """Return the sharded spaces in which the user has a permission: all, or only `name`."""
+        """Return the sharded spaces that the user may access. A non-empty `name` selects one."""
 
     def keys(self, space: bytes | None) -> KeyReader:
         """Return the keys of a keyspace, or reject the command if the keyspace does not exist."""

@@ -20,7 +20,7 @@ from ...messages.regions import (
 from .command import Bound, Key, Name, Rejected, Txn, View
 
 PAGE_REGIONS, PAGE_BYTES = 1_000, 524_288
-"""A page of ListRegions ends at this many regions, or once their bounds reach this size."""
+"""The limits of one ListRegions page: its regions, and the bytes of their start and end keys."""
 
 NodeIds = tuple[int, ...]
 
@@ -48,8 +48,8 @@ class CreateShardedSpace(NamedTuple):
 class ListRegions(NamedTuple):
     """Return (spaces, regions, has more) for one sharded space, or for all if `name` is empty.
 
-    The regions are those with an ID above `after`, in ascending order. Their bounds reveal keys, so
-    a space is listed only if the user has some permission in it.
+    The regions are those with an ID above `after`, in ascending order. Their start and end keys
+    reveal user data, so a space is listed only if the user has some permission in it.
     """
 
     name: Name
@@ -69,7 +69,10 @@ class ListRegions(NamedTuple):
 
 
 class SplitRegion(NamedTuple):
-    """Start splitting a space before a key's shard key. Returns False if it is split there."""
+    """Start splitting a sharded space at the shard key of `key`.
+
+    Returns False if a region already starts there.
+    """
 
     name: Name
     key: Key
@@ -81,9 +84,10 @@ class SplitRegion(NamedTuple):
 
 
 class MovePeer(NamedTuple):
-    """Start moving a region's peer between two nodes. Returns False if it has been moved.
+    """Start moving a region's peer from node `source` to node `target`.
 
     With a `source` of 0, this only adds a peer, and with a `target` of 0, it only removes one.
+    Returns False if the peer is already on `target` instead of `source`.
     """
 
     region: int
@@ -110,12 +114,15 @@ class SetRegionLeader(NamedTuple):
 
 
 class RecoverRegion(NamedTuple):
-    """Replace a region that has lost its quorum, using the data on one node. Returns the new ID."""
+    """Replace a region that has lost its quorum with a new region built from the peer on `node`.
+
+    Returns the new region's ID.
+    """
 
     region: int
     node: int
-    is_empty: int = 0  # 1 gives up the region's keys
-    is_copy: int = 0  # 1 if the node's data directory is a copy of the peer's
+    is_empty: int = 0  # 1 creates the new region without any keys
+    is_copy: int = 0  # 1 if the node runs on a copy of its data, made by `kvorum recover`
 
     def apply(self, txn: Txn) -> int:
         with txn.admin().edit_regions() as catalog:
@@ -124,7 +131,7 @@ class RecoverRegion(NamedTuple):
 
 
 class PlaceRegion(NamedTuple):
-    """Give a new space's first region a peer on each of these nodes."""
+    """Create a peer on each of `nodes` for the first region of a new sharded space."""
 
     region: int
     nodes: NodeIds
@@ -136,7 +143,7 @@ class PlaceRegion(NamedTuple):
 
 
 class AdvanceRegion(NamedTuple):
-    """Move a region to the next `RegionState`."""
+    """Change a region's `RegionState` in the catalog, such as from SPLITTING to SEALING."""
 
     region: int
     generation: int
@@ -180,7 +187,10 @@ class SetSpaceFull(NamedTuple):
 
 
 class Seal(NamedTuple):
-    """Make a region's state final. Its leader appends this to the region's own log."""
+    """Seal a region, so that it executes no more writes, before it is split or dropped.
+
+    The region's leader appends this command to the region's own log.
+    """
 
     def apply(self, txn: Txn) -> None:
         txn.admin().seal()

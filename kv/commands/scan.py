@@ -33,8 +33,8 @@ SORT_OPTIONS: dict[SortOrder, int] = {
 PINNED = 128
 """An option bit for Scan and Changes that only clients interpret.
 
-It says that the revision came from the region that holds the range, and so is meaningful even
-though the range covers several shard keys.
+A client normally rejects a revision for a range of several shard keys. This bit allows it, because
+the revision came from the one region that holds the whole range.
 """
 
 SORT_BITS = sum(SORT_OPTIONS.values())

@@ -1,4 +1,4 @@
-"""Finds the keys that an operation touches. Clients route by them, and servers check them."""
+"""Finds the keys that an operation touches, for routing in clients and validation in servers."""
 
 from collections.abc import Iterator
 from typing import NamedTuple
@@ -32,7 +32,10 @@ class Span(NamedTuple):
 
 
 def spans_of(operation: Operation) -> Iterator[Span]:
-    """Yield the span of a validated operation, or those of all parts of a transaction."""
+    """Yield the key range that a validated operation touches.
+
+    For a transaction, yield the range of each compare and of each nested operation.
+    """
     opcode = operation[0]
     if opcode in SINGLE_KEY_OPCODES:
         has_lease = opcode == _PUT_WITH_OPTIONS and operation[_LEASE_FIELD] != 0

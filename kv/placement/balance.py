@@ -1,17 +1,17 @@
-"""Chooses stores for peers and leaders. These functions depend only on their arguments."""
+"""Pure functions that choose the stores for regions' peers and leaders."""
 
 from collections import Counter, deque
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from typing import NamedTuple
 
 GAIN_MIN = 1.5
-"""A peer moves only between stores that differ by more than this many times its size.
+"""A peer is moved only if the two stores' sizes differ by more than this multiple of its size.
 
-Above 1, every move reduces the imbalance, so peers never move back and forth.
+With a value above 1, every move reduces the imbalance, so peers never move back and forth.
 """
 
 TOLERANCE = 0.05
-"""Stores that differ by less than this share of the larger one count as balanced."""
+"""Two stores are balanced if their sizes differ by less than this fraction of the larger size."""
 
 
 class Store(NamedTuple):
@@ -19,13 +19,13 @@ class Store(NamedTuple):
 
     node: int
     host: str
-    size: int  # of its peers
+    size: int  # the total bytes of its peers
     peers: int
     free_bytes: int
 
 
 class Placed(NamedTuple):
-    """A region that may be moved."""
+    """A region that the balancer may move, with its size, its peers' nodes and its leader."""
 
     id: int
     size: int
@@ -34,7 +34,7 @@ class Placed(NamedTuple):
 
 
 class Move(NamedTuple):
-    """A region's peer or leadership, and the nodes between which it should move."""
+    """A move of a region's peer, or of its leadership, from node `source` to node `target`."""
 
     region: int
     source: int
@@ -48,7 +48,9 @@ def best_store(stores: Iterable[Store], hosts: Collection[str]) -> Store | None:
 
 
 def peer_move(stores: Mapping[int, Store], regions: Sequence[Placed]) -> Move | None:
-    """Return a move that spreads a region over more hosts, or else one that evens out the sizes.
+    """Return the best peer move, or None if the stores are balanced.
+
+    Spreading a region over more hosts takes priority over evening out the stores' sizes.
 
     All peers of `regions` must be on `stores`.
     """
@@ -74,9 +76,10 @@ def peer_move(stores: Mapping[int, Store], regions: Sequence[Placed]) -> Move | 
 
 
 def leader_moves(counts: Mapping[int, int], regions: Sequence[Placed]) -> list[Move]:
-    """Return transfers that shift one leadership from a busy node to one that has two fewer.
+    """Return leadership transfers that even out the number of leaders per node.
 
-    The two nodes may share no region, so the leadership can pass through other nodes.
+    Together, they take one leader from a node and give one to a node that has at least two fewer.
+    If those two share no region, the transfers form a chain through other nodes.
 
     Args:
         counts: The number of leaders on each node that can take one.

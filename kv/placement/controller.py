@@ -41,19 +41,19 @@ from . import balance
 from .settings import PlacementSettings
 
 DOWN_REPORTS = 4
-"""A store is down once it has missed this many reports. It then gets no new peers or leaders."""
+"""A store counts as down after this many missed reports, and gets no new peers or leaders."""
 
 SPLIT_PEERS_MAX = STORE_PEERS_MAX * 3 // 4
 """Automatic splits stop at this many peers on a store, which leaves room for repairs."""
 
 CHANGES_PER_STORE_MAX = 2
-"""The most splits and incoming peers that the controller gives one store at a time."""
+"""The maximum number of concurrent splits and incoming peers on one store."""
 
 PREPARE_REPORTS = 60
-"""Once a majority has prepared a split, it waits for the other peers for this many reports."""
+"""How many report intervals a split waits for slow peers once a majority has copied its keys."""
 
 FULL_DISK_HISTORY_MS = 60_000
-"""How long a sealed region is kept at most if one of its stores is short of disk space."""
+"""The maximum time to keep a sealed region if one of its stores is low on disk space."""
 
 
 class Cluster(NamedTuple):
@@ -76,13 +76,13 @@ class Controller:
         self._since_ms: dict[tuple[object, ...], int] = {}
 
     def on_report(self, store: int, status: StoreStatus, now_ms: int) -> bool:
-        """Record a store's latest status, and return whether it may call for a prompt decision."""
+        """Record a store's report, and return whether it changed enough to run `decide` now."""
         earlier = self.statuses.get(store)
         self.statuses[store] = status, now_ms
         return earlier is None or _milestones(earlier[0]) != _milestones(status)
 
     def decide(self, cluster: Cluster, now_ms: int) -> list[Command]:
-        """Return the changes to make now. Call this again once they have been applied."""
+        """Return the catalog commands to propose. Call this again once they have been applied."""
         self.statuses = {key: each for key, each in self.statuses.items() if key in cluster.servers}
         decision = _Decision(self, cluster, self._since_ms, now_ms)
         commands = list(decision.commands())
@@ -95,7 +95,7 @@ def _milestones(status: StoreStatus) -> list[tuple[object, ...]]:
 
 
 class _Decision:
-    """One pass over the catalog."""
+    """One run of the controller, which derives commands from the catalog and store reports."""
 
     def __init__(
         self,
@@ -143,7 +143,10 @@ class _Decision:
     # What the stores report
 
     def _duration_ms(self, *condition: object) -> int:
-        """Return for how long `condition` has been named in every pass."""
+        """Record that `condition` holds, and return for how many milliseconds it has held.
+
+        The timer resets if a run of the controller does not call this with the same condition.
+        """
         self.since_ms[condition] = self._earlier_since_ms.get(condition, self._now_ms)
         return self._now_ms - self.since_ms[condition]
 
@@ -254,7 +257,10 @@ class _Decision:
     def _take_store(
         self, record: RegionRecord, others: Collection[int], excluded: Collection[int] = ()
     ) -> int:
-        """Choose a node for a new peer and count the peer against it. Return 0 if none has room."""
+        """Choose a node for a new peer, add the peer to that node's totals, and return its ID.
+
+        `others` has the nodes of the region's other peers. Returns 0 if no node can take the peer.
+        """
         candidates = [
             store
             for node, store in self._stores.items()
@@ -295,16 +301,17 @@ class _Decision:
             yield SetRegionLeader(region, generation, node)
 
     def _blocks_move(self, record: RegionRecord, failed: RegionPeer, occupied: set[int]) -> bool:
-        """Return whether only the node of a leaving peer could replace a peer that is down.
+        """Return whether `failed` must be removed without a replacement, to avoid a deadlock.
 
-        If the peer that is down was meant to succeed the leaving one, each waits for the other.
+        That is so if the only node that could replace it still hosts a leaving peer, which in turn
+        may be waiting for `failed` to catch up.
         """
         is_leaving = any(peer.is_leaving and peer.node in self._stores for peer in record.peers)
         is_down = failed.store not in self._free_bytes or self._is_gone(failed)
         return is_leaving and is_down and self._stores.keys() <= occupied
 
     def _after_preparing(self, record: RegionRecord) -> RegionState | None:
-        """Return the next state of a region that is being copied, or None if it must wait."""
+        """Return SEALING to continue a split, ACTIVE to abandon it, or None to keep waiting."""
         if any(map(self._must_leave, record.peers)):
             return RegionState.ACTIVE  # its peers cannot change during a split
         waiting = [peer for peer in record.peers if not self._has_flag(peer, PREPARED)]
@@ -336,7 +343,7 @@ class _Decision:
             return
         is_leaderless = self._leader(record) is None
         for peer in record.peers:
-            # Such a peer may never learn of the seal, and its store's children wait for that.
+            # Without a leader, an unsealed peer may never be sealed, which blocks its children.
             is_stranded = (
                 is_leaderless and peer.id in self._reports and not self._has_flag(peer, SEALED)
             )
@@ -350,7 +357,7 @@ class _Decision:
         )
 
     def _is_established(self, record: RegionRecord) -> bool:
-        """Return whether a region has committed an entry, so that a majority has its state."""
+        """Return whether a child region has committed an entry, and so can outlive its parent."""
         has_committed = any(report.applied_index > 1 for report in self._reports_of(record))
         return has_committed or record.state is RegionState.SEALED
 

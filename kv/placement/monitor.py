@@ -1,6 +1,6 @@
 """Describes regions for operators: the counters behind the metrics, and the controller's log.
 
-Nothing here influences a decision.
+Nothing here affects the controller's decisions.
 """
 
 from collections.abc import Callable, Iterable, Sequence
@@ -35,11 +35,11 @@ SERVING = RegionState.ACTIVE, RegionState.SPLITTING, RegionState.SEALING
 DROPPING = "its space is being dropped"
 
 Change = tuple[int | None, str, str | None]
-"""A decision as the log shows it: the region, what happens to it, and why."""
+"""A controller decision as it is logged: (region ID, action, reason)."""
 
 
 def store_gauges(reports: Sequence[PeerReport]) -> CounterList:
-    """Sum up the reports of one store's peers."""
+    """Return one store's region gauges, such as its peer and leader counts, from its reports."""
     serving = [each for each in reports if not each.flags & (SEALED | DAMAGED)]
     led = [each for each in serving if each.flags & LEADS]
     return (
@@ -54,7 +54,7 @@ def store_gauges(reports: Sequence[PeerReport]) -> CounterList:
 
 
 class ClusterReports:
-    """The catalog and the reports of the stores that are up, as the controller has them."""
+    """Derives metrics and log messages from the catalog and the live stores' latest reports."""
 
     def __init__(self, controller: Controller, cluster: Cluster, now_ms: int) -> None:
         self._cluster = cluster
@@ -89,7 +89,7 @@ class ClusterReports:
         return ("regions_without_leader", leaderless), ("regions_short_of_replicas", short)
 
     def describe(self, command: Command) -> Change:
-        """Put one of the controller's commands into words."""
+        """Return the region ID, action and reason to log for a controller command."""
         if isinstance(command, SetSpaceFull):
             verb = "reject" if command.is_full else "accept"
             size = "exceeds" if command.is_full else "is within"
@@ -188,7 +188,7 @@ class ClusterReports:
 
 
 class ChangeLog:
-    """Logs each of the controller's decisions once, although it repeats them until they apply.
+    """Logs each controller command once, although the controller repeats it until it is applied.
 
     Attributes:
         splits: The number of splits that the controller has completed on this node.
@@ -200,7 +200,7 @@ class ChangeLog:
         self._previous: set[tuple[int | None, str]] = set()
 
     def on_decision(self, commands: Sequence[Command], reports: ClusterReports) -> None:
-        """Log the commands that the previous decision did not include."""
+        """Log the commands that are new since the controller's previous run."""
         previous, self._previous = self._previous, set()
         for command in commands:
             region, change, reason = reports.describe(command)

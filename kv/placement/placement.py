@@ -18,29 +18,33 @@ from .monitor import SERVING, ChangeLog, ClusterReports, store_gauges
 from .replicas import Replicas, StoreSetup
 
 CONFIRMATION = 0
-"""The context of the ReadIndex requests that confirm the system replica. Reads start at 1."""
+"""The ReadIndex context for checking that this node's system region replica is up to date.
+
+Client reads use contexts from 1 up.
+"""
 
 CONFIRM_REPORTS, FRESH_REPORTS = 2, 10
-"""How often a node confirms that its system replica is current, and how long that holds.
+"""How often a node checks that its system region replica is current, and how long a check lasts.
 
-Both are in report intervals. The second bounds how long a node that is cut off from the system
-region can honor a revoked permission.
+Both are in report intervals. FRESH_REPORTS bounds how long a node that is partitioned from the
+system region can honor a revoked permission.
 """
 
 URGENT_SHARE, CHANGING_SHARE = 50, 8
-"""The report interval is divided by the first after an event, and by the second during a move.
+"""Divisors that shorten the interval between a store's reports.
 
-The same divisors limit how often the controller runs.
+URGENT_SHARE applies after an event such as a leader change, and also makes the controller run
+sooner. CHANGING_SHARE applies while one of the store's regions is being split or moved.
 """
 
 
 class Placement:
-    """Everything that a server does about the regions of sharded spaces, other than serving them.
+    """Manages one node's peers, reports on them, and runs the controller on the system leader.
 
     Args:
         regions: The server's regions, to which peers are added.
-        host: The services for the regions of sharded spaces.
-        setup: Their storage and settings.
+        host: The node-wide limits and queues that the regions of sharded spaces use.
+        setup: The storage and the settings for those regions.
         on_stopped: Called with the ID of each region that is removed from `regions`.
     """
 
@@ -64,8 +68,8 @@ class Placement:
         self._reported_to = 0
         self._reports: list[PeerReport] = []
         self._is_changing = False  # a local peer's region is being moved or split
-        self._requested_ms: int | None = None  # of the confirmation in progress
-        self._read_index: int | None = None  # of the same
+        self._requested_ms: int | None = None  # when the pending ReadIndex check was sent
+        self._read_index: int | None = None  # the index that the pending check has returned
         self._confirmed_ms: int | None = None
         self._now_ms, self._ticked_s = 0, 0.0
 
@@ -76,11 +80,11 @@ class Placement:
 
     @property
     def is_needed(self) -> bool:
-        """Whether `turn` has anything to do. It has not in a cluster without sharded spaces."""
+        """Whether `turn` must be called, which is only if sharded spaces or their peers exist."""
         return bool(self._system.machine.catalog.regions.spaces or self.replicas)
 
     def reports(self) -> list[PeerReport]:
-        """Return the condition of this store's peers, as of the last report."""
+        """Return the latest status report of each peer on this store."""
         return self._reports if self.replicas else []
 
     def counters(self) -> CounterList:
@@ -113,7 +117,7 @@ class Placement:
         return ErrorCode.REGION_NOT_FOUND, self._host.endpoints.get(hint, "")
 
     def on_read_index(self, message: ReadIndexResponse) -> None:
-        """Handle Raft's response to a request with the context `CONFIRMATION`."""
+        """Handle the ReadIndex response that checks if the system region replica is current."""
         self._read_index = message.read_index
         if message.read_index is None:
             self._requested_ms = None
@@ -129,14 +133,20 @@ class Placement:
             )
 
     def tick(self, now_s: float) -> None:
-        """Notice a process pause, before the requests that arrived during it are authorized."""
+        """Stop authorizing requests if the node's replica of the users and roles may be too old.
+
+        After a process pause, this must run before the requests that queued up are authorized.
+        """
         system, elapsed_ms = self._host.system, int((now_s - self._ticked_s) * 1000)
         self._ticked_s = now_s
         if system.may_authorize:
             system.may_authorize = self._may_authorize(self._now_ms + elapsed_ms)
 
     def turn(self, now_ms: int) -> list[Region]:
-        """Do the work that is due, and return the regions that need a turn as a result."""
+        """Reconcile the local peers, send reports and run the controller, as each falls due.
+
+        Returns the regions that now have work, whose `turn` the caller must run.
+        """
         self._now_ms = now_ms
         self._confirm(now_ms)
         if self._confirmed_ms is None:
@@ -161,7 +171,7 @@ class Placement:
         return changed
 
     def _confirm(self, now_ms: int) -> None:
-        """Periodically check, like a linearizable read, that the system replica is current."""
+        """Periodically use ReadIndex to check that this node's system region replica is current."""
         system = self._system
         if self._read_index is not None and self._read_index <= system.machine.applied_index:
             self._confirmed_ms, self._requested_ms, self._read_index = (

@@ -48,7 +48,7 @@ from .reports import PeerMeter
 from .settings import PlacementSettings
 
 SPLIT_FLUSH_MS = 50
-"""A splitting region is flushed this often, so that little is left to do once it is sealed."""
+"""How often a splitting region is flushed, so that little is left to copy once it is sealed."""
 
 _SEAL = encode(Seal())
 
@@ -64,14 +64,14 @@ class StoreSetup(NamedTuple):
     free_bytes: Callable[[], int] = int
     log_event: Callable[..., None] = lambda *_, **__: None
     settings: PlacementSettings = PlacementSettings()
-    damaged: Mapping[int, int] = {}  # the peers that could not be loaded, with their regions or 0
+    damaged: Mapping[int, int] = {}  # peer ID -> region ID (0 if unknown), for unloadable peers
     damage_errors: tuple[type[Exception], ...] = (StateMismatch,)
     machine_factory: Callable[[int], MachineFactory] = lambda _: StateMachine  # by region
     hash_check_ms: int = CHECK_INTERVAL_MS
 
 
 class Phase(Enum):
-    """Where a peer is in its life on this store."""
+    """The lifecycle phase of a peer on this store."""
 
     CREATING = auto()
     RUNNING = auto()
@@ -93,18 +93,18 @@ class _LocalPeer:
 
 
 class Replicas:
-    """The peers of sharded spaces on one store.
+    """Starts, splits and deletes one store's peers (region replicas) to match the catalog.
 
     Args:
         server_id: The store's server ID in the system region.
         regions: The running regions, which this object adds to and removes from.
-        host: The services for those regions.
-        setup: Their storage and settings.
+        host: The node-wide limits and queues that those regions use.
+        setup: The storage and the settings for those regions.
         on_stopped: Called with the ID of each region that is removed from `regions`.
 
     Attributes:
         meters: The measurements of each running region.
-        has_news: Whether something has happened that the controller should hear of at once.
+        has_news: Whether a change should be reported to the controller immediately.
         created: The number of peers that have been created since the node started.
         deleted: The number of peers that have been deleted since then.
     """
@@ -128,7 +128,7 @@ class Replicas:
         self._peers = {
             peer: _LocalPeer(region, Phase.DAMAGED) for peer, region in setup.damaged.items()
         }
-        self._splitting: dict[int, RegionRecord] = {}  # by peer; also those of a dropped space
+        self._splitting: dict[int, RegionRecord] = {}  # by peer; includes regions being dropped
         self._seen: RegionCatalog | None = None  # None if the peers must be compared again
         self._now_ms = 0
 
@@ -145,7 +145,9 @@ class Replicas:
         self._seen = None
 
     def turn(self, catalog: RegionCatalog, now_ms: int) -> list[Region]:
-        """Start the work that the catalog calls for, and return the regions that need a turn.
+        """Start creating, splitting and deleting peers, so that this store matches the catalog.
+
+        Returns the regions that now have work, whose `turn` the caller must run.
 
         The catalog must be at least as new as any that this store has acted on, even before a
         restart. With an older one, it could recreate a deleted peer, which has forgotten its votes.
@@ -160,7 +162,7 @@ class Replicas:
         return [self._split(catalog, *each) for each in list(self._splitting.items())]
 
     def reports(self, catalog: RegionCatalog) -> list[PeerReport]:
-        """Describe the peers that are running or damaged."""
+        """Return a status report for each peer that is running or damaged."""
         reports = []
         for peer, local in list(self._peers.items()):
             if local.phase is Phase.DAMAGED:
@@ -185,7 +187,7 @@ class Replicas:
             self._stop(peer, self._peers[peer], is_kept=True)
 
     def on_message(self, message: StateCreated | CopyPrepared | PeerStopped | StateDeleted) -> None:
-        """Continue with a peer's next phase."""
+        """Advance a peer's lifecycle after Raft or the StateWriter has finished a step."""
         self._seen = None
         if isinstance(message, StateCreated):
             self._start(*message)

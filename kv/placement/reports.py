@@ -22,10 +22,10 @@ from ..state.stores import Keyspace
 from .settings import PlacementSettings
 
 SAMPLES, SAMPLES_PER_REQUEST = 256, 4
-"""The number of recent operations from which a busy region's split key is chosen."""
+"""How many operations are sampled to choose a busy region's split key: in all, and per request."""
 
 HOT_REPORTS = 10
-"""A region is split by load once it has exceeded the limit in this many consecutive intervals."""
+"""A region is split once its load exceeds `region_load_max` for this many reports in a row."""
 
 SIDE_SHARE_MIN = 1 / 8
 """A split by load must leave at least this share of the requests on each side, in every interval.
@@ -35,7 +35,7 @@ Otherwise a load that always writes the newest key would be split again and agai
 
 
 class PeerMeter:
-    """Measures one peer."""
+    """Measures one peer's size and load, and chooses a split key if it is too large or too busy."""
 
     def __init__(self, region: Region, peer: int, settings: PlacementSettings, now_ms: int) -> None:
         self._samples: deque[Operation] = deque(maxlen=SAMPLES)
@@ -44,14 +44,14 @@ class PeerMeter:
         self._settings = settings
         self._measured_at_ms = now_ms
         self._operations = self._load = self._hot_intervals = self._divided_intervals = 0
-        self._load_key = b""  # divides the requests of the last `_divided_intervals`
+        self._load_key = b""  # a split key that has balanced the load for `_divided_intervals`
 
     def sample(self, operations: tuple[Operation, ...]) -> None:
-        """Remember a few of a request's operations, which must have been validated."""
+        """Sample a request's validated operations, to choose a busy region's split key later."""
         self._samples += operations[:: 1 + len(operations) // SAMPLES_PER_REQUEST]
 
     def report(self, record: RegionRecord | None, now_ms: int) -> PeerReport:
-        """Describe the peer. `record` is its region's entry in the local catalog."""
+        """Return the peer's status report. `record` is its region's entry in the local catalog."""
         region, machine = self._region, self._region.machine
         if now_ms - self._measured_at_ms >= self._settings.report_ms:
             self._measure_load(now_ms)

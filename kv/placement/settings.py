@@ -11,5 +11,5 @@ class PlacementSettings(NamedTuple):
     store_timeout_ms: int = 600_000  # the peers of a store that is silent this long are replaced
     balance: bool = True
     report_ms: int = 1_000  # all other intervals are multiples of this one
-    operator_hold_ms: int = 600_000  # how long balancing leaves an operator's choice alone
+    operator_hold_ms: int = 600_000  # how long balancing skips a region after a manual move
     peer_overhead_bytes: int = 2**20  # added to each peer's size, so that empty ones spread too

@@ -81,7 +81,10 @@ class Contention:
             self._alternations_ms.append(self._now_ms)
 
     def start_turn(self, now_ms: int, *, has_reads: bool = True) -> None:
-        """Update `is_shared` at the start of an event loop iteration, and the pauses if needed."""
+        """Update which clients count as active, and start or end the pauses of a busy client.
+
+        Call this at the start of each event loop iteration.
+        """
         self.is_shared = now_ms < self._shared_until_ms
         worked_ms, self._now_ms = now_ms - self._now_ms if self.is_shared else 0, now_ms
         if has_reads:

@@ -104,7 +104,7 @@ class Reads:
     def __init__(self, region: "Region", host: Host, startup_index: int) -> None:
         self.watches = Watches()
         self.contention = Contention()
-        self.operations_served = self.operations_refused = 0  # the second is a part of the first
+        self.operations_served = self.operations_refused = 0  # served includes refused
         self._region = region
         self._host = host
         self._queue = ReadQueue(host.limits.reads_max, host.account_of)
@@ -286,7 +286,7 @@ class Reads:
             steps += self._advance(read)
 
     def _advance(self, read: PausedRead) -> int:
-        """Run a long read until it pauses, respond if it has finished, and return the cost."""
+        """Run one slice of a long read, and respond if it finishes. Return the work done."""
         client, request_id, slices = read
         steps = 1
         try:
@@ -463,7 +463,7 @@ class ReadQueue:
         return {read.client for _, reads in self._indexed for read in reads}
 
     def all(self) -> list[WaitingRead]:
-        """Return all waiting reads, before the queue is discarded."""
+        """Return all waiting reads. The queue must not be used afterwards."""
         indexed = [reads for _, reads in (*self._indexed, *self._stale)]
         batches = [*self._unbatched.values(), *self._batches.values(), *indexed]
         postponed = [read for _, read in self._postponed.take(self._postponed.cost)]
@@ -556,7 +556,7 @@ def split_values(values: tuple[Any, ...], size: int) -> Iterator[tuple[int, tupl
 
 
 def _refusal(operation: Operation, machine: StateMachine) -> tuple[ErrorCode, int] | None:
-    """Return the result with which a region of a sharded space refuses a read, if it does.
+    """Return the error with which a region of a sharded space refuses a read, or None.
 
     The seal is checked here, and not when the read arrives: if a child has accepted a write before
     the read began, then the read index covers the seal. A sealed region still serves its history.

@@ -81,7 +81,7 @@ class DurableState(Protocol):
 
     @property
     def applied_index(self) -> int:
-        """The log index of the state on disk."""
+        """The index of the last log entry that the state on disk includes."""
 
     @property
     def memtable_bytes(self) -> int:
@@ -211,7 +211,7 @@ class _FlushStatus:
 @dataclass(slots=True)
 class _OwnOperations:
     queued: tuple[Operation, ...] = ()
-    proposal: int = 0  # the number of the proposal that carries the previous ones
+    proposal: int = 0  # the number of the last proposal that carried internal operations
 
 
 class Region:
@@ -246,7 +246,7 @@ class Region:
 
     @property
     def is_idle(self) -> bool:
-        """Whether `turn` has only timers to attend to until the next message arrives."""
+        """Whether the region has no pending requests or entries, so only its timers must run."""
         has_requests = self._parked or self.reads.waiting or self.reads.has_work
         return self.proposals.is_idle and self.applier.is_idle and not has_requests
 
@@ -257,7 +257,7 @@ class Region:
 
     @property
     def has_own_operations(self) -> bool:
-        """Whether operations from `propose_own` are queued or in flight."""
+        """Whether internal operations from `propose_own` are queued or not yet applied."""
         return bool(self._own.queued) or self.proposals.last_applied < self._own.proposal
 
     @property
@@ -319,7 +319,7 @@ class Region:
             self.proposals.add(pending, request)
 
     def propose_own(self, operations: Sequence[Operation]) -> None:
-        """Append operations to the log on the node's own behalf, without a session or a response.
+        """Propose internal operations, such as Seal, that have no client session and no response.
 
         This does nothing on a follower, or while earlier ones are pending. Operations can be lost,
         so the caller repeats them until it sees their effect.

@@ -58,7 +58,7 @@ class RateLimiter:
         self._second = 0
 
     def is_exhausted(self, key: bytes, now_ms: int) -> bool:
-        """Return whether `key` has reached the limit in this second."""
+        """Return whether `key` has used up its rate limit for the current second."""
         if now_ms // 1_000 != self._second:
             self._counts.clear()
             self._second = now_ms // 1_000
@@ -265,10 +265,11 @@ class Admission:
     def _check_sharded_write(
         self, region: Region, user: bytes | None, operations: tuple[Operation, ...]
     ) -> tuple[int, ErrorCode] | None:
-        """Like `_check_write`, for the checks that only a region of a sharded space needs.
+        """Check a write to a sharded space. Return the first refused operation's index and error.
 
-        Permissions and quotas are final here. The region cannot look them up while it applies the
-        write, because its peers' replicas of the system region are at different indexes.
+        Permissions and quotas are checked only here. The region cannot look them up while it
+        applies the write, because its peers' replicas of the system region are at different
+        indexes.
         """
         shard, catalog = region.machine.shard, self.system.machine.catalog
         if shard is None or not self._may_serve(region, user):

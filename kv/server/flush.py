@@ -42,7 +42,7 @@ class FlushPolicy:
         self._limits = limits
         self._started_s = now_s
         self._flushed_at_s: dict[int, float] = {}
-        self._unflushed = dict(regions)  # and those that have had a turn since the last tick
+        self._unflushed = dict(regions)  # the regions that may have changes to flush
         self._failed: set[int] = set()  # the regions whose last flush found the disk full
 
     def is_behind(self) -> bool:
@@ -55,7 +55,7 @@ class FlushPolicy:
         return total > UNFLUSHED_BYTES_MAX and total > 2 * self._limits.bytes_max
 
     def on_turn(self, region: Region) -> None:
-        """Note that a region has had a turn, and so may need a flush."""
+        """Mark a region as possibly needing a flush, after the event loop has run it."""
         self._unflushed[region.id] = region
 
     def on_result(self, region: Region, *, has_failed: bool) -> None:

@@ -65,7 +65,7 @@ class ServerMetrics:
 
     @property
     def timed_region(self) -> int | None:
-        """The region whose batch is being timed, if any."""
+        """The ID of the region whose write batch is being timed for the metrics, or None."""
         return None if self._in_flight is None else self._in_flight.region
 
     def counters(self) -> CounterList:
@@ -167,11 +167,11 @@ class OperationTotals:
     """Counts the operations of all regions, in totals that never decrease.
 
     A region's own counts vanish with its peer, and restart when it installs a snapshot. Prometheus
-    would take a lower sum for a restart, and report all of it as new operations.
+    would treat a lower sum as a counter reset, and report a false spike.
 
     Attributes:
         writes: The writes that this node has applied.
-        leader_writes: Those of regions that it led when `update` counted them.
+        leader_writes: The writes that it has applied as the leader of their region.
         reads: The reads that it has served.
     """
 
@@ -180,7 +180,7 @@ class OperationTotals:
         self._counted: dict[int, tuple[int, int]] = {}  # writes and reads, by region
 
     def update(self, regions: Iterable[Region]) -> None:
-        """Add the operations since the last call."""
+        """Add the regions' reads and writes since the last call to the totals."""
         for region in regions:
             writes, reads = region.machine.operations_executed, region.reads.operations_served
             counted_writes, counted_reads = self._counted.get(region.id, (0, 0))

@@ -57,7 +57,7 @@ _REGION_REQUESTS = (WriteRequest, ReadRequest, OpenSession, CancelRead, Hello, S
 _RegionRequest = WriteRequest | ReadRequest | OpenSession | CancelRead | Hello | StatusRequest
 
 EXPIRY_TURN_MS, IDLE_TURN_MS = 200, 700
-"""How often a region without requests gets a turn, with and without keys or watches to expire.
+"""How often an idle region's timers run: with TTLs or watches to expire, and without any.
 
 Both must be shorter than `PAUSE_MS`, or the region's clock would stop.
 """
@@ -296,7 +296,7 @@ class Server:
             region.flush()
 
     def _turn_sharded(self, now_ms: int, *, may_propose: bool) -> int:
-        """Give a turn to the regions of sharded spaces, and return their queued requests."""
+        """Run the regions of sharded spaces, and return how many requests they have queued."""
         active, queued = self._active, 0
         for region in self.placement.turn(now_ms):
             active[region.id] = region

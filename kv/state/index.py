@@ -22,7 +22,7 @@ _NUMBER = Struct(">cQ")
 
 
 class DeadlineBounds:
-    """What the state machine keeps in memory about the keys with a TTL.
+    """An in-memory summary of the keys' TTL deadlines, which tells when expiry may be due.
 
     Attributes:
         earliest_ms: A lower bound on all deadlines, or None if there are none.

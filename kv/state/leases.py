@@ -44,7 +44,7 @@ def encode_lease(lease: Lease) -> bytes:
 
 
 NO_LEASES = ()
-"""The stored form of a lease table that has never been used."""
+"""The serialized form of a new, empty lease table."""
 
 
 class LeaseTable:

@@ -1,7 +1,7 @@
 """The changes that commands can make to the catalog of regions.
 
-Every function returns a new catalog, or raises `Rejected`. Whatever their arguments, the regions of
-a space always cover each key exactly once.
+Each change builds a new catalog, or raises `Rejected`. Whatever the arguments, the regions of a
+space always cover each key exactly once.
 """
 
 from collections import Counter
@@ -35,7 +35,7 @@ if TYPE_CHECKING:
     from .machine import StateMachine
 
 SPACE_REVISIONS = 2**40
-"""Each sharded space starts this many revisions above the previous one.
+"""Each new sharded space starts this many revisions above the previously created one.
 
 A client that remembers a revision of a dropped space then cannot mistake it for one of a new space.
 """
@@ -49,7 +49,7 @@ PENDING, ACTIVE, SPLITTING, SEALING, SEALED = RegionState
 def initial_state(
     catalog: RegionCatalog, record: RegionRecord, parent: "StateMachine | None"
 ) -> InitialState:
-    """Return the metadata with which a region starts. All of its peers compute the same.
+    """Return a new region's initial metadata, which is identical on all of its peers.
 
     A child continues its sealed parent's revisions, clock and state hash, but has no sessions.
     """
@@ -82,8 +82,8 @@ def initial_state(
 class CatalogEditor:
     """Applies one command to the catalog of regions.
 
-    The methods that take a `generation` fail with REGION_BUSY unless the region's record still has
-    it. Operators pass 0, which skips that check.
+    The methods that take a `generation` fail with REGION_BUSY if the region's record has a
+    different generation. Operators pass 0, which skips that check.
 
     Args:
         catalog: The catalog before the command.
@@ -98,7 +98,10 @@ class CatalogEditor:
         self._members = membership.servers()
 
     def create_space(self, space: ShardedSpace, revision_min: int) -> None:
-        """Add a sharded space with one region, which has no peers yet."""
+        """Add a sharded space with one region, which has no peers yet.
+
+        The space's first revision is at least `revision_min`.
+        """
         revision = max(self.catalog.next_revision, revision_min)
         if revision > REVISION_MAX:
             raise Rejected(ErrorCode.FUTURE_REVISION, REVISION_MAX)
@@ -120,7 +123,7 @@ class CatalogEditor:
             self._set_space(space._replace(is_full=is_full))
 
     def place(self, region: int, nodes: Sequence[int], stores: Sequence[int] = ()) -> None:
-        """Give a new space's first region its peers. The first node should lead it."""
+        """Add a peer on each of `nodes` to a new space's first region, led by `nodes[0]`."""
         record = self._record(region, 0, PENDING)
         if record.peers or not nodes or len(set(nodes)) < len(nodes):
             raise Rejected(ErrorCode.REGION_BUSY)
@@ -131,7 +134,7 @@ class CatalogEditor:
         self._update(record, state=ACTIVE, peers=peers, initial_peers=ids, leader=nodes[0])
 
     def split(self, name: bytes, key: bytes, generation: int) -> bool:
-        """Start splitting a space before the shard key of `key`.
+        """Start splitting the space `name` at the shard key of `key`.
 
         Returns False if a region already starts there.
         """
@@ -173,7 +176,7 @@ class CatalogEditor:
             raise Rejected(ErrorCode.REGION_BUSY)
 
     def drop_region(self, region: int) -> None:
-        """Remove a sealed region, or the only region of a space that never got peers."""
+        """Remove a sealed region, or a dropped space's peerless region, from the catalog."""
         record = self._record(region, 0, PENDING, SEALED)
         space = self.catalog.spaces[record.space]
         is_unused = space.is_dropping and not record.peers
@@ -195,7 +198,7 @@ class CatalogEditor:
         if source not in nodes and target in nodes:
             return False
         remaining = nodes - {source}
-        is_taken = target in (remaining if generation else nodes)  # only repairs stay on one node
+        is_taken = target in (remaining if generation else nodes)  # only a repair may reuse a node
         if (source and source not in nodes) or is_taken or not (remaining or target):
             raise Rejected(ErrorCode.INVALID_MOVE)
         if not generation and record.peers != tuple(record.desired_peers):

@@ -242,7 +242,7 @@ class Sessions:
 
 
 def empty_sessions(clock_ms: int) -> tuple[Any, ...]:
-    """Return the stored form of a table without sessions whose replicated clock is `clock_ms`."""
+    """Return an empty session table in serialized form, with its replicated clock at `clock_ms`."""
     table = Sessions()
     table.advance(clock_ms)
     return table.dump()

@@ -91,7 +91,7 @@ class Catalog(NamedTuple):
         return self._replace(spaces={key: s for key, s in self.spaces.items() if key != name})
 
     def with_member(self, node: int, member: MemberAddress | None) -> "Catalog":
-        """Add or update a member; None marks the node as removed."""
+        """Return a copy with a member added or updated. None marks the node as removed."""
         others = {other: address for other, address in self.members.items() if other != node}
         active = sum(address is not None for address in others.values())
         if not 0 < node <= NODE_ID_MAX:
@@ -101,7 +101,7 @@ class Catalog(NamedTuple):
         return self._replace(members=others | {node: member})
 
     def with_alarm(self, alarm: Alarm, *, active: bool) -> "Catalog":
-        """Raise or disarm an alarm."""
+        """Return a copy of the catalog with an alarm raised or disarmed."""
         others = [other for other in self.alarms if other != alarm]
         if active and len(others) >= ALARMS_MAX:
             raise Rejected(ErrorCode.TOO_LARGE, ALARMS_MAX)
