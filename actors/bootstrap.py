@@ -112,7 +112,7 @@ class BootstrapActor(Actor):
             self._port.set_role(self._bootstrap.state.stage)
 
     def close(self) -> None:
-        """Close both ports and all connections."""
+        """Close the client port, the peer port and all connections."""
         self._transport.close()
         self._port.listener.close()
         self._probe.close()

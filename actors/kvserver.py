@@ -1,4 +1,8 @@
-"""The KVServer actor: connects the `Server` core to clients, Raft and the StateWriter."""
+"""The KVServer actor: the thread that handles client requests and applies committed entries.
+
+It connects the sans-IO `Server` to the client port, the Raft thread and the StateWriter thread,
+which writes the state to disk.
+"""
 
 import time
 from typing import Any
@@ -95,7 +99,10 @@ class KVServerActor(Actor):
         }
 
     def receiver(self, socket: Socket) -> Drain:
-        """Return the function that receives from a socket: `Inbox.receive` for the client port."""
+        """Return the function that the event loop calls to read messages from `socket`.
+
+        The client port uses `Inbox.receive`, which protects against abusive clients.
+        """
         return self._inbox.receive if socket is self._router else super().receiver(socket)
 
     def tick(self) -> None:
@@ -182,7 +189,10 @@ class KVServerActor(Actor):
             self._inbox.on_decoded(client, time.thread_time() - started_s)
 
     def _notice_disconnection(self) -> None:
-        """Switch to the listener's new socket after all client connections were dropped."""
+        """If the client port was reopened to drop all connections, start using its new socket.
+
+        This also discards the state of the dropped connections.
+        """
         if self._router is not self._listener.router:
             self._router, self.has_new_sockets = self._listener.router, True
             self._inbox.forget_connections()

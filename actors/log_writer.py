@@ -1,4 +1,7 @@
-"""The LogWriter actor: runs storage/log_writer.py on its own thread."""
+"""The LogWriter actor: the thread that writes the Raft log to disk.
+
+The logic is in storage/log_writer.py.
+"""
 
 from ..messages import local_codec
 from ..messages.local import WriteLog

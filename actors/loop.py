@@ -66,7 +66,7 @@ class Actor:
         raise NotImplementedError
 
     def receiver(self, socket: Socket) -> Drain:
-        """Return the function that receives one loop iteration's messages from a socket."""
+        """Return the function that the event loop calls to read messages from `socket`."""
         is_router = socket.getsockopt(zmq.TYPE) == zmq.ROUTER
         is_for_peers = socket.getsockopt(zmq.ZAP_DOMAIN) == PEER_DOMAIN
         return partial(drain, socket, has_address=is_router, with_user_id=is_for_peers)
@@ -102,7 +102,8 @@ class ActorThread:
         name: The thread's name.
         factory: Creates the actor.
         tick_s: The interval between ticks.
-        on_end: Called with `name` when the actor has stopped or failed. See `failure`.
+        on_end: Called with `name` when the actor has stopped or failed. If it failed, the `failure`
+            attribute holds the exception.
     """
 
     def __init__(

@@ -171,8 +171,9 @@ class Node:
     def run(self) -> int:
         """Run until a signal or a failure, and return the exit code.
 
-        A node without data first agrees with the others whether to form a cluster or join one. The
-        errors are those of `NodeProcess.run_actors`.
+        A node without data first agrees with the others whether to form a cluster or join one.
+        Raises `Damaged` or `LogRegressionError` if the node's data turns out to be corrupt or
+        outdated.
         """
         self._log_start()
         with closing(self._state), closing(self._peer_states):
@@ -186,9 +187,11 @@ class Node:
             return self._process.run_actors(self._plans())
 
     def _check_metadata(self, stored: StoredPeer) -> StoredPeer:
-        """Return the peer, marked as damaged if its state machine's metadata cannot be loaded.
+        """Check that a region replica's metadata can be loaded from disk, and return the replica.
 
-        If an actor hit that error later, the node would treat the system region as damaged.
+        If the metadata is corrupt, the result is marked as damaged, so that only this replica is
+        repaired. If the error surfaced later, it would be mistaken for damage to the node's main
+        state.
         """
         region, peer, saved = stored
         try:
@@ -236,7 +239,7 @@ class Node:
 
     @property
     def _server(self) -> int:
-        """This node's server ID in Raft."""
+        """The ID by which Raft knows this node. Unlike the node ID, it changes after a wipe."""
         return server_of(self._address.node_id, self._directory.member.state)
 
     @property

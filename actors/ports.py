@@ -31,10 +31,12 @@ REASON_TICKS = 10
 
 
 class StandbyPort:
-    """A client port that answers status requests, and redirects all other requests.
+    """The client port of a node that cannot serve yet, because it is bootstrapping or repairing.
+
+    It answers status requests, and redirects all other requests to other nodes.
 
     Attributes:
-        reason: Why the node is not participating, as reported in the status.
+        reason: Why the node cannot serve yet, as reported in its status.
     """
 
     def __init__(self, process: NodeProcess, role: str, reason: str = "") -> None:
@@ -52,9 +54,10 @@ class StandbyPort:
         self._role = role
 
     def explain(self, reason: str) -> None:
-        """Record why the node is waiting. Call this on every tick.
+        """Record why the node cannot serve clients yet. Call this on every timer tick.
 
-        A reason that stays the same for `REASON_TICKS` is logged once, and reported in the status.
+        Once the reason has been the same for `REASON_TICKS` calls, it is logged and reported in the
+        node's status.
         """
         self._reason_ticks = self._reason_ticks + 1 if reason == self._latest_reason else 0
         self._latest_reason = reason

@@ -1,4 +1,4 @@
-"""The state that a node's process keeps while it moves between bootstrap, serving and repair."""
+"""Runs the threads of a node's process in each of its phases: bootstrap, serving and repair."""
 
 import os
 import queue
@@ -81,7 +81,11 @@ class NodeProcess:
         self._events.put(_FINISHED)
 
     def on_repaired(self, part: str, moved_to: Path) -> None:
-        """Count and log the replacement of the damaged log or state."""
+        """Count and log a completed repair of the node's data.
+
+        `part` says whether the Raft log or the key-value state was replaced, and `moved_to` is
+        where the damaged files are kept.
+        """
         self.repairs += 1
         self.log.event("repaired", "warning", part=part, moved_to=moved_to)
 
@@ -92,7 +96,8 @@ class NodeProcess:
         is destroyed.
 
         Returns:
-            `FINISHED`, or the exit code for the process.
+            `FINISHED` if an actor called `finish`, so that the node should go on to its next phase.
+            Otherwise, the exit code for the process.
 
         Raises:
             Damaged: An actor has found the log or the state damaged.
@@ -130,7 +135,8 @@ class NodeProcess:
     def _data_error(self, failures: dict[str, BaseException]) -> BaseException | None:
         """Return the first actor failure that indicates damaged or lost data, or None if none does.
 
-        Damage is also recorded on disk. The node recovers from such failures by replacing its data.
+        Corruption is also marked on disk, so that a restart does not forget it. The node recovers
+        from such failures by replacing its data.
         """
         for name, failure in failures.items():
             error = failure

@@ -1,4 +1,8 @@
-"""The Raft actor: connects the `Store` to the other nodes, the KVServer and the LogWriter."""
+"""The Raft actor: the thread that runs all of a node's Raft groups.
+
+It exchanges messages with other nodes, with the KVServer thread (which serves clients) and with the
+LogWriter thread (which writes the log to disk).
+"""
 
 from ..messages import local_codec
 from ..messages.local import Committed, Proposed, ReadIndexResponse, ToServer
@@ -100,7 +104,7 @@ class RaftActor(Actor):
     def sockets(self) -> dict[Socket, Handler]:
         """Return the sockets to poll, in priority order.
 
-        Acknowledgements are handled before new proposals.
+        Completed log writes and messages from other nodes are handled before new proposals.
         """
         return {
             self._log_writer: self._on_log_writer,

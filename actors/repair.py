@@ -104,7 +104,10 @@ def _beyond_repair(process: NodeProcess, damage: Damaged) -> StorageUnusable:
 
 
 class StateRepairActor(Actor):
-    """Downloads a snapshot to replace a damaged state. The node ignores Raft in the meantime."""
+    """Downloads a peer's snapshot to replace this node's corrupt key-value data.
+
+    The node does not take part in Raft in the meantime.
+    """
 
     def __init__(self, process: NodeProcess, member: MemberFile, download: StateDownload) -> None:
         self._process = process
@@ -123,7 +126,7 @@ class StateRepairActor(Actor):
         }
 
     def tick(self) -> None:
-        """Ask the peers for a snapshot, and report why the repair has not finished."""
+        """Keep requesting a snapshot from the other nodes, and report the repair's status."""
         for listener in (self._port.listener, self._transport.listener):
             if listener.enforce_limits():
                 self.has_new_sockets = True
@@ -133,7 +136,7 @@ class StateRepairActor(Actor):
         self._port.explain(f"{self._damage}, and {self._progress()}")
 
     def close(self) -> None:
-        """Close both ports and all connections."""
+        """Close the client port, the peer port and all connections."""
         self._transport.close()
         self._port.listener.close()
         self._search.close()

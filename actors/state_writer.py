@@ -1,4 +1,7 @@
-"""The StateWriter actor: runs storage/state_writer.py on its own thread."""
+"""The StateWriter actor: the thread that writes the key-value state and snapshots to disk.
+
+The logic is in storage/state_writer.py.
+"""
 
 import time
 
@@ -19,8 +22,8 @@ BUSY_VERIFY_S = 0.005
 class StateWriterActor(Actor):
     """The thread that writes the state machine's changes to disk, and handles Raft snapshots.
 
-    Between requests, it verifies the stored state: without a pause while the node is idle, and
-    briefly once per tick while it is busy.
+    Between requests, it scans the stored data for corruption: continuously while the node is idle,
+    and briefly on each timer tick while the node is busy.
     """
 
     def __init__(self, context: Context, writer: StateWriter[StateStore]) -> None:
@@ -35,12 +38,19 @@ class StateWriterActor(Actor):
         return {self._socket: self._on_kvserver}
 
     def tick(self) -> None:
-        """Close idle snapshots, and retry snapshot installations that a full disk has delayed."""
+        """Do the periodic upkeep of Raft snapshots.
+
+        This closes snapshots that are no longer being read, and retries installations that a full
+        disk has delayed.
+        """
         self._respond(self._writer.tick())
         self._has_ticked = True
 
     def flush(self) -> None:
-        """Do background work: copy keys for a region split, or check stored data for damage."""
+        """Do one step of background work. The event loop calls this at the end of each iteration.
+
+        A step copies keys for a region split, or checks some of the stored data for corruption.
+        """
         verification, now = self._writer.verification, time.monotonic()
         if self._writer.has_copies:
             self._respond(self._writer.copy_step())
@@ -53,7 +63,11 @@ class StateWriterActor(Actor):
             self._respond(self._writer.verify_step())
 
     def wait_ms(self, until_tick_ms: int) -> int:
-        """Return how long to wait for a request, or 0 if there are keys to copy or to verify."""
+        """Return how long the thread may sleep, which is 0 while it has background work to do.
+
+        Background work is copying keys for a region split, or checking for corruption on an idle
+        node.
+        """
         if self._writer.has_copies:
             return 0
         return until_tick_ms if self._is_busy or not self._writer.verification.has_work else 0

@@ -1,1 +1,4 @@
-"""The client's transport: sockets around `kv/client`, driven by threads or by asyncio."""
+"""The client's network I/O, in a threaded and an asyncio variant.
+
+Both connect the sans-IO client logic in `kv/client` to ZeroMQ sockets.
+"""

@@ -85,9 +85,10 @@ class AsyncTransport:
         return call
 
     def submit_shared(self, request: Request[T]) -> Future[T]:
-        """Send a request and return a future. Identical long-poll reads are sent only once.
+        """Send a watch's long-poll read, and return a future for its result.
 
-        All of their callers receive the same result object.
+        If an identical read is already in flight, no new one is sent, and both callers receive the
+        same result object.
         """
         runner = self._runners.get(get_running_loop()) or self._attach(request)
         return runner.submit_shared(request)

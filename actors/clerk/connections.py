@@ -1,7 +1,7 @@
-"""A client's sockets, wrapped around its sans-IO router.
+"""A client's sockets to the servers. The sans-IO `Router` decides what to send on them.
 
-Both transports run the same loop. One iteration, called a turn, is `receive`, `step`, `flush`,
-then `recheck`.
+The blocking and the asyncio client run the same I/O loop. One iteration, called a turn, is
+`receive`, `step`, `flush`, then `recheck`.
 """
 
 import logging
@@ -134,7 +134,7 @@ class Connection:
         return get_option(self.socket, EVENTS)
 
     def needs_attention(self) -> bool:
-        """Return whether the socket has an unread message, or has connected or disconnected."""
+        """Return whether the socket has an unread message or a new connect or disconnect."""
         events = self.events()
         return bool(events & READABLE) or bool(events & WRITABLE) is not self.is_up
 
@@ -284,7 +284,7 @@ class Connections:
         connection.socket.close()
 
     def close(self) -> list[Completion]:
-        """Close all connections, fail the pending calls, and return their outcomes."""
+        """Close all connections, and return each pending request with the error that ends it."""
         self._is_closed = True
         self._stop_probing()
         for endpoint in list(self._by_endpoint):
@@ -302,7 +302,11 @@ class Connections:
         return not self._encryption.public_key and self._encryption.covers(endpoint)
 
     def _diagnose(self, endpoints: list[str], *, needs_leader: bool) -> tuple[ErrorCode, str]:
-        """Return the most specific cause of a timeout, and the state of each server."""
+        """Explain why a request to these servers timed out.
+
+        Returns the most specific error code, and text such as "tried host:7101 (connected but
+        silent)".
+        """
         now = time.monotonic()
         faults = self._probe.faults if self._probe else {}
         codes, states = [], []

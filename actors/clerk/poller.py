@@ -157,7 +157,10 @@ class StatusPoller:
         self._connections.router.request((node, kind), request, time.monotonic() + STALE_S)
 
     def _exchange(self) -> bool:
-        """Send and receive without blocking. Return whether any request has completed."""
+        """Send queued status requests and read responses, without blocking.
+
+        Returns whether any request has completed.
+        """
         connections = self._connections
         completed: list[Completion] = connections.receive(None)
         needs_turn = True

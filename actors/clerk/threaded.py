@@ -70,7 +70,7 @@ class PendingCall(Generic[T]):
         self._ready: threading.Lock | None = None
 
     def done(self) -> bool:
-        """Return whether `result` would return without waiting."""
+        """Return whether the request has completed, successfully or not."""
         return self._outcome is not None
 
     def result(self) -> T:
@@ -251,7 +251,8 @@ class Runner:
     def submit(self, call: _Call) -> ReadCall | None:
         """Queue a request for the I/O loop.
 
-        Returns a cancellation handle for a key-value read, and None for any other request.
+        For a key-value read, returns the handle with which the read can be cancelled. For any other
+        request, returns None.
         """
         request = call.request
         if self._is_closing:
@@ -304,7 +305,7 @@ class Runner:
             )
 
     def close(self) -> None:
-        """Fail all pending calls and stop the thread. Does nothing in a forked child."""
+        """Fail all pending requests and stop the I/O thread. Does nothing in a forked child."""
         if self._is_closing or self.process != os.getpid():
             return
         self._is_closing = True
@@ -398,8 +399,8 @@ class Runner:
     def _sleep(self) -> Iterable[int] | None:
         """Block until a response arrives, a request is submitted or a timer expires.
 
-        Returns:
-            The readable file descriptors, or None if all sockets must be checked.
+        Returns the file descriptors that are readable. After a timeout it returns None, and the
+        caller checks all sockets.
         """
         wait_s = self._connections.due() - time.monotonic()
         self._is_asleep = True

@@ -158,8 +158,8 @@ def choose_core(
 def waits_for_cores(before: ThreadTimes | None, now: ThreadTimes | None, elapsed_s: float) -> bool:
     """Return whether this process's threads were starved of CPU time between two readings.
 
-    See `WAIT_RATIO_MIN` for the thresholds. If the kernel does not report wait times, the threads
-    are assumed to be starved.
+    They were starved if their time in the run queue exceeds both `WAIT_RATIO_MIN` times their
+    running time and `WAIT_SHARE_MIN` of `elapsed_s`. Returns True if a reading is missing.
     """
     if before is None or now is None:
         return True

@@ -43,7 +43,7 @@ class KnownMembers(NamedTuple):
         return tuple((remaining | updated).values())
 
     def merge(self, members: Iterable[ListedMember], nodes: Nodes) -> "KnownMembers":
-        """Return a copy of these membership changes, updated from the cluster's member list.
+        """Return a copy of this record of added and removed nodes, updated from a member list.
 
         Args:
             members: The member list that the cluster reported.

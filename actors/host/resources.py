@@ -70,7 +70,7 @@ def raise_descriptor_limit() -> None:
 
 
 def tune_garbage_collector() -> None:
-    """Make collections rare and cheap. Call this once the process has imported its modules."""
+    """Make Python's garbage collections rare and cheap. Call this after importing all modules."""
     gc.freeze()
     gc.set_threshold(GC_ALLOCATIONS)
 
@@ -136,13 +136,13 @@ def sizes(data: Path) -> tuple[int, int]:
 
 
 def _memory_bytes() -> int:
-    """Return the resident size, including LMDB pages that the kernel could reclaim."""
+    """Return this process's resident memory, including the mapped pages of its LMDB files."""
     resident = Path("/proc/self/statm").read_text().split()[1]
     return int(resident) * PAGE_BYTES
 
 
 def _disk_bytes(data: Path) -> int:
-    """Return the disk space allocated to a node's files, which are sparse."""
+    """Return the disk space that a node's files use. They are sparse, so this counts blocks."""
     used = 0
     for folder in (data, data / "log", data / "state"):
         for file in os.scandir(folder):

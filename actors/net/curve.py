@@ -128,7 +128,7 @@ class ConnectionAttempt:
         self._monitor = self._socket.get_monitor_socket()
 
     def fault(self) -> ErrorCode | None:
-        """Return why the attempt failed, or None if it has not failed yet."""
+        """Return why this connection attempt failed, or None if it has not failed so far."""
         if not self._monitor.poll(0):
             return None
         event = parse_monitor_message(self._monitor.recv_multipart())["event"]

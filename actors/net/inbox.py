@@ -105,7 +105,8 @@ class Inbox:
     def receive(self) -> Iterator[list[bytes]]:
         """Yield the requests for one event loop iteration as [routing ID, frame], without blocking.
 
-        The time that the caller spends on a request counts towards the time budget, `TURN_S`.
+        The iteration also ends once the caller has spent about `TURN_S` seconds handling the
+        requests.
         """
         router, size, deadline = self._listener.router, 0, time.monotonic() + TURN_S
         turn = self._turn = self._turn + 1
@@ -133,14 +134,20 @@ class Inbox:
             return
 
     def on_malformed(self, client: bytes, size: int) -> None:
-        """Record a malformed frame, and disconnect the client at `MALFORMED_BYTES_MAX`."""
+        """Count a malformed frame against the client that sent it.
+
+        The client is disconnected once its malformed frames total `MALFORMED_BYTES_MAX` bytes.
+        """
         connection = self._connections[client]
         connection.malformed_bytes += MESSAGE_BYTES + size
         if connection.malformed_bytes >= MALFORMED_BYTES_MAX:
             self._expel(client)
 
     def on_decoded(self, client: bytes, cpu_s: float) -> None:
-        """Record a frame's decoding time, and disconnect a client with too many slow frames."""
+        """Record the CPU time spent decoding a client's frame.
+
+        A client is disconnected if its frames keep taking too long to decode.
+        """
         if cpu_s < SLOW_FRAME_S:
             return
         connection, now_s = self._connections[client], time.monotonic()
@@ -153,7 +160,8 @@ class Inbox:
     def tick(self, now_s: float) -> None:
         """Stop reading from clients whose unprocessed requests use too much memory.
 
-        Also close the sockets that were cut off at least `HOLD_S` ago.
+        The sockets of such clients stay open for `HOLD_S` seconds to delay a reconnect, and are
+        then closed here.
         """
         if self._held and self._held[0][0] <= now_s:
             while self._held and self._held[0][0] <= now_s:
@@ -225,8 +233,8 @@ class Inbox:
     def _cut_off(self, descriptor: int, received_bytes_min: int) -> bool:
         """Stop reading from a client's socket, but keep it open for `HOLD_S` to delay a reconnect.
 
-        The socket must be a connection to the client port, and must have received at least
-        `received_bytes_min` bytes. Returns whether it was cut off by this call.
+        Does nothing, and returns False, unless `descriptor` is a connection to the client port that
+        has received at least `received_bytes_min` bytes and is still being read.
         """
         if any(held.fileno() == descriptor for _, held in self._held):
             return False

@@ -127,7 +127,8 @@ def _key_pair(secret: bytes) -> CurveKeys:
 def _write(data: Path, key: ClusterKey, publish: Callable[[str, Path], None]) -> None:
     """Write cluster.key atomically, through a temporary file.
 
-    Pass `os.replace` as `publish` to overwrite an existing key, or `os.link` to keep it.
+    `publish` gives the temporary file its final name. Pass `os.replace` to overwrite an existing
+    cluster.key, or `os.link` to fail if there is one.
     """
     fields = {"cluster": key.cluster, "secret": key.secret.decode()}
     descriptor, temporary = tempfile.mkstemp(dir=data, prefix=f"{FILE}.")  # mode 600

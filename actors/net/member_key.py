@@ -1,8 +1,8 @@
 """member.key: the private key with which a node proves its identity to the other nodes.
 
 A hash of the public key is the node's incarnation, the number that identifies its data directory.
-The Raft configuration determines every member's incarnation, so nodes can verify each other without
-a table of keys (decision 0036).
+Each member's expected incarnation can be derived from the Raft configuration, so a node verifies a
+peer by hashing the peer's key, and needs no table of keys (decision 0036).
 """
 
 import hashlib

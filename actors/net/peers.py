@@ -1,7 +1,8 @@
 """Connections between nodes. A node receives on one port, and has two outgoing sockets per peer.
 
-Only a process that has the cluster key can connect, and it can act only as the node whose member
-key it holds. A response never uses the connection on which its request arrived.
+The two sockets keep bulk transfers from delaying other messages. Only a process that has the shared
+cluster key can connect, and each node also proves its identity with its own private key.
+Connections are one-way: a response is sent on the responder's own outgoing socket.
 """
 
 from collections import Counter
@@ -110,7 +111,7 @@ class PeerTransport:
         self._endpoints = desired
 
     def add_seeds(self, endpoints: Mapping[int, str]) -> None:
-        """Add peer addresses to use for nodes that the membership gives no address for.
+        """Add fallback addresses, by node ID, for nodes that have none in the member list.
 
         They take effect at the next `set_endpoints` call.
         """
@@ -146,9 +147,11 @@ class PeerTransport:
     ) -> set[int]:
         """Send Raft messages, and return the IDs of servers whose send queue was full.
 
-        Messages to a server with no known address are dropped, and its ID is not returned.
-        `servers` returns each node's server ID in the system region. The messages of other regions
-        travel in envelopes that are addressed to those IDs.
+        Messages to a server with no known address are dropped without being reported.
+
+        `servers` returns a dict from node ID to that node's server ID in the main Raft group (the
+        system region). Messages of all other Raft groups are batched per node and addressed to that
+        ID.
         """
         if self._partitioned.is_set():
             return set()

@@ -118,9 +118,10 @@ def tcp_router(
     domain: bytes,
     keys: CurveKeys | None,
 ) -> Socket:
-    """Create a ROUTER on an open port, for connections that the ZAP handler accepts.
+    """Create a ZeroMQ ROUTER socket that accepts connections on the listening TCP socket `port`.
 
-    If `keys` are given, all connections are encrypted with CURVE.
+    ZeroMQ's authentication handler checks each connection according to `domain`. If `keys` are
+    given, all connections are encrypted with CURVE.
     """
     socket = context.socket(zmq.ROUTER)
     has_many_handshakes = domain == CLIENT_DOMAIN and keys is not None

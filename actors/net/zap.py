@@ -1,11 +1,13 @@
 """Authenticates incoming connections, as the handler of ZeroMQ's ZAP protocol (RFC 27).
 
 On the peer port, libzmq closes every connection that does not know the port's public key, which is
-derived from cluster.key. For each remaining connection, this handler derives the peer's incarnation
-(the ID of its data directory) from the peer's key, and sets it as the connection's user ID.
-peers.py then drops messages that claim another incarnation. A peer may send a "User-Id" property in
-its handshake, but libzmq keeps the handler's. ZAP_ENFORCE_DOMAIN closes new connections while no
-handler is running; without that option, the peer's property would be used.
+derived from cluster.key. For each remaining connection, this handler hashes the peer's own key to
+get its incarnation (the ID of its data directory), and sets that as the connection's user ID.
+peers.py then drops messages that claim another incarnation.
+
+A peer cannot forge its user ID with a "User-Id" handshake property, because the handler's value
+takes precedence. The socket option ZAP_ENFORCE_DOMAIN refuses connections while no handler is
+running, when a forged value would otherwise be used.
 
 The client port accepts any ZMTP 3 peer that uses the same mechanism, encrypted or plain (decision
 0035). It still needs the handler, because without one libzmq delivers arbitrary bytes as messages
