@@ -60,8 +60,8 @@ OnProgress = Callable[[int], object]
 class Backup:
     """A snapshot of all keys at one revision. It is read from followers, to spare the leader.
 
-    Sharded spaces have no common revision. Each of their regions is read from its leader, at the
-    revision that it has when the backup reaches it.
+    Sharded keyspaces are the exception, because each of their regions has its own revisions. Each
+    region is read from its leader, as of the moment when the backup starts reading that region.
     """
 
     def __init__(
@@ -148,10 +148,10 @@ class Backup:
                 self._throttle(started)
 
     def _sharded_entries(self, clerk: Clerk, name: bytes) -> Iterator[Entry]:
-        """Yield the keys of a sharded space, and record its regions and revisions.
+        """Yield the keys of a sharded space, and note its region boundaries and highest revision.
 
-        If a region splits while it is being read, its remaining pages come from the parent's
-        history.
+        Each region is read at one revision. If it splits in the meantime, its remaining keys are
+        still read from the original region, which keeps its history.
         """
         space, pages = clerk.space(name), op.Paginator()
         starts: list[bytes] = []

@@ -1,13 +1,13 @@
 """Restores a backup into a running cluster.
 
-The restore first raises the store's revision to a base that is unique to the backup. Block n is
-then written at revision base + n, so the revision shows how far an interrupted restore has come,
-and whether another client has written.
+The restore first raises the store's revision to a base value that is unique to the backup. It then
+writes the n-th batch of keys (block) at revision base + n. The revision therefore shows how far an
+interrupted restore has come, and whether another client has written.
 
-An expiring key would also advance the revision, and a write to the users space does not advance it.
-Both are therefore left out of the numbered blocks, and created in a second pass that can be
-repeated. Raising the revision once more marks that pass as complete.
-Sharded spaces do not advance the revision either, so the second pass restores them; see sharded.py.
+Three kinds of data would break this numbering: keys with a TTL advance the revision when they
+expire, and writes of users and of sharded spaces (see sharded.py) do not advance it at all. They
+are restored in an idempotent second pass. A final increase of the revision marks that pass as
+complete.
 """
 
 from collections import deque
@@ -92,7 +92,7 @@ class Restore:
 
     @property
     def sharded_blocks_done(self) -> int:
-        """How many blocks of sharded spaces an earlier attempt has written."""
+        """How many batches of keys in sharded spaces an interrupted restore has already written."""
         return sum(len(space.blocks_done) for space in self._sharded.values())
 
     def run(self, on_progress: OnProgress) -> None:
@@ -123,14 +123,15 @@ class Restore:
     def _check_sharded_spaces(self) -> None:
         """Raise `BackupError` if the cluster's sharded spaces conflict with the backup.
 
-        This also finds the blocks of those spaces that an earlier attempt has restored.
+        This also records which batches of keys in those spaces an interrupted restore has written.
         """
         saved = {space.name for space in self._backup.summary.spaces}
         for name, _, _, _, *sharding in self._clerk.call(LIST_SPACES):
             if name in saved and bool(sharding) != (name in self._sharded):
                 raise BackupError(
-                    f"space {name.decode(errors='replace')} is sharded only in the"
-                    f" {'cluster' if sharding else 'backup'}: drop it from the cluster first"
+                    f"space {name.decode(errors='replace')} is sharded in the"
+                    f" {'cluster' if sharding else 'backup'} but not in the"
+                    f" {'backup' if sharding else 'cluster'}: drop it from the cluster first"
                 )
             must_match = sharding and not self._force
             if must_match and not (name in saved and self._sharded[name].find_restored_blocks()):
@@ -142,7 +143,8 @@ class Restore:
     def _numbered_blocks(self) -> Iterator[BackupBlock]:
         """Yield the batches of keys that the first pass of the restore writes.
 
-        Users and keys with a TTL are left to the second pass, unless `force` is set.
+        The users and roles, and all keys with a TTL, are left to a second pass unless `force` is
+        set.
         """
         # Each block is written in one transaction, so the revision counts the restored blocks.
         for block in self._unsharded_blocks():
@@ -160,7 +162,7 @@ class Restore:
     def _send(
         self, writes: Iterable[tuple[BackupBlock, Request[T]]], on_progress: OnProgress
     ) -> Iterator[T]:
-        """Send each block's write, with several in flight, and yield the results in order."""
+        """Pipeline the requests that write a backup's blocks, and yield their results in order."""
         in_flight: deque[tuple[int, Future[T]]] = deque()
 
         def wait_for_oldest() -> T:

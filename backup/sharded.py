@@ -66,11 +66,12 @@ class ShardedRestore:
         return item is None
 
     def run(self, on_progress: OnProgress, revision_gap: int, *, force: bool) -> None:
-        """Create the space with its saved region boundaries, and write the missing keys.
+        """Create the sharded space, split it as in the backup, and write the missing keys.
 
         Args:
             on_progress: Called after each block, with its number of keys.
-            revision_gap: A new space starts this far above its highest revision in the backup.
+            revision_gap: If the space is created, its first revision is its highest revision in the
+                backup plus this number.
             force: Overwrite existing keys, and leave the regions of an existing space as they are.
 
         Raises:
@@ -116,8 +117,8 @@ class ShardedRestore:
 def _write_key(entry: Entry, *, force: bool) -> Request[Any]:
     """Build the request that restores one key. With `force`, it overwrites an existing key.
 
-    Without `force`, the request reads an existing key instead, so that the caller can tell an
-    earlier attempt's write from another client's.
+    Without `force`, the request leaves an existing key unchanged and returns its value. The caller
+    can then check whether an interrupted restore wrote it, or another client.
     """
     key, value, ttl_ms = entry
     put = op.put(key, value, ttl=ttl_ms / 1000 or None, timeout=WRITE_TIMEOUT_S)
@@ -125,9 +126,9 @@ def _write_key(entry: Entry, *, force: bool) -> Request[Any]:
 
 
 def _middle_first(keys: Sequence[bytes]) -> Iterator[bytes]:
-    """Yield the median of sorted keys, then the median of each half, and so on.
+    """Order sorted split points for bisection: the median first, then the median of each half, etc.
 
-    The regions are then evenly sized even if the splitting stops early.
+    Splitting a keyspace in this order gives evenly sized regions even if it stops early.
     """
     parts = deque([keys])
     while parts:

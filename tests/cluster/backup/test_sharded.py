@@ -128,4 +128,4 @@ def test_an_interrupted_restore_resumes_unless_another_client_wrote(make_cluster
         restored.drop_space(space.name)
         restored.create_space(space.name)
         assert run("restore", new, tmp_path, "--force") == 1
-        assert "sharded only in the backup" in capsys.readouterr().err
+        assert "in the backup but not in the cluster" in capsys.readouterr().err
