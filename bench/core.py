@@ -99,7 +99,7 @@ class InProcessCluster:
 
 
 def main() -> None:
-    """Run the benchmark and print its two tables."""
+    """Benchmark Raft replication and message encoding, and print a table for each."""
     parser = argparse.ArgumentParser(prog="python -m kvorum.bench.core", description=__doc__)
     parser.add_argument("--quick", action="store_true", help="run a short smoke test")
     quick = parser.parse_args().quick

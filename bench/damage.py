@@ -57,7 +57,10 @@ class Outcome(NamedTuple):
 
 
 def damage_file(file: Path, kind: str, random: Random) -> str:
-    """Damage a random page among those that LMDB has written, and describe the damage."""
+    """Corrupt a random used page of an LMDB file, and return a description of the damage.
+
+    `kind` selects whether to flip a bit, zero the page or truncate the file there.
+    """
     with file.open("r+b", buffering=0) as stream:
         last_page = max(_LAST_PAGE.unpack_from(stream.read(PAGE_BYTES))[0] for _ in range(2))
         start = PAGE_BYTES * random.randrange(min(last_page + 1, file.stat().st_size // PAGE_BYTES))
@@ -89,7 +92,8 @@ class Experiment:
     def run_case(self, part: str, kind: str) -> Outcome:
         """Corrupt a random node's file, and wait until the node recovers or verifies its data.
 
-        `part` selects the file (the log or the state), and `kind` is one of KINDS.
+        `part` selects the file (the Raft log or the key-value state), and `kind` the type of
+        damage, such as "truncation".
         """
         cluster, random = self._cluster, self._random
         name = random.choice(cluster.names)

@@ -240,7 +240,11 @@ class Workload:
                     self.acknowledged.add(body["metadata"]["name"])
 
     def problems(self, kills: list[float]) -> Iterator[str]:
-        """Describe each lost object or watch event, and each failure outside a failover."""
+        """Yield a message for lost objects, for missed watch events and for unexpected failures.
+
+        A failed request is expected only during the failover after one of the leader `kills`, which
+        are timestamps.
+        """
         name, missing = self.resource.name, set(self.acknowledged)
         for page in self._plane.pages(self.resource):
             missing -= {item["metadata"]["name"] for item in page["items"]}
@@ -276,7 +280,7 @@ class Workload:
 
 
 def main() -> int:
-    """Run the scenario, print what happened, and return 1 if anything went wrong."""
+    """Run Kubernetes on Kvorum and print a report. Return 1 if any check failed."""
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
     parser.add_argument("--bin", type=Path, help="where the components are (default: PATH)")
     for name, count in (("crds", 1_000), ("pods", 5_000), ("events", 300_000)):

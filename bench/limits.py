@@ -1,4 +1,4 @@
-"""Runs production-sized requests against Kvorum's etcd API and against etcd, and prints both.
+"""Compares how Kvorum's etcd gateway and etcd handle very large requests and data sets.
 
     python -m kvorum.bench.limits [--quick] [--only SYSTEM] [--groups NAME,...] [--nodes N]
 
@@ -119,7 +119,7 @@ class LargeEtcd(Etcd):
     background_s = 1.0
 
     def command(self, node: NodeAddress) -> Command:
-        """Return the command that runs a member."""
+        """Return the command line that runs an etcd node with a raised request size limit."""
         return [*super().command(node), f"--max-request-bytes={REQUEST_BYTES_MAX}"]
 
 
@@ -128,7 +128,7 @@ SYSTEMS: dict[str, type[Server]] = {"kvorum": LargeGateway, "etcd": LargeEtcd}
 
 
 def main() -> int:
-    """Run the steps, print the table, and return 1 if Kvorum failed any of them."""
+    """Run the benchmark and print its results. Return 1 if any step failed on Kvorum."""
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
     parser.add_argument("--quick", action="store_true", help="tiny sizes, as a smoke test")
     parser.add_argument("--only", choices=SYSTEMS, help="run only this system")
@@ -214,7 +214,7 @@ def _measure(system: Server, command: Command) -> Result:
 
 
 def anonymous_bytes(pids: list[int]) -> int:
-    """Return the resident memory of some processes, without their mapped files."""
+    """Return the total resident memory of these processes, excluding memory-mapped files."""
     kibibytes = 0
     for pid in pids:
         with suppress(OSError, IndexError):  # it has exited

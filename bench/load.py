@@ -233,7 +233,7 @@ def _run_worker(plan: LoadPlan, parent: Connection, barrier: Barrier) -> None:
 def run_load(
     plan: LoadPlan, on_progress: OnProgress, on_start: Callable[[], object]
 ) -> Measurement:
-    """Run a load in this process; `on_start` is called when the clock starts."""
+    """Run a benchmark workload in this process. `on_start` is called when measuring begins."""
     return asyncio.run(_load(plan, on_progress, on_start))
 
 

@@ -44,7 +44,7 @@ class Recorder:
         self.longest_pause_s = max(self.longest_pause_s, now - self.ended)
 
     def end_minute(self) -> None:
-        """Close the current minute's histogram and start a new one."""
+        """Save the latency histogram of the minute that has just ended, and start a new one."""
         self.minutes.append(self.minute)
         self.minute = Counter()
 

@@ -1,4 +1,4 @@
-"""Measures what sharding costs and gains: splits, CPU per store, rebalancing and idle regions."""
+"""Benchmarks sharding: region splits, CPU use per node, rebalancing and idle regions."""
 
 import argparse
 import os
@@ -55,7 +55,7 @@ def main() -> int:
 
 
 def split_pause(config: Path, rounds: int) -> None:
-    """Split a region of 256 MiB while one client writes to each half."""
+    """Measure how long writes stall while a region of 256 MiB is split in two."""
     for _ in range(rounds):
         with Cluster(3, config=config) as cluster, cluster.clerk(TIMEOUT_S) as clerk:
             _fill(_create(clerk, 1), 256 * 2**20, 1_024)
@@ -69,7 +69,10 @@ def split_pause(config: Path, rounds: int) -> None:
 
 
 def cpu_per_put(config: Path, rounds: int) -> None:
-    """Compare the busiest store's CPU per put, with log entries of equal size."""
+    """Compare the busiest node's CPU time per put with 1 region on 3 nodes and with 12 on 6.
+
+    Both clusters get batches of the same size, so their log entries are equally large.
+    """
     with ExitStack() as stack:
         setups = {}
         for stores, regions in ((3, 1), (6, 12)):
@@ -91,7 +94,7 @@ def cpu_per_put(config: Path, rounds: int) -> None:
 
 
 def added_store(config: Path, _rounds: int) -> None:
-    """Add a fifth store to a cluster with 20 regions and 200 MiB, while clients write."""
+    """Measure rebalancing after a fifth node joins a cluster with 20 regions, under write load."""
     base_port = free_base_port(5)
     options = "--config", str(config), "--data", str(config.with_name("data"))
 
@@ -123,7 +126,10 @@ def added_store(config: Path, _rounds: int) -> None:
 
 
 def idle_regions(config: Path, _rounds: int) -> None:
-    """Measure three idle stores that each host 100 regions, and then a write to all of them."""
+    """Measure the CPU, memory and open files that 100 idle regions cost each of three nodes.
+
+    Then kill a node, and measure how long it takes until every region accepts writes again.
+    """
     with Cluster(3, config=config) as cluster, cluster.clerk(TIMEOUT_S) as clerk:
         for regions in (0, 100):
             if regions:
@@ -160,7 +166,10 @@ def _key(shard: int, number: int = 0) -> bytes:
 
 
 def _create(clerk: Clerk, regions: int) -> Clerk:
-    """Create a space with regions of equal width, and wait until they are balanced."""
+    """Create a sharded keyspace, split it evenly into `regions`, and return a client for it.
+
+    This waits until the regions have been balanced across the nodes.
+    """
     clerk.create_space(SPACE, sharded=True, shard_separator="/")
     for number in range(1, regions):
         clerk.admin.split_region(SPACE, _key(number * SHARDS // regions))
@@ -169,7 +178,11 @@ def _create(clerk: Clerk, regions: int) -> Clerk:
 
 
 def _settle(clerk: Clerk, nodes: int = 0) -> tuple[list[RegionInfo], float]:
-    """Wait until nothing has moved for five seconds. Return the regions, and since when."""
+    """Wait until no region's replicas or leader have changed for five seconds.
+
+    At least `nodes` nodes must host a replica. Returns the regions, and the `time.monotonic()` of
+    the last change.
+    """
     placement, since = None, 0.0
 
     def poll() -> list[RegionInfo] | None:
@@ -195,7 +208,10 @@ def _fill(space: Clerk, size: int, value_bytes: int) -> None:
 
 @contextmanager
 def _writers(connect: Callable[[float], Clerk], shards: Sequence[int]) -> Iterator[list[float]]:
-    """Keep incrementing a counter in each shard, and collect the latencies. Errors are fatal."""
+    """Run one thread per shard that keeps incrementing a counter during the `with` block.
+
+    Yields a list that collects the latencies. A thread's error is raised when the block exits.
+    """
     latencies: list[float] = []
     stop = Event()
 
@@ -223,7 +239,10 @@ def _pids(clerk: Clerk) -> list[int]:
 
 
 def _cpu_us_per_put(space: Clerk, regions: int, batch_puts: int, pids: list[int]) -> list[float]:
-    """Write one batch to each region in turn, and measure each store once the load is steady."""
+    """Return the CPU microseconds per put of each node process in `pids`.
+
+    The load writes a batch of `batch_puts` keys to each region in turn, and is warmed up first.
+    """
     random, width = Random(), SHARDS // regions
     value = random.randbytes(VALUE_BYTES)
     batches = cycle(
@@ -251,7 +270,10 @@ def _cpu_us_per_put(space: Clerk, regions: int, batch_puts: int, pids: list[int]
 
 
 def _spread(counts: Counter[int], nodes: int) -> float:
-    """Return the largest relative deviation of a node's count from the mean."""
+    """Measure how unevenly a quantity, such as the number of leaders, is spread over the nodes.
+
+    Returns the largest deviation of any node from the mean, as a fraction of the mean.
+    """
     mean = counts.total() / nodes
     return max(abs(counts[node] - mean) for node in range(1, nodes + 1)) / mean
 

@@ -71,7 +71,7 @@ def _arguments() -> argparse.Namespace:
 def _sweeps(text: str) -> list[str]:
     names = text.split(",")
     if unknown := set(names) - set(SWEEPS):
-        raise argparse.ArgumentTypeError(f"unknown benchmark:  {', '.join(sorted(unknown))}")
+        raise argparse.ArgumentTypeError(f"unknown benchmark: {', '.join(sorted(unknown))}")
     return names
 
 

@@ -50,7 +50,7 @@ def main() -> None:
 
 
 def _syncs(file: Path, writes: int) -> list[float]:
-    """Time plain 4 KiB writes with fdatasync."""
+    """Return the seconds taken by each of `writes` 4 KiB appends with fdatasync, as a baseline."""
     elapsed = []
     with file.open("wb", buffering=0) as stream:
         for _ in range(writes):

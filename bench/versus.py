@@ -95,7 +95,7 @@ def _arguments() -> argparse.Namespace:
 def _rows(text: str) -> list[str]:
     rows = text.split(",")
     if unknown := set(rows) - set(ROWS):
-        raise argparse.ArgumentTypeError(f"unknown workload:  {', '.join(sorted(unknown))}")
+        raise argparse.ArgumentTypeError(f"unknown workload: {', '.join(sorted(unknown))}")
     return rows
 
 
@@ -175,7 +175,7 @@ def _print_result(number: int, row: str, name: str, result: LoadResult) -> None:
 
 
 def _notes(size: Size) -> list[str]:
-    """Describe the command, the sizes, the machine and the versions."""
+    """Return the report's footnotes: command line, workload sizes, machine and versions."""
     command = " ".join(["python -m kvorum.bench.versus", *sys.argv[1:]])
     versions = [system.version() for system in OTHER_SYSTEMS if not system.install_hint()]
     sizes = f"{size.keys:,} keys, {size.many_keys:,} in the `keys` row; {size.seconds:g} s per load"

@@ -28,7 +28,10 @@ class Stage(NamedTuple):
 
 
 class NodeCost(NamedTuple):
-    """The time that one node spends per put. Thread times include waiting for a CPU."""
+    """The time that one node's threads and log writes take during a put benchmark.
+
+    The per-put thread times are wall-clock times, so they include waiting for a CPU.
+    """
 
     name: str
     kvserver_us: float
@@ -74,7 +77,7 @@ def compute_stages(leader: Counts, clerk_us: float, mean_us: float) -> list[Stag
 
 
 def node_cost(name: str, counts: Counts, puts: int) -> NodeCost:
-    """Compute a node's cost per put from its counters."""
+    """Compute a node's thread time per put, and its time per log write, from its counters."""
     return NodeCost(
         name,
         kvserver_us=_ratio(counts["kvserver_busy_ns"], puts) / 1e3,

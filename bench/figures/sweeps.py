@@ -109,7 +109,7 @@ def by_hours(ranges: Range) -> Iterator[Point]:
 
 
 class Sweep(NamedTuple):
-    """A function that measures the points of a plot, and the plot's x axis."""
+    """A benchmark that varies one parameter: the function that runs it, and its plot's x axis."""
 
     points: Callable[[Range], Iterator[Point]]
     label: str

@@ -1,1 +1,1 @@
-"""Adapters that start and load each benchmarked system."""
+"""Adapters that start each benchmarked system, such as etcd, and run a load generator on it."""

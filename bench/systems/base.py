@@ -51,7 +51,7 @@ class Load(NamedTuple):
     def arguments(
         self, endpoints: Iterable[str], consistency_flag: str = "--consistency"
     ) -> Command:
-        """Return the command-line options, which `bench.load` and etcdload both accept."""
+        """Return this workload as command-line options for the Python or the Go load generator."""
         length = ["--total", self.total] if self.total else ["--seconds", self.seconds]
         options = [
             *("--json", "--op", self.op, *length),
@@ -189,7 +189,7 @@ class System(ABC):
                 process.kill()
 
     def wait_until_idle(self) -> None:
-        """Let background flushes finish: sleep until `background_s` after the last write."""
+        """Sleep until `background_s` seconds after the last write, to let disk flushes end."""
         time.sleep(max(0.0, self._written_at + self.background_s - time.monotonic()))
 
     def kill(self, *names: str) -> None:

@@ -37,7 +37,7 @@ class Etcd(System):
 
     @staticmethod
     def version() -> str:
-        """Return the name and version for the benchmark's notes."""
+        """Return the installed etcd version, as text for the benchmark report."""
         return run_command("etcd", "--version").splitlines()[0].replace("etcd Version: ", "etcd ")
 
     def command(self, node: NodeAddress) -> Command:
@@ -73,7 +73,7 @@ class Etcd(System):
 
 
 def build_load(program: Path) -> None:
-    """Compile etcdload to `program`, offline, against Debian's Go libraries."""
+    """Compile the Go load generator to the path `program`, using Debian's Go libraries."""
     environment = os.environ | {"GO111MODULE": "off", "GOPATH": str(LIBRARIES), "GOFLAGS": ""}
     subprocess.run(  # noqa: S603 - the installed go builds our own source
         ["go", "build", "-o", str(program), "."],  # noqa: S607

@@ -12,7 +12,10 @@ PORT_OFFSET = 300
 
 
 class EtcdGateway(Kvorum):
-    """Kvorum, accessed through its etcd gateway. As with etcd, requests go to the leader's node."""
+    """A Kvorum cluster that is benchmarked through its etcd-compatible gateway.
+
+    Requests go to the gateway on the leader, just as the etcd benchmark sends them to the leader.
+    """
 
     name = "gateway"
 
@@ -28,7 +31,7 @@ class EtcdGateway(Kvorum):
 
     @staticmethod
     def version() -> str:
-        """Return a description for the benchmark's notes."""
+        """Return the text that identifies this system in the benchmark report."""
         return "gateway: Kvorum through etcd's Go client"
 
     def command(self, node: NodeAddress) -> Command:
@@ -46,7 +49,7 @@ class EtcdGateway(Kvorum):
         return [str(self._load), *load.arguments(endpoints)]
 
     def pids(self) -> list[int]:
-        """Return the IDs of the nodes and of their gateway processes."""
+        """Return the process IDs of the nodes and of their etcd gateways."""
         return [pid for parent in super().pids() for pid in (parent, *_children(parent))]
 
 

@@ -28,8 +28,8 @@ class Kvorum(System):
 
     Args:
         count: The number of nodes.
-        tree: The checkout that provides the nodes and the load generator.
-        name: The system's name in the tables.
+        tree: The Git checkout whose code runs the nodes and the load generator.
+        name: The label for this system in the result tables.
         tuning: If false, nodes run without CPU affinity.
     """
 

@@ -29,7 +29,7 @@ class PySyncObj(System):
 
     @staticmethod
     def version() -> str:
-        """Return the name and version for the benchmark's notes."""
+        """Return the installed PySyncObj version, as text for the benchmark report."""
         return f"pysyncobj {version('pysyncobj')}, which never syncs its journal"
 
     def command(self, node: NodeAddress) -> Command:

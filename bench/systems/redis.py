@@ -34,7 +34,7 @@ class Redis(System):
 
     @staticmethod
     def version() -> str:
-        """Return the name and version for the benchmark's notes."""
+        """Return the installed Redis version, as text for the benchmark report."""
         version = run_command("redis-server", "--version").partition("v=")[2].split()[0]
         return f"redis {version}, one node, not replicated"
 

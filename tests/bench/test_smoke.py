@@ -47,7 +47,7 @@ def test_versus_refuses_an_unknown_row(run):
     code, _, errors = run("kvorum.bench.versus", "--rows", "put-2")
 
     assert code == 2
-    assert "unknown workload:  put-2" in errors
+    assert "unknown workload: put-2" in errors
 
 
 @pytest.mark.parametrize(("sweep", "xs"), [("clients", [1, 64]), ("uptime", [0.0001])])
