@@ -50,8 +50,9 @@ class Command(click.Command):
 
         Args:
             *args: See `click.Command`.
-            examples: Complete command lines.
-            exit_codes: Descriptions that extend or replace those in `EXIT_CODES`.
+            examples: Example command lines to show in the help.
+            exit_codes: The meaning of each exit code, for the help. These extend or replace the
+                defaults in `EXIT_CODES`.
             **kwargs: See `click.Command`.
         """
         super().__init__(*args, **kwargs)
@@ -167,7 +168,7 @@ def run(
     Args:
         root: The program's top-level group.
         argv: The arguments, or None for `sys.argv`.
-        failures: The exceptions that mean `ExitCode.FAILED`.
+        failures: The exception types to report as a failed operation, with `ExitCode.FAILED`.
     """
     program, args = str(root.name), list(sys.argv[1:] if argv is None else argv)
     if instruction := os.environ.get(completion_variable(program)):
@@ -202,7 +203,7 @@ def run(
 
 
 def describe_error(error: Exception) -> str:
-    """Return the message of an expected error."""
+    """Return the text to show the user for an exception, without a traceback."""
     if isinstance(error, click.ClickException):
         return error.format_message()
     if isinstance(error, OSError) and error.filename:

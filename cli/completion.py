@@ -1,4 +1,4 @@
-"""Shell completion: click's, extended to global options and to the `--option=value` form."""
+"""Extends click's shell completion to global options and to the `--option=value` form."""
 
 import glob
 from collections.abc import Iterator

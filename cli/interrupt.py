@@ -12,5 +12,5 @@ def exit_on_interrupt() -> None:
 
 
 def raise_on_interrupt() -> None:
-    """Make Ctrl-C raise `KeyboardInterrupt` again."""
+    """Undo `exit_on_interrupt`, so that Ctrl-C raises `KeyboardInterrupt` as usual."""
     signal.signal(signal.SIGINT, _ORIGINAL_HANDLER)

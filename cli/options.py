@@ -31,7 +31,7 @@ class ConnectionOptions(NamedTuple):
         """Build the client's connection settings, prompting for the password if necessary.
 
         Args:
-            default: Returns the target to use if there are no endpoints.
+            default: Returns the connection settings to use if the user gave no endpoints.
 
         Raises:
             ConfigError: An endpoint, the key file or the public key is invalid or missing.

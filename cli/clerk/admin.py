@@ -190,7 +190,7 @@ def compact(session: Session, revision: int) -> None:
 
 @click.group(cls=Group, suggestions={name: f"kvorum member {name}" for name in ("list", "add")})
 def member() -> None:
-    """Edit the desired membership directly.
+    """Add or remove members, without safety checks.
 
     Prefer `kvorum member`, which also starts and stops the affected nodes.
     """

@@ -39,7 +39,7 @@ class Result(NamedTuple):
 
 
 def missing_key(key: bytes, fields: dict[str, Any]) -> Result:
-    """Return the result for a key that does not exist."""
+    """Build a command's result for a missing key: an error message and exit code `NOT_FOUND`."""
     return Result(fields, b"", f"key {os.fsdecode(key)} does not exist", ExitCode.NOT_FOUND)
 
 
@@ -57,8 +57,8 @@ def write_line(line: str) -> None:
 def value_text(value: bytes, *, is_nested: bool) -> bytes:
     """Return the bytes to print for a value.
 
-    A newline is appended in a terminal, a REPL or a transaction. Otherwise the value is returned
-    unchanged, so that a pipe or a file receives the exact bytes.
+    A newline is appended if stdout is a terminal, or if the command runs inside a REPL or a
+    transaction (`is_nested`). Otherwise a pipe or a file receives the exact bytes.
     """
     return value + b"\n" if is_nested or sys.stdout.isatty() else value
 
@@ -74,7 +74,7 @@ def json_field(name: str, data: bytes | None) -> dict[str, Any]:
 
 
 def item_fields(item: Item, *, keys_only: bool = False) -> dict[str, Any]:
-    """Return the JSON object for a key."""
+    """Return a key, its value, revisions and lease as a dict for --json output."""
     return {
         **json_field("key", item.key),
         **({} if keys_only else json_field("value", item.value)),

@@ -78,10 +78,11 @@ class Session(NamedTuple):
 
     @property
     def clerk(self) -> Clerk:
-        """The client, for commands that send their own requests instead of calling `execute`.
+        """The cluster client, for CLI commands that use it directly instead of calling `execute`.
 
         Raises:
-            ValueError: The command is inside a transaction, where only `execute` is allowed.
+            ValueError: The command is part of a `clerk txn` transaction, which can only queue
+                requests through `execute`.
         """
         if self.branch is not None:
             name = click.get_current_context().info_name

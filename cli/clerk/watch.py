@@ -116,7 +116,10 @@ def watch(  # noqa: PLR0913
 def _starting_revision(
     clerk: Clerk, start: bytes, end: bytes, after: int | None, cursor: str | None
 ) -> int | None:
-    """Return the revision after which to start, or None if the watch has a cursor instead."""
+    """Return the revision after which the watch starts: `after`, or by default the current one.
+
+    Returns None if the watch resumes from `cursor`, or spans shards that have no common revision.
+    """
     if cursor is not None and after is not None:
         raise ValueError("pass either a revision or --cursor, not both")
     try:
@@ -133,10 +136,10 @@ def _starting_revision(
 
 
 def _until_pipe_closes(events: Watch, *, with_cursors: bool) -> Iterator[tuple[Event, str]]:
-    """Yield `(event, cursor)` pairs, and raise `BrokenPipeError` once stdout is closed.
+    """Yield a watch's events until stdout is closed, then raise `BrokenPipeError`.
 
-    A watch that resumes from the cursor starts with that event. The cursor is "" unless
-    `with_cursors` is set.
+    Each item is `(event, cursor)`. The cursor is a token for resuming the watch at that event, or
+    "" unless `with_cursors` is set.
     """
     output = select.poll()
     output.register(sys.stdout, 0)  # reports only errors, such as a closed pipe

@@ -35,7 +35,8 @@ class CatchUpDisplay:
 def run_action(selector: Selector, action: str, name: str, *, is_checked: bool = False) -> None:
     """Apply an action such as stop, kill or pause to a node, and print its new state.
 
-    With `is_checked`, refuse if a region needs the node for its quorum.
+    If `is_checked` is set, first raise `ConfigError` if any region would lose its quorum without
+    the node.
     """
     cluster = ClusterHandle.select(selector)
     node = cluster.config.node(name)

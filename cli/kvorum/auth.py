@@ -273,7 +273,10 @@ def status(admin: Admin) -> None:
 
 
 def _write_key(path: Path, name: str, register: Callable[[], bytes], target: Target) -> None:
-    """Create a login secret by calling `register`, and save it to a new credentials file."""
+    """Create a login key for user `name`, and save it to a new file at `path`.
+
+    `register` adds the key to the cluster and returns it.
+    """
     public_key = target.encryption.key_for_clients(target.endpoints)
     # Create the file first, so that a secret is never registered and then lost.
     with _new_private_file(path) as write:

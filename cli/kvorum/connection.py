@@ -1,4 +1,4 @@
-"""Connects the commands that act as clients, either by config file or by --endpoints."""
+"""Builds connection settings for `kvorum` subcommands, from the config file or --endpoints."""
 
 from functools import partial
 
@@ -41,7 +41,7 @@ def client_target(selector: Selector, connection: ConnectionOptions) -> Target:
 
 
 def region_reader(selector: Selector, connection: ConnectionOptions) -> RegionReader:
-    """Return a `RegionReader`, which connects and logs in only if a sharded space exists."""
+    """Return a reader for the status of regions. It connects only if a sharded keyspace exists."""
     return RegionReader(partial(client_target, selector, connection))
 
 

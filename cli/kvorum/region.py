@@ -57,7 +57,10 @@ timeout_option = click.option(
 
 
 class Regions(NamedTuple):
-    """The client and the status readers that every `kvorum region` subcommand uses."""
+    """The cluster connections that a `kvorum region` subcommand receives.
+
+    They are a client, a reader for the nodes' status, and a reader for the regions' status.
+    """
 
     clerk: Clerk
     status: StatusReader
@@ -74,7 +77,10 @@ class Regions(NamedTuple):
         return regions
 
     def read_to_change(self) -> RegionMap:
-        """Return the current regions, or raise `OperationError` if the cluster has no leader."""
+        """Read the regions on behalf of a command that is about to change one, as by a split.
+
+        Such changes need a leader, so this raises `OperationError` if the cluster has none.
+        """
         regions = self.read()
         if not regions.members.leader:
             raise OperationError(
@@ -85,7 +91,10 @@ class Regions(NamedTuple):
 
 
 def with_regions(command: Callable[..., None]) -> Callable[..., None]:
-    """Add the connection options, and pass the command `Regions` as its first argument."""
+    """Decorate a `kvorum region` subcommand so that it runs connected to the cluster.
+
+    This adds the connection options, and passes a `Regions` object as the first argument.
+    """
 
     @cluster_options
     @connection_options
@@ -297,7 +306,10 @@ def _region_with(regions: RegionMap, space: str, key: bytes) -> RegionInfo | Non
 
 
 def _successor(regions: RegionMap, region_id: int) -> int:
-    """Return the ID of the region that a recovery has created to replace `region_id`, or 0."""
+    """Return the ID of the region that replaces `region_id` after `kvorum region recover`.
+
+    Returns 0 if there is no such region.
+    """
     info = regions.find(region_id)
     if info is None or len(info.children) != 1:  # a split has two
         return 0

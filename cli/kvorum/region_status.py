@@ -19,7 +19,11 @@ def summary(regions: RegionMap) -> Text:
 
 
 def warnings(regions: RegionMap) -> Iterator[Text]:
-    """Yield a warning line for each kind of region problem, and for each draining node."""
+    """Yield the warnings about regions for `kvorum status`.
+
+    There is one line for each kind of problem, such as a lost quorum, and one for each node that is
+    being removed but still hosts regions.
+    """
     if regions.error:
         yield Text(f"the regions are unknown: {regions.error}", "yellow")
     lost = list(filter(has_lost_quorum, regions.leaderless))
@@ -40,7 +44,7 @@ def warnings(regions: RegionMap) -> Iterator[Text]:
 
 
 def node_fields(regions: RegionMap, node: int) -> dict[str, int | None]:
-    """Return how many regions a node hosts and leads, and their size."""
+    """Return a node's JSON fields: how many regions it hosts and leads, and the bytes it hosts."""
     hosted = [each for each in regions.hosted_by(node) if each.is_serving]
     fields = {
         "regions": len(hosted),
@@ -57,7 +61,10 @@ def node_cells(regions: RegionMap, node: int) -> dict[str, str]:
 
 
 def summary_fields(regions: RegionMap) -> dict[str, object] | None:
-    """Build the `regions` field of `kvorum status --json`, or None if the catalog is unreadable."""
+    """Build the `regions` field of `kvorum status --json`: a count, and the unhealthy regions.
+
+    Returns None if the list of regions could not be read.
+    """
     if regions.error:
         return None
     return {

@@ -1,4 +1,7 @@
-"""The options that select a cluster, and the command lines of the processes that run it."""
+"""The options, such as --config and --data, that say which cluster a `kvorum` command acts on.
+
+This module also passes those options on to subprocesses, such as the nodes.
+"""
 
 import sys
 from collections.abc import Callable
@@ -140,7 +143,10 @@ def subprocess_command(cluster: ClusterHandle, *words: str) -> list[str]:
 
 
 def report_node(message: str, node: NodeAddress | None, *, done: bool = True) -> None:
-    """Print the result of a command that concerns one node."""
+    """Print a command's result message, adding the affected node to the --json output.
+
+    If `done` is false, the command then exits with a failure code.
+    """
     report(message, done=done, node=node and node_fields(node))
 
 
