@@ -101,7 +101,7 @@ class Admin:
 
     @property
     def target(self) -> Target:
-        """The clerk's connection settings."""
+        """The connection settings (endpoints, login and encryption) of the underlying client."""
         return self._transport.target
 
     def __repr__(self) -> str:
@@ -175,7 +175,7 @@ class Admin:
         Args:
             node: The node's client address, name or ID.
             after: Return only messages recorded after this timestamp.
-            every: Record only one message per this many log entries or ReadIndex rounds.
+            every: Sample the messages, recording one per this many log entries or ReadIndex rounds.
             region: The region whose Raft group to show.
             timeout: How long to wait, in seconds.
 
@@ -220,8 +220,8 @@ class Admin:
         """List the members of the cluster.
 
         Args:
-            node: Read this node's local copy of the list, which needs no quorum. That copy
-                includes removed members, and has empty names for the cluster's initial members.
+            node: Read this node's local copy of the list, which needs no quorum. That copy includes
+                removed members, and omits the names of the nodes that bootstrapped the cluster.
             timeout: How long to wait for each request, in seconds.
 
         Raises:
@@ -303,7 +303,7 @@ class Admin:
             include_sealed: Also list the regions that have been split but keep their history, and
                 the children of a split in progress.
             consistency: With "stale", any node can list the regions, even without a quorum.
-            timeout: How long to wait for the catalog, in seconds.
+            timeout: How long to wait for each page of the list, in seconds.
         """
         spaces: dict[bytes, ShardedSpace] = {}
         records: list[RegionRecord] = []
@@ -400,27 +400,30 @@ class Admin:
     def recover_region(
         self, region: int, node: Node, *, empty: bool = False, timeout: float = REGION_TIMEOUT_S
     ) -> int:
-        """Replace a region that has lost its quorum for good, and return the new region's ID.
+        """Replace a region that has permanently lost its quorum, and return the new region's ID.
 
-        Writes that the node's peer has not received are lost, even if they were acknowledged. Make
-        sure first that the other peers can never return, by removing or wiping their nodes.
+        The new region is built from the replica on `node`. Writes that this replica has not
+        received are lost, even if they were acknowledged. First make sure that the other replicas
+        can never return, by removing or wiping their nodes.
 
         Args:
-            region: The ID of the region. If `node` missed a split, pass the parent region's ID;
-                the children must then have no running peers.
-            node: The node whose peer provides the keys.
-            empty: Create the new region on `node` without any keys. Use this if no peer is left.
+            region: The ID of the region. If `node` was down when the region was split from its
+                parent, pass the parent's ID. None of the parent's children may then have a running
+                replica.
+            node: The node whose replica provides the keys.
+            empty: Create the new region on `node` without any keys. Use this if no replica is left.
             timeout: How long to wait until the new region serves requests, in seconds.
         """
         deadline = time.monotonic() + timeout
         command = RecoverRegion(region, self._node_id(node), int(empty))
         reports = (self._peer_reports({command.node})).values()
         if not (empty or any(each.region == region and each.applied_index for each in reports)):
-            raise NotApplied(
-                f"node {node} does not run a peer that has the keys of region {region}"
-            )
+            raise NotApplied(f"node {node} has no running replica with the keys of region {region}")
         if survives_in_descendants(self.regions(include_sealed=True), region):
-            raise NotApplied(f"region {region} has been replaced by regions that are running")
+            raise NotApplied(
+                f"region {region} cannot be recovered: it has been replaced by regions that are"
+                " running"
+            )
         successor: int = self._change_region(Request(command), deadline)
         while (info := self._region(successor)) and not (info.is_serving and info.leader):
             self._pause(deadline, "the recovery")
@@ -441,7 +444,7 @@ class Admin:
         time.sleep(POLL_S)
 
     def _region(self, region: int) -> RegionInfo | None:
-        """Fetch a region's current status, or return None if it has been sealed or dropped."""
+        """Fetch a region's status, or return None if it was dropped or replaced, as by a split."""
         page = self._call(op.regions(after=region - 1))
         record = page.regions[0] if page.regions else None
         if record is None or record.id != region:
@@ -452,7 +455,7 @@ class Admin:
         return None if info.state == "sealed" else info
 
     def _peer_reports(self, nodes: set[int]) -> dict[int, PeerReport]:
-        """Fetch the status reports of all peers on `nodes`, keyed by peer ID."""
+        """Fetch the status of every region replica (peer) hosted on `nodes`, keyed by peer ID."""
         members = self._known_members() if nodes else []
         calls = [
             self._transport.start(
@@ -571,8 +574,8 @@ class Admin:
     def add_user(self, name: str, password: str = "", *, roles: Iterable[str] = ()) -> bytes:
         """Add a user, and return the secret that the user can log in with.
 
-        With a password, the secret is a salted hash of it. Without one, the secret is random and
-        is the only way to log in.
+        If `password` is given, the secret is its salted hash, and the user can log in with either.
+        Otherwise the secret is a random login key, which is the user's only way to log in.
 
         Raises:
             ValueError: The user already exists.
@@ -768,10 +771,11 @@ class Admin:
         return self._transport.call(op.bind(request, USERS, op.BYTES))
 
     def _change_users(self, request: Request[T], *, needs_all_nodes: bool = False) -> T:
-        """Write to the users space, and wait for all nodes to apply it if a sharded space exists.
+        """Execute a request that changes users, roles or the authentication setting.
 
-        If a node does not confirm the write, this logs a warning or, with `needs_all_nodes`, raises
-        `OutcomeUnknown`.
+        If a sharded keyspace exists, every node checks permissions itself, so this waits for all
+        nodes to apply the change. If a node does not confirm it, this logs a warning or, with
+        `needs_all_nodes`, raises `OutcomeUnknown`.
         """
         # The change may revoke this client's own access, so only status requests can follow it.
         has_regions = (self._call(op.regions(after=INTEGER_MAX))).spaces
@@ -793,7 +797,7 @@ class Admin:
         return result
 
     def _late_nodes(self, members: list[ListedMember], *, needs_all: bool) -> list[ListedMember]:
-        """Wait for the members to apply all completed writes, and return those that have not.
+        """Wait for the members to catch up with the leader. Return those that are still behind.
 
         Unless `needs_all` is set, this does not wait for members that have never responded.
         """
@@ -880,7 +884,10 @@ class Admin:
 
 
 def _current_leader(members: list[ListedMember], statuses: dict[int, Status]) -> Status | None:
-    """Return the leader's status, unless too few voters responded to rule out a later term."""
+    """Return the leader's status, or None if there is no leader that is certainly current.
+
+    If fewer than half of the voters responded, the others could have elected a newer leader.
+    """
     voters = {member.node for member in members if member.kind == "voter"}
     if 2 * len(voters & statuses.keys()) < len(voters):
         return None

@@ -841,8 +841,9 @@ class Clerk(hints.ClerkHints, Generic[V]):
             puts: Whether to report writes.
             deletes: Whether to report deletions and expirations.
             progress: Emit a progress notification after this many seconds without an event.
-            large_revisions: If False, a revision that exceeds one page ends the watch with
-                `op.LargeRevision`, so that the caller can read it with `op.changes_page`.
+            large_revisions: If False, the watch raises `op.LargeRevision` when the changes of one
+                revision do not fit in one response. The caller can then page through them with
+                `op.changes_page`.
 
         Raises:
             ValueError: More than one of a prefix, a key and a range was given, or `progress` is not
@@ -906,8 +907,8 @@ class Clerk(hints.ClerkHints, Generic[V]):
         """Revoke a lease and delete its keys. Return whether the lease existed.
 
         Raises:
-            PermissionDenied: Another user owns the lease, and it has no keys or has one that this
-                user cannot write.
+            PermissionDenied: Another user owns the lease. Revoking it is then allowed only if it
+                has keys, and the caller may write all of them.
         """
         return self._call(op.revoke(lease, timeout=timeout))
 
@@ -1047,8 +1048,9 @@ class Clerk(hints.ClerkHints, Generic[V]):
             sharded: Divide the space into regions, which split and spread over the nodes as it
                 grows. Transactions, revisions and the order of events are then limited to one
                 shard key, and keys cannot have a lease. See docs/scaling.md.
-            shard_separator: A key's shard key is its prefix through the first occurrence of this.
-                By default, each key is a shard key of its own.
+            shard_separator: The delimiter that ends a key's shard key. With "/", the shard key of
+                "ann/cart" is "ann/". Keys with the same shard key stay in one region. By default,
+                the shard key is the whole key.
             replicas: The number of nodes that store each region. The default is 3.
             splittable: If False, the space stays in one region, and counts as one shard key.
             timeout: How long to wait, in seconds.
@@ -1125,7 +1127,8 @@ class Clerk(hints.ClerkHints, Generic[V]):
         """Return a client for the same cluster, keyspace and codec, logged in as another user.
 
         The new client opens its own connections and must be closed separately. If `login` is None,
-        the client is anonymous. Passing another clerk's `credentials` reuses its password hash.
+        the client is anonymous. `login` may also be another client's `credentials`, which avoids
+        hashing the password again.
 
         Raises:
             ConfigError: `login` names a key file that is invalid.

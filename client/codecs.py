@@ -1,4 +1,4 @@
-"""The built-in codecs."""
+"""The built-in codecs (bytes, text, JSON and msgpack), which convert values to and from bytes."""
 
 import json
 from functools import partial

@@ -49,11 +49,11 @@ class KvorumError(Exception):
     """A request failed, or may have failed.
 
     Attributes:
-        message: The description, without the key.
+        message: The error text, without the key that `str(error)` appends.
         key: The key of the request; empty if it has none or several.
         code: The precise cause, or None if the error did not come from a single request.
-        limit: The number in the message, such as the size limit of `TooLarge` or the oldest
-            available revision of `Compacted`; otherwise 0.
+        limit: The bound that the request violated, such as the size limit for `TooLarge` or the
+            oldest available revision for `Compacted`. It is 0 for other errors.
     """
 
     def __init__(
@@ -158,7 +158,10 @@ class CrossShard(NotApplied):
 
 
 class InvalidRequest(NotApplied):
-    """The operation is not valid for this space or region, such as a lease in a sharded space."""
+    """The keyspace or region does not support the operation.
+
+    For example, a key in a sharded keyspace cannot be attached to a lease.
+    """
 
 
 class RegionBusy(NotApplied):
@@ -245,9 +248,10 @@ _LIMIT_TEXTS = {
 
 
 def check_one_shard(router: Router | None, reads: Iterable[tuple[bytes, KeyRange]]) -> None:
-    """Raise `CrossShard` if the `(space, key range)` reads cannot be served at one revision.
+    """Raise `CrossShard` if a set of `(keyspace, key range)` reads spans several shards.
 
-    Different shard keys may be in different regions, and each region has its own revisions.
+    Such reads cannot be served at one revision, because each shard may be in a different Raft group
+    with its own revisions.
     """
     if router is not None and router.shards.is_cross_shard(reads):
         raise make_error(Failed(ErrorCode.CROSS_SHARD), None, router.limits) from None

@@ -63,7 +63,11 @@ LEASE_METHODS = {
 
 
 def argument_hints(hints: Mapping[str, str]) -> Callable[[F], F]:
-    """Make a function reject the keyword arguments in `hints` with a helpful `TypeError`."""
+    """Return a decorator that explains keyword arguments that a function does not support.
+
+    `hints` maps each such argument to advice on what to use instead. Passing the argument raises a
+    `TypeError` with that advice.
+    """
 
     def decorate(function: F) -> F:
         @wraps(function)

@@ -100,12 +100,12 @@ class RenewalSchedule:
         self._renew_at[lease] = requested_at + lease.ttl / RENEWALS_PER_TTL
 
     def remove(self, lease: BaseLease) -> None:
-        """Stop renewing a lease, and mark it as lost."""
+        """Stop renewing a lease, and make its `is_lost` property return True."""
         lease._invalidate()  # noqa: SLF001
         self._renew_at.pop(lease, None)
 
     def delay(self) -> float:
-        """Return the seconds until the next renewal."""
+        """Return the seconds until the next lease is due for renewal."""
         return max(0.0, min(self._renew_at.values(), default=math.inf) - time.monotonic())
 
     def due(self, now: float) -> tuple[list[BaseLease], op.Request[list[bool]]]:
@@ -134,7 +134,8 @@ class RenewalSchedule:
     def on_failed(self, leases: Sequence[BaseLease], error: KvorumError) -> None:
         """Schedule another renewal attempt for each lease, after a keep-alive request failed.
 
-        A lease is dropped instead if the application has already been told that it is lost.
+        A lease whose `is_lost` has already returned True is not retried, because the application no
+        longer relies on it.
         """
         for lease in leases:
             if lease not in self._renew_at:
@@ -279,15 +280,15 @@ class AsyncLeaseGrant(Coroutine[Any, Any, AsyncLease]):
         self._coroutine = coroutine
 
     def send(self, value: object) -> object:
-        """Resume the underlying coroutine."""
+        """Resume the coroutine that grants the lease. Part of Python's coroutine protocol."""
         return self._coroutine.send(value)
 
     def throw(self, *args: Any) -> object:  # noqa: ANN401 - as for any coroutine
-        """Raise an exception in the underlying coroutine."""
+        """Raise an exception in the coroutine that grants the lease, as `Coroutine.throw` does."""
         return self._coroutine.throw(*args)
 
     def close(self) -> None:
-        """Close the underlying coroutine."""
+        """Close the coroutine that grants the lease. Part of Python's coroutine protocol."""
         self._coroutine.close()
 
     def __await__(self) -> Generator[Any, None, AsyncLease]:
@@ -343,7 +344,10 @@ class _Renewer:
 
     @property
     def is_running(self) -> bool:
-        """Whether the task is alive. It exits when no leases remain or the clerk is closed."""
+        """Whether the task that renews leases is alive.
+
+        The task exits when no leases remain or the client is closed.
+        """
         return not self._task.done()
 
     def add(self, lease: AsyncLease, requested_at: float) -> None:

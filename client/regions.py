@@ -1,4 +1,7 @@
-"""Describes the regions of sharded spaces, from the catalog and the reports of the nodes."""
+"""Status information about regions, the Raft groups that each hold a key range of a sharded space.
+
+It combines the cluster's list of regions (the catalog) with each node's report on its replicas.
+"""
 
 from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence
@@ -27,10 +30,12 @@ class PeerInfo(NamedTuple):
 
     Attributes:
         node: The ID of the node that hosts it.
-        state: "down" if that node did not respond, or does not run the peer.
+        state: Its role or condition, such as "voter". It is "down" if the node did not respond, or
+            is not running this replica.
         term: Its Raft term.
         applied_index: The last log entry that it has applied.
-        votes: Whether it is running and counts toward a quorum. A leaving peer may still do so.
+        votes: Whether it is running and counts toward a quorum. This can be true even while the
+            replica is being removed.
     """
 
     node: int
@@ -82,7 +87,11 @@ class RegionInfo(NamedTuple):
 
     @property
     def is_serving(self) -> bool:
-        """Whether the region serves its key range now: it is neither pending nor sealed."""
+        """Whether the region currently serves its key range.
+
+        It does not before it has started ("pending"), or after other regions have replaced it
+        ("sealed").
+        """
         return self.state not in ("pending", "sealed")
 
     @property
@@ -93,7 +102,10 @@ class RegionInfo(NamedTuple):
 
 
 def survives_in_descendants(regions: Sequence[RegionInfo], region: int) -> bool:
-    """Return whether any descendant of `region` has a running peer that holds data."""
+    """Return whether any region that was split from `region` has a running replica with data.
+
+    Regions that result from further splits count too.
+    """
     children = [each for each in regions if each.parent == region]
     has_keys = any(peer.applied_index for child in children for peer in child.peers)
     return has_keys or any(survives_in_descendants(regions, child.id) for child in children)
@@ -102,7 +114,10 @@ def survives_in_descendants(regions: Sequence[RegionInfo], region: int) -> bool:
 def describe_region(
     record: RegionRecord, space: ShardedSpace, reports: Mapping[int, PeerReport]
 ) -> RegionInfo:
-    """Combine a region's catalog entry with its peers' status `reports`, keyed by peer ID."""
+    """Build a region's status from its stored metadata (`record`) and its replicas' reports.
+
+    `reports` maps replica IDs to their status reports.
+    """
     own = [reports[peer.id] for peer in record.peers if peer.id in reports]
     term = max((report.term for report in own), default=0)
     leader = next((each for each in own if each.flags & LEADS and each.term == term), None)
@@ -130,14 +145,14 @@ def describe_region(
 def describe_unlisted(
     known: Iterable[PeerReport], reports: Mapping[int, PeerReport]
 ) -> list[RegionInfo]:
-    """Describe regions from their peers' reports alone, for a client that may not read the catalog.
+    """Build region statuses for a user who lacks the permission to list the regions.
 
-    Space names and key ranges are left empty. The desired number of replicas is estimated from the
-    number of peers that are voters or damaged.
+    Only the status reports of the replicas are used, so keyspace names and key ranges are left
+    empty. The replication factor is estimated by counting the voting and the damaged replicas.
 
     Args:
-        known: The latest report of each peer, even if its node no longer responds.
-        reports: The reports from the nodes that still respond, by peer ID.
+        known: The latest report of each replica, even if its node no longer responds.
+        reports: The reports from the nodes that still respond, by replica ID.
     """
     by_region: defaultdict[int, list[PeerReport]] = defaultdict(list)
     for report in known:

@@ -1,4 +1,4 @@
-"""Decodes the Raft trace in a `RaftView`, which `admin.raft_view()` returns."""
+"""Decodes the Raft messages that a node has recorded, as returned by `admin.raft_view()`."""
 
 from typing import NamedTuple
 

@@ -53,7 +53,8 @@ class Transaction(Generic[V]):
 
         Raises:
             Compacted: The revision that the transaction reads has been compacted.
-            NotANumber: A buffered `increment` of the key is invalid.
+            NotANumber: This transaction has incremented the key, but its value is not a 64-bit
+                integer or the result would overflow.
         """
         encoded = op.encode_key(key)
         value = self._run(self._buffer.get(encoded, self._space))
@@ -70,7 +71,8 @@ class Transaction(Generic[V]):
 
         Raises:
             Compacted: The revision that the transaction reads has been compacted.
-            NotANumber: A buffered `increment` of a key in the range is invalid.
+            NotANumber: This transaction has incremented a key in the range, but its value is not a
+                64-bit integer or the result would overflow.
             ValueError: Both a prefix and `start` or `end` were given.
         """
         pairs = self._run(self._buffer.scan(prefix, start, end, self._space))
@@ -107,7 +109,7 @@ class Transaction(Generic[V]):
         """Apply all writes atomically. Return False, and write nothing, on a conflict.
 
         Raises:
-            NotANumber: A buffered `increment` is invalid.
+            NotANumber: An incremented key does not hold a 64-bit integer, or would overflow.
             TooLarge: A key or value is too large, there are more than 1,024 reads or 1,024 writes,
                 or the request exceeds its size limit.
             OutcomeUnknown: The commit was sent but not confirmed, and may have been applied.

@@ -1,4 +1,7 @@
-"""Watch and AsyncWatch, which drive the watch loop in kv/client/watch.py."""
+"""`Watch` and `AsyncWatch`: blocking and asyncio iterators over the changes to a range of keys.
+
+They do the I/O for the sans-IO logic in kv/client/watch.py.
+"""
 
 import asyncio
 import inspect
@@ -151,9 +154,9 @@ class BaseWatch(Generic[V]):
             self._error = error
 
     def _divide_by_region(self, error: BaseException) -> bool:
-        """Switch to a `ShardedWatchLoop` if the watch's first request failed with `CrossShard`.
+        """Switch to watching each region separately, if `error` says that the range spans shards.
 
-        Returns whether it switched.
+        This is possible only before the watch has started. Returns whether it switched.
         """
         loop = self._loop
         if isinstance(error, CrossShard) and isinstance(loop, WatchLoop) and not loop.has_started:
@@ -211,7 +214,11 @@ class Watch(BaseWatch[V]):
             self._start()
 
     def _start(self) -> None:
-        """Request the watch's starting revision. A sharded watch may need several such calls."""
+        """Fetch the revision at which the watch starts.
+
+        A watch that spans several regions needs one revision for each, so the caller repeats this
+        call until the watch has started.
+        """
         try:
             for request in self._loop.requests(time.monotonic()):
                 response = self._transport.call(op.bind(request, self._space, BYTES))
