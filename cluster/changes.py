@@ -54,7 +54,7 @@ class ChangeListener(Protocol):
         """Report how far the node has caught up."""
 
     def on_regions(self, progress: RegionProgress) -> None:
-        """Report how many of the node's regions have been moved or repaired."""
+        """Report how many of a node's region replicas have been moved away or repaired."""
 
 
 @contextmanager
@@ -429,7 +429,7 @@ class MemberChanges:
 
 
 def _unrepaired(node_id: int, regions: RegionMap) -> list[RegionInfo]:
-    """Return the regions whose peer on the wiped node `node_id` is not yet a voter again."""
+    """Return the regions whose replica on the wiped node `node_id` is not yet a voter again."""
     return [
         region
         for region in regions.serving

@@ -1,4 +1,7 @@
-"""The supervisor's files in a data directory: its lock, its socket and its startup record."""
+"""The files that the supervisor (`kvorum up`) keeps in a data directory.
+
+They are a lock file, a control socket and a record of the options that it was started with.
+"""
 
 import fcntl
 import json

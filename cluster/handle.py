@@ -48,7 +48,8 @@ class ClusterHandle(NamedTuple):
     """A cluster whose data directory is on this machine.
 
     Attributes:
-        config: The cluster's settings. `config.nodes` includes the changes in members.json.
+        config: The cluster's settings. `config.nodes` lists the current members, including those
+            added since the config file was written.
         selector: Options with absolute paths that select this cluster from another process.
     """
 
@@ -108,7 +109,10 @@ class ClusterHandle(NamedTuple):
         return read_members_file(self.data)
 
     def record(self, pid: int, endpoint: str) -> LauncherRecord:
-        """Build the record of startup options and supervisor address for `kvorum up` to save."""
+        """Build the record that `kvorum up` saves so that later commands can find the cluster.
+
+        It holds the startup options, and the supervisor's process ID and control `endpoint`.
+        """
         selector = self.selector
         file = str(selector.config) if selector.config else None
         clients = [node.client for node in self.config.nodes]
@@ -138,7 +142,10 @@ class ClusterHandle(NamedTuple):
         return reports
 
     def reports(self) -> Report:
-        """Return a dict from node name to process state, or {} if no supervisor is running."""
+        """Ask the supervisor for the state of each node's process, keyed by node name.
+
+        Returns {} if no supervisor (the `kvorum up` process) is running.
+        """
         try:
             return self.request("report")
         except NoSupervisorError:

@@ -71,7 +71,7 @@ class MembersSnapshot(NamedTuple):
 
     @property
     def damaged(self) -> set[int]:
-        """The IDs of the nodes that are waiting because they have to repair their data."""
+        """The IDs of the nodes that stay out of Raft until their damaged data is repaired."""
         return {node for node, status in self.statuses.items() if status.role == DAMAGED_ROLE}
 
     @property
@@ -82,7 +82,7 @@ class MembersSnapshot(NamedTuple):
 
     @property
     def has_regions(self) -> bool:
-        """Whether any node knows of a sharded space."""
+        """Whether any node reports regions, which means that the cluster has a sharded keyspace."""
         return any(status.regions for status in self.statuses.values())
 
     @property
@@ -105,7 +105,10 @@ class MembersSnapshot(NamedTuple):
 
 
 def draining_nodes(statuses: Iterable[Status]) -> set[int]:
-    """Return the removed nodes that still host regions, according to the most up-to-date node."""
+    """Return the IDs of the nodes that are being removed but still host region replicas.
+
+    The answer is taken from the status with the highest applied index.
+    """
     latest = max(statuses, key=lambda status: status.applied_index, default=None)
     return {node for kind, node in latest.members if kind == "draining"} if latest else set()
 
@@ -215,12 +218,12 @@ class MembersPoller:
         return False
 
     def discard_responses(self) -> None:
-        """Drop cached responses, which may come from a process that has since exited."""
+        """Forget the nodes' cached statuses, which may be outdated after a node has restarted."""
         self._poller.set_endpoints({})
         self._poller.set_endpoints(self._endpoints())
 
     def save(self) -> None:
-        """Write the membership learned so far to members.json."""
+        """Cache the polled membership in members.json, so that later commands find all members."""
         write_members_file(self._cluster.data, self._known)
 
     def _counters(self, node: NodeAddress) -> dict[str, int]:

@@ -170,7 +170,11 @@ def _region_reader(cluster: ClusterHandle) -> RegionReader:
 
 
 def _restart_order(cluster: ClusterHandle, *, force: bool) -> tuple[list[str], bool]:
-    """Return the node names in restart order, and whether to check quorums before each restart."""
+    """Plan a rolling restart, or raise `ConfigError` if it would lose a quorum.
+
+    Returns the node names with the leader last, and whether the quorum checks are enabled. They are
+    disabled by `force`, and in a cluster with fewer than three voters.
+    """
     names = list(cluster.request("report"))
     with MembersPoller(cluster) as poller:
         snapshot = poller.poll_all()
@@ -187,9 +191,10 @@ def _restart_order(cluster: ClusterHandle, *, force: bool) -> tuple[list[str], b
 
 
 def _lagging(node_id: int, earlier: RegionMap, regions: RegionMap) -> list[RegionInfo]:
-    """Return the regions whose peer on `node_id` has not caught up.
+    """Return the regions whose replica on node `node_id` has not caught up.
 
-    A peer has caught up once it reaches its region's highest applied index in `earlier`.
+    A replica has caught up once it reaches the highest applied index that any replica of its region
+    had in the `earlier` snapshot.
     """
     goals = {
         region.id: max((peer.applied_index for peer in region.peers), default=0)

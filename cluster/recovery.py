@@ -46,7 +46,10 @@ SESSION = 1
 
 
 class Recovery(NamedTuple):
-    """The outcome of `kvorum recover`: the surviving node's last log entry, and its regions."""
+    """The result of rebuilding a cluster from one surviving node.
+
+    It holds the index and term of that node's last log entry, and which regions were kept or lost.
+    """
 
     last_index: int  # of the node's log
     last_term: int
@@ -99,7 +102,10 @@ def _last_position(saved: RecoveredState) -> tuple[int, int]:
 def _copy(
     directory: NodeDirectory, name: str, into: Path, known: KnownMembers, plan: RegionPlan
 ) -> None:
-    """Copy a node's data for recovery, using a temporary name until the copy is complete."""
+    """Copy the surviving node's data to `into`, the data directory of the recovered cluster.
+
+    The directory has a temporary name until the copy is complete.
+    """
     node = directory.member.identity.node
     temporary = into.with_name(f"{into.name}.part")
     if temporary.exists():  # only the operator knows whether it is safe to delete

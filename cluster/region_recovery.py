@@ -11,15 +11,16 @@ LogEnd = tuple[int, int]
 
 
 def survivors(region: RegionInfo) -> list[int]:
-    """Return the nodes whose peer is running and has the region's keys."""
+    """Return the IDs of the nodes that have a running, non-empty replica of the region."""
     oldest = {peer.node: peer for peer in reversed(region.peers)}  # recovery uses the oldest peer
     return sorted(node for node, peer in oldest.items() if is_running(peer) and peer.applied_index)
 
 
 def missed_parent(regions: RegionMap, region: RegionInfo) -> RegionInfo | None:
-    """Return the ancestor region from which the keys of `region` must be recovered, or None.
+    """Return the ancestor region that holds the only surviving copy of `region`'s keys, or None.
 
-    If the surviving node missed a split, it has the keys only in its peer of that ancestor.
+    Regions are created by splitting a parent. If the surviving node was down during that split, it
+    still has the keys in its replica of the parent, which must be recovered instead.
     """
     parent = regions.find(region.parent) if region.parent else None
     if parent is None or survives_in_descendants(regions.regions, parent.id):
@@ -62,7 +63,7 @@ def recovery_obstacle(regions: RegionMap, region: RegionInfo, node: int, *, is_e
 
 
 def log_ends(admin: Admin, regions: RegionMap, region: RegionInfo) -> dict[int, LogEnd]:
-    """Return a dict from node ID to the last log `(term, index)` of its surviving peer."""
+    """Return the `(term, index)` of the last log entry on each surviving replica, by node ID."""
     ends = {peer.node: (0, peer.applied_index) for peer in region.peers if is_running(peer)}
     for node in ends:
         with suppress(NotApplied):
@@ -77,7 +78,11 @@ def log_ends(admin: Admin, regions: RegionMap, region: RegionInfo) -> dict[int, 
 def describe_loss(
     regions: RegionMap, region: RegionInfo, node: int, ends: dict[int, LogEnd]
 ) -> str:
-    """Describe which writes a recovery on `node` would lose, and any node that would lose fewer."""
+    """Return a warning about the writes that are lost if the region is recovered from `node`.
+
+    The warning also names the node with the most up-to-date log, if that is another one. `ends`
+    maps each surviving node to the term and index of its last log entry.
+    """
     keys = show_range(region.space, region.start, region.end)
     if node not in ends:
         return f"region {region.id} has no peer left, so {keys} are lost"

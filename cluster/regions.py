@@ -28,11 +28,12 @@ class RegionMap(NamedTuple):
     """A snapshot of the regions of all sharded spaces. It is empty if no space is sharded.
 
     Attributes:
-        members: The members of the cluster, which are the stores.
-        regions: All regions, including pending and sealed ones, ordered by space and key.
-        reporting: The nodes that have listed their peers. A peer that is "down" on one of them does
-            not exist there, for example because the node was wiped.
-        is_stale: Whether the catalog was read without a quorum of the system region.
+        members: The cluster's nodes and their statuses.
+        regions: All regions, ordered by space and key. This includes those that do not serve yet
+            ("pending") and those that a split has replaced ("sealed").
+        reporting: The IDs of the nodes that responded with a list of their replicas. A replica that
+            is "down" on such a node does not exist, for example because the node was wiped.
+        is_stale: Whether the list of regions may be outdated, because it was read without a quorum.
         error: Why the regions are unknown, or "".
     """
 
@@ -44,12 +45,15 @@ class RegionMap(NamedTuple):
 
     @property
     def serving(self) -> list[RegionInfo]:
-        """The regions that own a key range now, even a new space's region that has no peers yet."""
+        """The regions that are currently responsible for a key range.
+
+        This includes the first region of a newly created keyspace, even before its replicas start.
+        """
         return [each for each in self.regions if each.is_serving or not _is_related(each)]
 
     @property
     def leaderless(self) -> list[RegionInfo]:
-        """The regions whose keys are unavailable."""
+        """The regions that have no Raft leader, so that their keys are unavailable."""
         return [each for each in self.serving if not each.leader]
 
     @property
@@ -78,7 +82,7 @@ class RegionMap(NamedTuple):
         return [each for each in self.regions if any(peer.node == node for peer in each.peers)]
 
     def is_lost(self, peer: PeerInfo) -> bool:
-        """Return whether a peer's data is known to be damaged or gone."""
+        """Return whether a region replica's data is known to be damaged or missing."""
         return peer.state == "damaged" or (peer.state == "down" and peer.node in self.reporting)
 
 
@@ -128,7 +132,7 @@ def show_range(space: str, start: bytes, end: bytes) -> str:
 
 
 class RegionProgress(NamedTuple):
-    """How many of a node's regions have been moved or repaired."""
+    """The progress of moving a node's region replicas to other nodes, or of repairing them."""
 
     node: str
     done: int
@@ -136,10 +140,13 @@ class RegionProgress(NamedTuple):
 
 
 class RegionReader:
-    """A context manager that reads the regions. It connects only if a sharded space exists.
+    """A context manager that fetches the status of a cluster's regions (shards).
+
+    It connects to the cluster only if a sharded keyspace exists.
 
     Args:
-        target: Returns a `Target` with the credentials and encryption. Its endpoints are ignored.
+        target: A function that returns the login and encryption settings. The endpoints in those
+            settings are ignored, because the members' addresses are used.
     """
 
     def __init__(self, target: Callable[[], Target]) -> None:
@@ -155,7 +162,7 @@ class RegionReader:
             self._clerk.close()
 
     def read(self, members: MembersSnapshot) -> RegionMap:
-        """Read the catalog, and ask the nodes that are up about their peers."""
+        """Fetch the cluster's list of regions, and each running node's report on its replicas."""
         if not members.has_regions:
             return RegionMap(members)
         try:
@@ -211,7 +218,10 @@ def client_address(members: MembersSnapshot, node: int) -> str:
 
 
 def with_all_statuses(clerk: Clerk, members: MembersSnapshot) -> MembersSnapshot:
-    """Add the statuses of the members that were not polled because their names are unknown."""
+    """Return a copy of `members` after fetching the statuses that regular polling has missed.
+
+    Polling goes by node name, so it skips members for which only an ID and an address are known.
+    """
     unknown = {
         member.client: node
         for node, member in members.listed.items()
@@ -224,9 +234,10 @@ def with_all_statuses(clerk: Clerk, members: MembersSnapshot) -> MembersSnapshot
 
 
 def _has_regions_now(clerk: Clerk, members: MembersSnapshot) -> bool:
-    """Return whether the connected node's status still reports any regions.
+    """Ask the connected node whether the cluster still has any regions.
 
-    If so, an empty listing means missing permissions, not that the last space was just dropped.
+    This explains an empty list of regions: either the user lacks the permission to see them (True),
+    or the last sharded keyspace has just been dropped (False).
     """
     statuses = clerk.admin.statuses(clerk.target.endpoints).values()
     return all(status.regions if status else members.has_regions for status in statuses)
@@ -269,7 +280,10 @@ def wait_for_regions(
     find_pending: Callable[[RegionMap], list[RegionInfo]],
     on_progress: Callable[[RegionProgress], None],
 ) -> str:
-    """Poll `maps` until `find_pending` returns no regions, reporting progress for node `name`.
+    """Wait until a node's regions have been moved or repaired, and report the progress.
+
+    `maps` yields fresh snapshots of all regions, and `find_pending` picks the unfinished regions
+    from a snapshot. `name` is the node's name.
 
     Returns:
         "" on success. Otherwise, why the remaining regions make no progress, and what to do.

@@ -88,7 +88,7 @@ def region_stop_risk(regions: RegionMap, node_id: int, name: str) -> str:
 
 
 def region_rebuild_risk(regions: RegionMap, node_id: int, name: str) -> str:
-    """Return a warning if a region could not be repaired after wiping this node, or ""."""
+    """Return a warning if wiping this node would cost a region its quorum, or "" if it is safe."""
     if regions.error:
         return _unknown_regions(regions.error)
     others = regions.members.active - {node_id}

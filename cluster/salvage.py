@@ -1,4 +1,8 @@
-"""Finds the regions of sharded spaces that `kvorum recover` can keep from one node's data."""
+"""The part of `kvorum recover` that deals with sharded keyspaces.
+
+When a cluster is rebuilt from one surviving node, only the regions (key ranges) that have an intact
+replica on that node can be kept. This module finds and copies those replicas.
+"""
 
 from collections.abc import Container
 from contextlib import closing, suppress
@@ -23,15 +27,16 @@ from ..storage.peers import PeerDirectory, check_state
 
 
 class RegionPlan(NamedTuple):
-    """Which regions `kvorum recover` keeps and loses. The lists are empty without sharded spaces.
+    """Which regions survive when `kvorum recover` rebuilds a cluster from a single node.
 
     Attributes:
-        kept: The regions of which the node has an intact peer.
+        kept: The regions that have an intact replica on that node.
         deferred: The regions in `kept` that must be recovered later. Each recovery temporarily
-            needs a second peer, and the node is at its limit of peers.
-        lost: The other regions. They stay in the catalog, so that their keys never look deleted.
-        peers: The region and the ID of each peer to copy.
-        commands: The changes to the catalog that start the recoveries.
+            needs a second replica on the node, which already hosts as many as it may.
+        lost: The other regions. They stay in the cluster's list of regions, so that their keys are
+            reported as unavailable instead of missing.
+        peers: The `(region ID, peer ID)` of each replica to copy.
+        commands: The commands that the new cluster must apply to start recovering the regions.
     """
 
     kept: list[RegionRecord]
@@ -42,7 +47,7 @@ class RegionPlan(NamedTuple):
 
 
 def intact_peers(directory: NodeDirectory, catalog: RegionCatalog) -> set[int]:
-    """Verify a stopped node's peers, and return the IDs of those that have a usable state."""
+    """Verify the region replicas on a stopped node's disk. Return the IDs of the intact ones."""
     identity, log = directory.member.identity, LogStore(directory.log)
     logs = log.load_all() if catalog.regions else {}
     states, intact = PeerDirectory(directory.path, identity, 0), set()
@@ -59,7 +64,10 @@ def intact_peers(directory: NodeDirectory, catalog: RegionCatalog) -> set[int]:
 
 
 def plan_regions(catalog: RegionCatalog, node: int, intact: Container[int]) -> RegionPlan:
-    """Decide which regions can be recovered on `node`. `intact` has its undamaged peers' IDs."""
+    """Decide which regions can be kept when the cluster is rebuilt from `node` alone.
+
+    `intact` holds the IDs of the undamaged region replicas on that node.
+    """
     plan = RegionPlan([], [], [], [], [])
     # The copy will be a new store. Any server ID that no peer is bound to can stand in for it.
     editor = CatalogEditor(catalog, Membership((_unused_store(catalog, node),)))
@@ -117,7 +125,7 @@ def _unused_store(catalog: RegionCatalog, node: int) -> int:
 
 
 def copy_peers(source: NodeDirectory, path: Path, identity: Identity, plan: RegionPlan) -> None:
-    """Copy the states of the peers that a plan keeps into the node directory at `path`."""
+    """Copy the region replicas listed in `plan` from a surviving node to the directory `path`."""
     states = PeerDirectory(source.path, source.member.identity, 0)
     for region, peer in plan.peers:
         with closing(states):

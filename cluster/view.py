@@ -121,13 +121,13 @@ class StatusReader:
 
     @classmethod
     def for_cluster(cls, cluster: ClusterHandle) -> Self:
-        """Create a reader for a cluster whose config file is on this machine."""
+        """Create a `StatusReader` for a cluster whose config file is on this machine."""
         config = cluster.config
         return cls(config.cluster, config.nodes, configured_encryption(config), cluster)
 
     @classmethod
     def for_endpoints(cls, endpoints: Iterable[str], encryption: Encryption) -> Self:
-        """Create a reader for the cluster that listens on these `host:port` client endpoints.
+        """Create a `StatusReader` for the cluster at these `host:port` client endpoints.
 
         Raises:
             OperationError: None of the endpoints responded.
@@ -224,7 +224,10 @@ def check_identity(cluster: ClusterHandle) -> None:
 
 
 def _endpoints(nodes: Nodes, reports: Report) -> dict[str, str]:
-    """Return a dict from node name to client `host:port`, without nodes known to be down."""
+    """Return a dict from node name to client `host:port`.
+
+    Nodes that are down according to the supervisor's `reports` are omitted.
+    """
     return {
         node.name: node.client
         for node in nodes
