@@ -139,7 +139,7 @@ class LimitSettings(Struct, frozen=True):
 
 
 class StorageSettings(Struct, frozen=True):
-    """Flushing, history retention, disk space and verification."""
+    """Settings for flushing to disk, history retention, disk space limits and corruption checks."""
 
     flush_bytes: Annotated[int, Meta(ge=4 * KIB, le=BYTES_MAX)] = 64 * MIB
     flush_keys: Annotated[int, Meta(ge=1, le=10**8)] = 100_000
@@ -283,9 +283,10 @@ class Config(Struct, frozen=True):
         return {purpose: port for purpose, port in ports.items() if port}
 
     def has_page(self, node: NodeAddress) -> bool:
-        """Return whether the node serves the web page, given its host and `web.access`.
+        """Return whether the node serves the web UI.
 
-        Access is restricted because the page can show every key.
+        The UI can show every key, so `web.access` can disable it or limit it to nodes that listen
+        on a loopback address.
         """
         allowed = {"loopback": is_loopback(node.host), "network": True}
         return allowed.get(self.web.access, False) and self.web_port(node) is not None

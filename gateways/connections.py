@@ -121,7 +121,10 @@ class ConnectionTracker:
         self._start_drain_period_if_over_budget()
 
     def count_drop(self, event: str) -> None:
-        """Count a connection that a limit has closed, and report it under the log event `event`."""
+        """Count and log a connection that was closed for exceeding a limit.
+
+        `event` names the reason, and is used as the name of the log event.
+        """
         self.dropped[event] += 1
         if self._report is not None:
             self._report(event, {"total": self.dropped[event]})
