@@ -72,9 +72,10 @@ class Guard:
         return self.allows(action, space, key, key + b"\0")
 
     def allows_command(self, command: Command) -> bool:
-        """Return whether a command passes the permission checks that do not depend on stored data.
+        """Return whether the user's permissions allow a command, judging only by its arguments.
 
-        As in etcd, a transaction needs permission for all its compares and for both branches.
+        Checks that need stored data, such as the keys attached to a lease, happen when it runs. As
+        in etcd, a transaction needs permission for all its compares and for both branches.
         """
         if type(command) is Transaction:
             return all(

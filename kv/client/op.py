@@ -311,7 +311,11 @@ class Page(NamedTuple, Generic[V]):
 
 
 class ScopedPage(Page[Any]):
-    """A page from one region of a sharded space. Its revision holds only for keys in `scope`."""
+    """A page of keys from one region of a sharded space.
+
+    Each region counts its own revisions, so the page's `revision` applies only to the key range
+    `scope`.
+    """
 
     scope: KeyRange
 

@@ -149,8 +149,8 @@ class ReadQueue:
     def requests(self, first_id: int, calls_max: int, lost_at: float = NEVER) -> list[ReadRequest]:
         """Return the requests to send, keeping at most `calls_max` reads in flight.
 
-        A resent read gets a new request ID, so that a late response to the earlier attempt cannot
-        be mistaken for the current one.
+        Request IDs count up from `first_id`. A resent read gets a new ID, so that a late response
+        to the earlier attempt is ignored. Long polls count as lost if unanswered at time `lost_at`.
         """
         requests = self._waiting_read_requests(first_id, lost_at)
         for consistency, unsent in self._unsent.items():
@@ -203,7 +203,7 @@ class ReadQueue:
         return completed
 
     def resend(self, request_id: int) -> bool:
-        """Queue a request's reads again. Return False if the request is not in flight."""
+        """Queue the reads in a request to be sent again. Return False if it is not in flight."""
         if request_id not in self._sent:
             return False
         request = self._remove(request_id)
@@ -224,10 +224,10 @@ class ReadQueue:
         self.lost_at = max(earliest, now + LOST_CHECK_S)
 
     def extend(self, now: float, request_id: int = 0) -> None:
-        """Restart the idle timeout of each read in request `request_id`.
+        """Postpone the deadlines of a request's reads, because the server is making progress.
 
-        If `request_id` is 0, do so for all pending reads. Reads without an idle timeout keep their
-        deadlines.
+        Each read that has an idle timeout gets the deadline `now` plus that timeout. A `request_id`
+        of 0 selects all pending reads.
         """
         groups = [sent.calls for each, sent in self._sent.items() if request_id in (0, each)]
         for calls in groups if request_id else (*groups, *self._unsent.values()):

@@ -84,7 +84,7 @@ class Router:
         self._node_calls = NodeCalls(NODE_CALLS_RANGE << ID_BITS, self._completed)
 
     def session(self, region: int = SYSTEM_REGION) -> Session:
-        """Return a region's session, creating it on first use."""
+        """Return this client's session with a region (Raft group), creating it on first use."""
         session = self._sessions.get(region)
         if session is None:
             session = self._sessions[region] = self._new_session(region)
@@ -101,7 +101,7 @@ class Router:
 
     @property
     def has_completed(self) -> bool:
-        """Whether `take_completed` would return anything."""
+        """Whether any call has completed and is waiting to be collected by `take_completed`."""
         return bool(self._completed)
 
     @property
@@ -193,7 +193,7 @@ class Router:
             self.session(region).cancel(call)
 
     def retire(self, region: int) -> None:
-        """Discard a sealed region's session as soon as the session has no pending calls."""
+        """Discard the session with a split or dropped region, once it has no pending calls."""
         if region != SYSTEM_REGION and region in self._sessions:
             self._retired.add(region)
             self.session(region)
@@ -270,9 +270,10 @@ class Router:
         return completed
 
     def _on_own_call(self, token: Token, outcome: Outcome) -> Completion | None:
-        """Handle the outcome of one step of a follow-up read, or of a call to a named space.
+        """Handle the outcome of a request that the router sent on behalf of an application's call.
 
-        Returns the application's completion if it is ready to be delivered, and otherwise None.
+        Such a request fetches more of a large result, or belongs to a call for a named keyspace.
+        Return the application's `(token, outcome)` if it can be delivered now, or else None.
         """
         if type(token) is FollowedCall:
             followed = self._follow_up(token, outcome)

@@ -79,10 +79,10 @@ class Routes:
     def update(
         self, space: ShardedSpace | None, records: Mapping[int, RegionRecord]
     ) -> list[Route]:
-        """Update the routes from a new listing of the catalog, and return the replaced routes.
+        """Update the routing table from a fresh list of regions, and return the replaced routes.
 
-        Only closed routes are replaced. A route with writes in flight stays, because those writes
-        may have to be resubmitted first.
+        A route is replaced only after its region has stopped serving the key range, and only when
+        it has no writes in flight, because those writes may have to be resubmitted first.
         """
         if space is None or space.is_dropping:
             return self._replace_all(None, [Route(SYSTEM_REGION, ALL_KEYS)])
@@ -117,7 +117,8 @@ class Routes:
     def _replace_all(self, sharding: Sharding | None, routes: list[Route]) -> list[Route]:
         """Replace all routes after the space was created or dropped, and return the old ones.
 
-        While writes are in flight, this only closes the routes and returns an empty list.
+        While writes are in flight, the old routes only stop taking new calls, and the result is
+        empty.
         """
         for route in self.all:
             route.is_closed = True
@@ -134,9 +135,10 @@ class Routes:
 def _leaves(
     record: RegionRecord, records: Mapping[int, RegionRecord], sealed: set[int]
 ) -> Iterator[RegionRecord]:
-    """Yield the regions that now serve the range of `record`: itself, or its descendants.
+    """Yield the regions that now serve `record`'s keys: itself, or those it was split into.
 
-    `sealed` has the IDs of regions known to be sealed, even if the catalog still says SEALING.
+    `sealed` has the IDs of regions whose split is known to be complete, even if the catalog does
+    not show that yet.
     """
     is_sealing = record.state is RegionState.SEALING
     if record.state is RegionState.SEALED or (is_sealing and record.id in sealed):

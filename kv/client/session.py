@@ -259,7 +259,7 @@ class FlowControl:
 
 
 class Action(Enum):
-    """What a client does next while it waits for a server's responses."""
+    """A client's next step while responses are pending: wait, find the leader, resend or switch."""
 
     WAIT = auto()
     FIND_LEADER = auto()
@@ -483,18 +483,19 @@ class Writer:
         return True
 
     def on_sealed(self, reply: Sealed) -> None:
-        """Complete all pending writes after the region was sealed.
+        """Complete all pending writes, because the region was sealed for a split or a drop.
 
-        Writes that the region did not execute fail with REGION_SEALED.
+        Executed writes get their results from `reply`. The others fail with REGION_SEALED.
         """
         if reply.session == self.queue.session:
             self._completed += self.queue.on_sealed(reply.through, reply.batches)
             self._restart(0)
 
     def on_region_gone(self, endpoint: str, reply: ErrorResponse) -> None:
-        """Handle REGION_GONE: fail all pending writes once every request in flight is refused.
+        """Handle an error saying that the region no longer exists, by failing all pending writes.
 
-        A write whose only transmission was refused can be sent to another region. Giving up earlier
+        The writes fail only once `endpoint` has refused every request in flight. A refusal proves
+        that a write was not executed, so it can be retried in another region. Failing it earlier
         would leave its outcome unknown.
         """
         if reply.session and reply.session == self.queue.session:
@@ -504,7 +505,7 @@ class Writer:
             self._restart(0)
 
     def owns(self, reply: ErrorResponse) -> bool:
-        """Return whether an error response is for a write or the pending OpenSession request."""
+        """Return whether this writer should handle an error: one for a write or for OpenSession."""
         return reply.session != 0 or reply.number == self._open_request_id
 
     def on_error(self, endpoint: str, reply: ErrorResponse, *, is_current: bool) -> bool:

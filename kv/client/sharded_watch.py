@@ -60,7 +60,7 @@ class ShardedWatchLoop:
 
     @property
     def has_started(self) -> bool:
-        """Whether the starting revision is known for every segment of the watched range."""
+        """Whether the watch knows its starting revision in every region that it covers."""
         return all(segment.has_started for segment in self._segments)
 
     @property
@@ -72,7 +72,10 @@ class ShardedWatchLoop:
 
     @property
     def positions(self) -> list[Position]:
-        """Where to resume: each segment's key range, and its last fully consumed revision."""
+        """The points from which to resume this watch, one for each part of its key range.
+
+        Each is `(start, end, last consumed revision)`.
+        """
         positions = []
         for segment in self._segments:
             start, end = segment.range
@@ -82,7 +85,10 @@ class ShardedWatchLoop:
         return positions
 
     def request_progress(self, revision: int = 0) -> None:
-        """Request a notification after the events of all writes that have completed so far."""
+        """Request a progress notification, to follow the events of all writes completed so far.
+
+        A nonzero `revision` raises ValueError, because each region counts its own revisions.
+        """
         if revision:
             raise ValueError("a watch on several shard keys has no common revision to wait for")
         self._is_progress_requested = True
@@ -135,13 +141,16 @@ class ShardedWatchLoop:
         return not (segment and is_current) or segment.on_compacted(original, first_available)
 
     def forget_requests(self) -> None:
-        """Treat the requests in flight as lost, so that `requests` returns new ones."""
+        """Treat the watch's requests in flight as lost, so that they are sent again."""
         self._owners.clear()
         for segment in self._segments:
             segment.forget_requests()
 
     def rewind(self, positions: list[Position]) -> None:
-        """Drop the buffered events, and continue with the changes after `positions`."""
+        """Drop the buffered events, and resume the watch from an earlier point.
+
+        Each position is `(start, end, revision)`. That key range continues after that revision.
+        """
         self.events.clear()
         self.checkpoint = positions
         self._segments = [self._template.for_range(*position) for position in positions]

@@ -59,7 +59,10 @@ _REVISION_SORTS = SORT_OPTIONS["create_revision"] | SORT_OPTIONS["mod_revision"]
 
 
 def named_space(operation: Operation) -> bytes | None:
-    """Return the first space other than the default one that a validated operation uses."""
+    """Return the name of the first non-default keyspace that an operation uses, or None.
+
+    The operation must already be validated.
+    """
     if operation[0] in _KEYED_OPCODES:
         space: bytes | None = operation[-1]
         return space
@@ -70,9 +73,9 @@ def named_space(operation: Operation) -> bytes | None:
 
 @dataclass(slots=True, eq=False)
 class RoutedCall:
-    """A client call for a named space, with its routing state.
+    """A client's read or write in a named keyspace, and the region that it was routed to.
 
-    The object is also the token that identifies the request's completion.
+    This object is also passed as the request's token, so it comes back with the outcome.
     """
 
     token: Token | None  # None once it has been cancelled
@@ -111,7 +114,7 @@ ROUTED_TOKENS = RoutedCall, _Gathering, _Listing
 
 
 class Sessions(Protocol):
-    """How the `ShardRouter` sends calls to regions."""
+    """The interface through which `ShardRouter` sends reads and writes to a chosen region."""
 
     def send_write(
         self, token: Token, operation: Operation, deadline: float, region: int, idle_s: float, /
@@ -125,11 +128,11 @@ class Sessions(Protocol):
         """Cancel a long poll."""
 
     def retire(self, region: int, /) -> None:
-        """Discard a region's session once it has no calls."""
+        """Discard the client's session with a region, once that session has no pending calls."""
 
 
 class ShardRouter:
-    """Routes a client's calls for named spaces.
+    """Sends each of a client's calls for a named keyspace to the regions that hold its keys.
 
     Args:
         sessions: Sends calls to regions.
@@ -137,7 +140,7 @@ class ShardRouter:
             `ROUTED_TOKENS` back to `on_completed`.
 
     Attributes:
-        stalled: The routes of the spaces whose calls wait for a catalog refresh, by name.
+        stalled: The routing tables that calls are waiting to have refreshed, by keyspace name.
     """
 
     def __init__(self, sessions: Sessions, completed: list[Completion]) -> None:
@@ -148,9 +151,10 @@ class ShardRouter:
         self._submitted = 0
 
     def is_cross_shard(self, reads: Iterable[tuple[bytes, KeyRange]]) -> bool:
-        """Return whether the `(space, key range)` reads cannot all be served at one revision.
+        """Return whether the `(space, key range)` reads span shards, which share no revision.
 
-        The result is reliable once a call for each of the spaces has returned.
+        The client learns that a space is sharded from a server's response. The result is therefore
+        reliable only after one call to each of the spaces has completed.
         """
         shards: set[tuple[bytes, bytes] | None] = set()
         for space, keys in reads:
@@ -162,7 +166,10 @@ class ShardRouter:
         return len(shards) > 1
 
     def submit(self, call: RoutedCall) -> None:
-        """Send a validated call. Writes to one shard key are applied in the order of submission."""
+        """Send a validated call to the region or regions that hold its keys.
+
+        Writes with the same shard key (key prefix) are applied in the order of submission.
+        """
         self._submitted += 1
         call.number = self._submitted
         self._dispatch(call)
@@ -174,7 +181,7 @@ class ShardRouter:
             self._sessions.cancel(call.read, call.region)
 
     def on_completed(self, token: Token, outcome: Outcome, now: float) -> None:
-        """Handle the outcome of a call that this object has sent."""
+        """Handle the outcome of a request that this router sent, identified by `token`."""
         if type(token) is RoutedCall:
             self._on_result(token, outcome)
         elif type(token) is _Listing:
@@ -185,7 +192,7 @@ class ShardRouter:
                 self._finish(token.call, _combine(token.call.operation, token.outcomes))
 
     def turn(self, now: float) -> None:
-        """Time out the calls that are waiting for a route, and refresh the routes for the rest."""
+        """Refresh the routing tables that calls are waiting for, and fail the overdue calls."""
         for space, routes in list(self.stalled.items()):
             self._fail_held(routes, ErrorCode.UNAVAILABLE, now)
             if not (routes.unconfirmed_errors or any(route.held for route in routes.all)):
@@ -195,7 +202,7 @@ class ShardRouter:
                 self._list(_Listing(space, routes.has_failed), now)
 
     def due(self, now: float) -> float:
-        """Return the time at which `turn` must run next."""
+        """Return when `turn` must next run to refresh routing tables or time out waiting calls."""
         times = [
             now + LIST_INTERVAL_S if routes.is_listing else routes.list_at
             for routes in self.stalled.values()
@@ -372,7 +379,11 @@ def _is_sort(command: Any) -> bool:  # noqa: ANN401 - any command for a range
 
 
 def _needs_common_revision(command: Scan | Count | Changes | DeleteRange) -> bool:
-    """Return whether a command uses revisions that have no meaning across shard keys."""
+    """Return whether a command would need one revision counter for its whole key range.
+
+    A range that spans several shards has no such counter, because each region counts its own
+    revisions.
+    """
     if isinstance(command, Scan):
         has_filter = any(command[5:9]) or command.options & _REVISION_SORTS
         return bool(has_filter or (command.revision and not command.options & PINNED))

@@ -105,15 +105,15 @@ class WatchLoop:
 
     @property
     def positions(self) -> list[Position]:
-        """Where to resume: the watched range, and its last fully consumed revision."""
+        """Where to resume this watch, as `[(start, end, last consumed revision)]`."""
         return [(*self.range, self.revision if self.has_started else NOW)]
 
     checkpoint = positions
 
     def for_range(self, start: bytes, end: bytes, after: int) -> "WatchLoop":
-        """Return a new loop with the same filters for `[start, end)`, from revision `after`.
+        """Return a copy of this watch that covers `[start, end)` and starts after revision `after`.
 
-        The new loop sends no periodic progress notifications.
+        The copy keeps the event filters, but produces no periodic progress notifications.
         """
         return WatchLoop(start=start, end=end, after=after, **self._options)
 
@@ -183,8 +183,8 @@ class WatchLoop:
     def on_compacted(self, request: WatchRequest, first_available: int) -> bool:
         """Handle a COMPACTED error for `request`, and return whether the watch can continue.
 
-        Return False if `request` is the long poll and compaction has discarded events that the
-        watch still needs.
+        `first_available` is the oldest revision whose events remain. The watch cannot continue if
+        its long poll failed and it still needs older events.
         """
         has_gap = first_available > self.after + 1
         if request is self._waiting_request:
@@ -194,14 +194,17 @@ class WatchLoop:
         return True
 
     def forget_requests(self) -> None:
-        """Treat the requests in flight as lost, so that `requests` returns new ones."""
+        """Treat the watch's requests in flight as lost, so that they are sent again."""
         self.is_progress_requested |= (
             self._progress_request is not None and not self._progress_revision
         )
         self._waiting_request = self._progress_request = None
 
     def rewind(self, positions: list[Position]) -> None:
-        """Drop the buffered events, and continue with the changes after `positions`."""
+        """Drop the buffered events, and resume the watch from an earlier point.
+
+        `positions` is `[(start, end, revision)]`. The watch continues after that revision.
+        """
         self.events.clear()
         ((_, _, self.after),) = positions
 

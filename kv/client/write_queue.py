@@ -62,7 +62,7 @@ class QueuedWrite:
 
 @dataclass(slots=True)
 class Transmission:
-    """One attempt to send a write request to a server, whose outcome is not known yet."""
+    """A record of one write request that was sent to a server and has not been answered yet."""
 
     endpoint: str
     first_sequence: int
@@ -73,7 +73,10 @@ class Transmission:
 
 
 class RefusalOutcome(NamedTuple):
-    """What an error response reveals about the pending writes in the refused request."""
+    """Which writes a server's error proves were not executed, and whether that error is current.
+
+    The error is outdated if those writes have been resent since.
+    """
 
     cleared: list[QueuedWrite]  # the writes of an attempt that certainly was not executed
     is_latest: bool  # it refers to the latest transmission of these writes
@@ -288,7 +291,10 @@ class WriteQueue:
                 call.deadline = now + call.idle_timeout_s
 
     def expire(self, now: float, code: ErrorCode) -> list[Completion]:
-        """Abandon the writes whose deadline has passed."""
+        """Give up on the writes whose deadline has passed, and return their outcomes.
+
+        Each fails with `code`, or has an unknown outcome if a server may have executed it.
+        """
         if now < self.due:
             return []
         completed = self.abandon([call for call in self._calls if call.deadline <= now], code)

@@ -44,7 +44,7 @@ FEATURE_LEVEL = 1
 
 
 class Kind(Enum):
-    """How a command is executed."""
+    """Whether a command is a write, a read, or a watch (a read that may wait for a change)."""
 
     WRITE = auto()  # replicated through the log
     READ = auto()  # answered from one replica's state
@@ -162,15 +162,14 @@ def decode(operation: Operation) -> Command:
 
 
 def is_write(operation: Operation) -> bool:
-    """Return whether the operation goes through the log."""
+    """Return whether the operation is a write, which must be replicated through the Raft log."""
     return COMMANDS[operation[0]].kind is Kind.WRITE
 
 
 def revision_of(read: Operation) -> int:
-    """Return the revision that a historical read asks for, or 0 if it reads the current state.
+    """Return the newest revision that a validated read needs, or 0 if it reads the current state.
 
-    A read with an offset sees part of the following revision, so that revision is returned. The
-    operation must already be validated.
+    This is the read's `revision`, plus one if its `offset` includes changes of the next revision.
     """
     if read[0] not in _HISTORICAL_OPCODES:
         return 0

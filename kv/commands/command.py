@@ -82,7 +82,7 @@ class KeyReader(Protocol):
 
     @property
     def offset(self) -> int:
-        """The current sub-revision: how many changes this transaction has made to the space."""
+        """How many changes the current transaction has made to this keyspace so far."""
 
     @property
     def has_history(self) -> bool:
@@ -213,7 +213,7 @@ class Admin(Protocol):
 
 
 class View(Protocol):
-    """What a read command can see."""
+    """The read-only interface to the state machine that a read command runs against."""
 
     steps: int
     """The cost of the command so far, roughly in keys visited.
@@ -268,7 +268,7 @@ class Txn(View, Protocol):
         """Return the keys of a keyspace, or reject the command if the keyspace does not exist."""
 
     def leases(self) -> Leases:
-        """Return the lease operations."""
+        """Return the interface for granting, renewing and revoking leases in this transaction."""
 
     def authorize(self, command: "Command") -> None:
         """Reject the command unless the user has the permissions that it needs.

@@ -11,9 +11,9 @@ REVISION_MAX = 2**62
 class Compact(NamedTuple):
     """Discard the key versions that are older than `revision`.
 
-    As in etcd, clients can still read at `revision` and watch from `revision`, except that a
-    NOSPACE alarm also discards the events of `revision`. The command fails with COMPACTED
-    if the history is already compacted that far.
+    As in etcd, clients can still read at `revision` and watch from it. During a NOSPACE alarm,
+    however, the watch events of `revision` are discarded too, to free more space. The command fails
+    with COMPACTED if the history is already compacted that far.
     """
 
     revision: int

@@ -43,10 +43,10 @@ class Revoke(NamedTuple):
 
 
 class TimeToLive(NamedTuple):
-    """Return a lease's status and one page of its keys, or None if it does not exist.
+    """Return a lease's TTL and one page of its keys, or None if the lease does not exist.
 
-    The status is (granted ms, remaining ms, keys, next page). Each key is (space, key). The next
-    page is the `space_id` and `start` to continue with, or () after the last page.
+    The result is (granted ms, remaining ms, keys, cursor). Each key is a (space, key) pair. The
+    cursor is the `(space_id, start)` to pass for the next page, or () after the last page.
     """
 
     lease: int

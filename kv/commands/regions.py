@@ -1,10 +1,10 @@
-"""Commands that read and change the catalog of regions.
+"""Commands that read and change the catalog of regions (the Raft groups of sharded spaces).
 
-Operators send some of them, and the controller (kv/placement/controller.py) proposes the rest. They
-only record a decision, which each store then carries out for its own peers.
+Operators send some of these commands, and the placement controller proposes the rest. A command
+only records a decision in the catalog. Each node then applies that decision to its own replicas.
 
-A `generation` makes a command conditional: it fails with REGION_BUSY if the region's record has
-changed since. Operators pass 0.
+`generation` is the expected version of the region's catalog record. The command fails with
+REGION_BUSY if the record has a different version. Operators pass 0, which skips this check.
 """
 
 from typing import Any, NamedTuple
@@ -69,9 +69,10 @@ class ListRegions(NamedTuple):
 
 
 class SplitRegion(NamedTuple):
-    """Start splitting a sharded space at the shard key of `key`.
+    """Start splitting the region that contains `key` in the sharded space `name`.
 
-    Returns False if a region already starts there.
+    The split point is the shard key of `key`: its prefix through the first separator. Returns False
+    if a region already starts there.
     """
 
     name: Name
@@ -131,7 +132,7 @@ class RecoverRegion(NamedTuple):
 
 
 class PlaceRegion(NamedTuple):
-    """Create a peer on each of `nodes` for the first region of a new sharded space."""
+    """Assign the first region of a new sharded space to `nodes`, with one replica on each."""
 
     region: int
     nodes: NodeIds
@@ -143,7 +144,7 @@ class PlaceRegion(NamedTuple):
 
 
 class AdvanceRegion(NamedTuple):
-    """Change a region's `RegionState` in the catalog, such as from SPLITTING to SEALING."""
+    """Move a region to the next `RegionState` of a split or a drop, in the catalog."""
 
     region: int
     generation: int
@@ -166,7 +167,7 @@ class DropPeer(NamedTuple):
 
 
 class DropRegion(NamedTuple):
-    """Remove a sealed region from the catalog, which makes its stores delete it."""
+    """Remove a split or dropped region from the catalog, so that nodes delete its replicas."""
 
     region: int
 

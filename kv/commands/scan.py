@@ -130,9 +130,9 @@ class Scan(NamedTuple):
         return b"", rows
 
     def _select(self, view: View, keys: KeyReader) -> Sliced[list[Row] | None]:
-        """Return the first `limit` rows in sort order, or None if they need too much memory.
+        """Scan the range and return its first `limit` rows in the requested sort order.
 
-        Values are loaded only when sorting by value.
+        Return None if sorting needs too much memory. Values are loaded only when sorting by value.
         """
         by_value, matches = bool(self.options & SORT_OPTIONS["value"]), self._filter()
         selected: list[Row] = []

@@ -53,10 +53,10 @@ def spans_of(operation: Operation) -> Iterator[Span]:
 
 
 def sharding_error(operation: Operation, space: bytes, sharding: Sharding) -> ErrorCode | None:
-    """Return why an operation cannot run in a sharded space, or None if it can.
+    """Return the error code if an operation is not allowed in a sharded space, or else None.
 
-    A transaction must stay within one shard key even if more keys share its region today, so that a
-    later split cannot break a working program.
+    Leases are not allowed, and all keys of a transaction must have the same shard key (key prefix).
+    Being in the same region is not enough, because a later split could separate them.
     """
     shard: KeyRange | None = None
     for span in spans_of(operation):

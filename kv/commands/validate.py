@@ -133,7 +133,9 @@ class Validator:
         if len(operations) > 1:
             costs = list(map(cost_of, operations))
             if Cost.HEAVY in costs:
-                raise CodecError("a range operation or a large transaction needs its own request")
+                raise CodecError(
+                    "a range operation or a large transaction must be sent in its own request"
+                )
             if costs.count(Cost.LARGE_RESULT) > LARGE_RESULTS_MAX:
                 raise CodecError(
                     f"a request may contain at most {LARGE_RESULTS_MAX} transactions that read keys"
@@ -159,8 +161,10 @@ class Validator:
                 raise CodecError("an operation has a field of the wrong type")
             size = field if exact_type is int else len(field)
             if size < minimum:
-                unit = "a number" if exact_type is int else "a length"
-                raise CodecError(f"opcode {opcode} has {unit} of {size}; the minimum is {minimum}")
+                unit = "a value" if exact_type is int else "a length"
+                raise CodecError(
+                    f"a field of opcode {opcode} has {unit} of {size}; the minimum is {minimum}"
+                )
             if size > maximum:
                 return False
             if exact_type is tuple and opcode != TRANSACTION and set(map(type, field)) - {int}:
@@ -169,7 +173,10 @@ class Validator:
 
     def _check_is_unknown_read(self, opcode: int, index: int) -> None:
         if opcode in COMMANDS:
-            raise CodecError(f"opcode {opcode} is not allowed in this kind of request")
+            raise CodecError(
+                f"opcode {opcode} is misplaced: reads and writes need separate requests,"
+                " and a transaction cannot contain a watch"
+            )
         if not self._reads:
             raise UnknownOperation(opcode, index)
 

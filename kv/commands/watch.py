@@ -33,10 +33,10 @@ ChangesResult = tuple[int, tuple[Row, ...], tuple[Row | None, ...], int]
 class Changes(NamedTuple):
     """Read the changes to the keys in `[start, end)` that happened after revision `after`.
 
-    Returns (revision, rows, previous rows, offset). The rows include every change up to the
-    returned revision, in the order of the operations. If a revision is too large for one response,
-    `offset` says how many of its changes have been covered, and the client passes that to the next
-    request.
+    Returns (revision, rows, previous rows, offset). Each row is a key's state after a change,
+    oldest first, and each previous row is its state before. The rows cover every change up to the
+    returned revision. If the following revision is too large for one response, `offset` counts its
+    changes that are covered so far, and the client passes it in the next request.
     """
 
     start: Bound

@@ -15,7 +15,7 @@ TOLERANCE = 0.05
 
 
 class Store(NamedTuple):
-    """A store that could take another peer."""
+    """A node that could host another region replica, with its current load and free disk space."""
 
     node: int
     host: str
@@ -48,11 +48,10 @@ def best_store(stores: Iterable[Store], hosts: Collection[str]) -> Store | None:
 
 
 def peer_move(stores: Mapping[int, Store], regions: Sequence[Placed]) -> Move | None:
-    """Return the best peer move, or None if the stores are balanced.
+    """Return the replica move that best balances the stores, or None if they are balanced.
 
-    Spreading a region over more hosts takes priority over evening out the stores' sizes.
-
-    All peers of `regions` must be on `stores`.
+    Spreading a region over more machines takes priority over evening out the stores' sizes. Every
+    replica of `regions` must be on one of `stores`.
     """
     ascending = sorted(stores.values(), key=lambda store: (store.size, store.node))
     best: tuple[tuple[int, int], Move] | None = None
@@ -78,8 +77,8 @@ def peer_move(stores: Mapping[int, Store], regions: Sequence[Placed]) -> Move | 
 def leader_moves(counts: Mapping[int, int], regions: Sequence[Placed]) -> list[Move]:
     """Return leadership transfers that even out the number of leaders per node.
 
-    Together, they take one leader from a node and give one to a node that has at least two fewer.
-    If those two share no region, the transfers form a chain through other nodes.
+    Their net effect is to move one leadership from a node to another that leads at least two fewer
+    regions. If the two nodes share no region, the transfers form a chain through others.
 
     Args:
         counts: The number of leaders on each node that can take one.

@@ -57,7 +57,7 @@ FULL_DISK_HISTORY_MS = 60_000
 
 
 class Cluster(NamedTuple):
-    """The replicated state on which the controller bases its decisions."""
+    """The placement controller's input: the catalog of regions, the nodes and their limits."""
 
     catalog: RegionCatalog
     servers: Collection[int]  # the members of the system region
@@ -151,7 +151,7 @@ class _Decision:
         return self._now_ms - self.since_ms[condition]
 
     def _awaits_reports(self) -> bool:
-        """Return whether a store may be up, although it has not reported to this leader yet."""
+        """Return whether any store's first status report to this leader may still be on its way."""
         return any(self._silent_ms[store] < 2 * self._settings.report_ms for store in self._unheard)
 
     def _reports_of(self, record: RegionRecord) -> list[PeerReport]:
@@ -161,7 +161,7 @@ class _Decision:
         return peer.id in self._reports and bool(self._reports[peer.id].flags & flag)
 
     def _leader(self, record: RegionRecord) -> PeerReport | None:
-        """Return the report of the region's leader, unless a later term has begun."""
+        """Return the status report of the region's leader in the latest reported term, or None."""
         reports = self._reports_of(record)
         term = max((report.term for report in reports), default=0)
         return next((each for each in reports if each.flags & LEADS and each.term == term), None)
@@ -171,7 +171,7 @@ class _Decision:
         return max(reports, key=lambda report: report.applied_index).size if reports else 0
 
     def _is_gone(self, peer: RegionPeer) -> bool:
-        """Return whether a peer's data no longer exists."""
+        """Return whether a replica's data is lost: it is damaged or its store was removed."""
         return peer.store not in self._cluster.servers or self._has_flag(peer, DAMAGED)
 
     def _must_leave(self, peer: RegionPeer) -> bool:
@@ -195,7 +195,10 @@ class _Decision:
         return self._cluster.hosts.get(node) or str(node)
 
     def _usable_stores(self) -> dict[int, balance.Store]:
-        """Return the stores that are up and staying, and count the changes in progress on each."""
+        """Return the stores that can take new replicas, by node ID: those up and not being removed.
+
+        As a side effect, this counts each node's ongoing splits and moves in `self._changes`.
+        """
         sizes, peers = Counter[int](), Counter[int]()
         for record in self._records.values():
             peers.update(peer.node for peer in record.peers)
@@ -257,9 +260,10 @@ class _Decision:
     def _take_store(
         self, record: RegionRecord, others: Collection[int], excluded: Collection[int] = ()
     ) -> int:
-        """Choose a node for a new peer, add the peer to that node's totals, and return its ID.
+        """Choose a node for a new replica of a region, and return the node's ID, or 0 if none fits.
 
-        `others` has the nodes of the region's other peers. Returns 0 if no node can take the peer.
+        The replica is added to that node's size and replica count, so that later choices account
+        for it. `others` has the nodes of the region's other replicas.
         """
         candidates = [
             store
@@ -276,7 +280,11 @@ class _Decision:
         return store.node
 
     def _repair(self, record: RegionRecord) -> Iterator[Command]:
-        """Replace one failed or draining peer, add a missing one, or choose a leader that is up."""
+        """Yield at most one command to repair a region.
+
+        The command replaces or removes a failed or draining replica, adds a missing replica, or
+        changes the preferred leader if that node is down.
+        """
         leader, desired = self._leader(record), record.desired_peers
         if leader is None or self._awaits_reports():
             return
@@ -301,17 +309,21 @@ class _Decision:
             yield SetRegionLeader(region, generation, node)
 
     def _blocks_move(self, record: RegionRecord, failed: RegionPeer, occupied: set[int]) -> bool:
-        """Return whether `failed` must be removed without a replacement, to avoid a deadlock.
+        """Return whether the replica `failed` must be removed without a replacement.
 
-        That is so if the only node that could replace it still hosts a leaving peer, which in turn
-        may be waiting for `failed` to catch up.
+        This avoids a deadlock: every usable node already hosts a replica of the region, and one of
+        those replicas is being moved away, but that move may be waiting for `failed` to catch up.
         """
         is_leaving = any(peer.is_leaving and peer.node in self._stores for peer in record.peers)
         is_down = failed.store not in self._free_bytes or self._is_gone(failed)
         return is_leaving and is_down and self._stores.keys() <= occupied
 
     def _after_preparing(self, record: RegionRecord) -> RegionState | None:
-        """Return SEALING to continue a split, ACTIVE to abandon it, or None to keep waiting."""
+        """Return the next state of a region whose replicas are copying their data for a split.
+
+        The result is SEALING to stop writes and finish the split, ACTIVE to abandon the split, or
+        None to keep waiting for the copies.
+        """
         if any(map(self._must_leave, record.peers)):
             return RegionState.ACTIVE  # its peers cannot change during a split
         waiting = [peer for peer in record.peers if not self._has_flag(peer, PREPARED)]
@@ -331,7 +343,11 @@ class _Decision:
         return RegionState.SEALING if is_ready else None
 
     def _retire(self, record: RegionRecord, *, is_dropping: bool) -> Iterator[Command]:
-        """Drop a sealed region once its children no longer need it, and its history has expired."""
+        """Yield the commands that delete a region, or some of its replicas, after a split or drop.
+
+        The region is kept until the regions that replace it no longer need its data, and until its
+        history has expired.
+        """
         age_ms, history_ms = self._duration_ms("sealed", record.id), self._cluster.history_ms
         if any(self._is_short_of_room(record, peer) for peer in record.peers):
             history_ms = min(history_ms, FULL_DISK_HISTORY_MS)
@@ -357,7 +373,10 @@ class _Decision:
         )
 
     def _is_established(self, record: RegionRecord) -> bool:
-        """Return whether a child region has committed an entry, and so can outlive its parent."""
+        """Return whether a region created by a split no longer needs the original region's data.
+
+        This is the case once the new region has committed a log entry.
+        """
         has_committed = any(report.applied_index > 1 for report in self._reports_of(record))
         return has_committed or record.state is RegionState.SEALED
 

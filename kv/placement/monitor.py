@@ -71,7 +71,7 @@ class ClusterReports:
 
     @property
     def is_complete(self) -> bool:
-        """Whether every store has reported recently."""
+        """Whether there is a recent status report from every node in the cluster."""
         return self._up.issuperset(self._cluster.servers)
 
     def gauges(self) -> CounterList:
@@ -132,7 +132,10 @@ class ClusterReports:
         return "delete it", DROPPING if is_dropping else "its history is no longer kept"
 
     def _describe_split(self, command: SplitRegion) -> Change:
-        """Describe a split without its key, because the log must not reveal keys."""
+        """Return the region ID, action and reason to log for a split.
+
+        The split key is left out, because logs must not reveal user data.
+        """
         region, report = next(
             (record.id, report)
             for record in self._cluster.catalog.regions.values()
@@ -188,7 +191,9 @@ class ClusterReports:
 
 
 class ChangeLog:
-    """Logs each controller command once, although the controller repeats it until it is applied.
+    """Logs the placement controller's commands, such as splits and moves, for operators.
+
+    The controller repeats a command until it is applied, but each is logged only once.
 
     Attributes:
         splits: The number of splits that the controller has completed on this node.
@@ -200,7 +205,7 @@ class ChangeLog:
         self._previous: set[tuple[int | None, str]] = set()
 
     def on_decision(self, commands: Sequence[Command], reports: ClusterReports) -> None:
-        """Log the commands that are new since the controller's previous run."""
+        """Log the placement controller's commands, except those repeated from its previous run."""
         previous, self._previous = self._previous, set()
         for command in commands:
             region, change, reason = reports.describe(command)

@@ -1,4 +1,8 @@
-"""Connects a store's peers and the controller to the node's replica of the system region."""
+"""Runs region placement on one node, driven by the node's copy of the catalog of regions.
+
+Every node keeps its replicas in line with the catalog and reports their status. The leader of the
+system region (the main Raft group) also runs the controller, which decides on splits and moves.
+"""
 
 from collections.abc import Callable
 
@@ -39,7 +43,10 @@ sooner. CHANGING_SHARE applies while one of the store's regions is being split o
 
 
 class Placement:
-    """Manages one node's peers, reports on them, and runs the controller on the system leader.
+    """Manages one node's region replicas (peers), and reports their status to the controller.
+
+    The controller decides on splits and moves. This class also runs it while the node leads the
+    system region (the main Raft group).
 
     Args:
         regions: The server's regions, to which peers are added.
@@ -80,7 +87,7 @@ class Placement:
 
     @property
     def is_needed(self) -> bool:
-        """Whether `turn` must be called, which is only if sharded spaces or their peers exist."""
+        """Whether placement has work to do: a sharded space, or a local replica of one, exists."""
         return bool(self._system.machine.catalog.regions.spaces or self.replicas)
 
     def reports(self) -> list[PeerReport]:
@@ -106,7 +113,11 @@ class Placement:
         return (*counters, *reports.gauges()) if has_waited or reports.is_complete else counters
 
     def locate(self, region: int) -> tuple[ErrorCode, str]:
-        """Return the error code and the address to try for a region that has no peer here."""
+        """Return `(error code, address to try)` for a request to a region that this node lacks.
+
+        The code is REGION_GONE if the region no longer exists. Otherwise it is REGION_NOT_FOUND,
+        and the address is that of a node that hosts the region, or "" if none is known.
+        """
         catalog, node = self.catalog, node_of(self._system.server_id)
         record = catalog.regions.get(region)
         if region <= catalog.last_region and not (record and (record.peers or not record.children)):
@@ -143,9 +154,11 @@ class Placement:
             system.may_authorize = self._may_authorize(self._now_ms + elapsed_ms)
 
     def turn(self, now_ms: int) -> list[Region]:
-        """Reconcile the local peers, send reports and run the controller, as each falls due.
+        """Do the placement work that is due in this event loop iteration.
 
-        Returns the regions that now have work, whose `turn` the caller must run.
+        This creates and deletes local replicas to match the catalog, reports their status and, on
+        the leader, decides on splits and moves. It returns the regions that now have work, whose
+        `turn` the caller must run.
         """
         self._now_ms = now_ms
         self._confirm(now_ms)

@@ -136,7 +136,7 @@ class Replicas:
         return len(self._peers)
 
     def run(self, setup: RegionSetup) -> None:
-        """Start serving a peer whose Raft group is running."""
+        """Start serving client requests for a region whose local Raft peer has started."""
         region = self._regions[setup.id] = Region(setup, self._host)
         self._peers[setup.server_id] = _LocalPeer(setup.id, Phase.RUNNING)
         self.meters[setup.id] = PeerMeter(
@@ -187,7 +187,7 @@ class Replicas:
             self._stop(peer, self._peers[peer], is_kept=True)
 
     def on_message(self, message: StateCreated | CopyPrepared | PeerStopped | StateDeleted) -> None:
-        """Advance a peer's lifecycle after Raft or the StateWriter has finished a step."""
+        """Handle a completed step in creating, copying, stopping or deleting a local replica."""
         self._seen = None
         if isinstance(message, StateCreated):
             self._start(*message)
@@ -238,7 +238,11 @@ class Replicas:
             self._host.outbox.to_state_writer.append(CreateState(record.id, peer, initial))
 
     def _split(self, catalog: RegionCatalog, peer: int, record: RegionRecord) -> Region:
-        """Take the next step of sealing a region, and of copying it to its children."""
+        """Advance the split of a local replica by one step, and return its `Region`.
+
+        The steps are to copy its data for the new regions, to stop its writes (seal it), and to
+        flush it.
+        """
         local, region = self._peers[peer], self._regions[record.id]
         shard = region.machine.shard
         sealed_index = shard.sealed_index if shard else 0

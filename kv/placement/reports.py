@@ -47,7 +47,10 @@ class PeerMeter:
         self._load_key = b""  # a split key that has balanced the load for `_divided_intervals`
 
     def sample(self, operations: tuple[Operation, ...]) -> None:
-        """Sample a request's validated operations, to choose a busy region's split key later."""
+        """Keep a few of a request's operations as a sample of the region's traffic.
+
+        If the region becomes too busy, the sampled keys determine where it is split.
+        """
         self._samples += operations[:: 1 + len(operations) // SAMPLES_PER_REQUEST]
 
     def report(self, record: RegionRecord | None, now_ms: int) -> PeerReport:
@@ -110,7 +113,10 @@ class PeerMeter:
 
 
 def _middle_boundary(keys: Keyspace, shard: Shard) -> bytes:
-    """Return the shard key boundary near the middle of a region, or b"" if it has none."""
+    """Return a key near the middle of a region at which it can be split, or b"" if there is none.
+
+    A split must not separate keys that have the same shard key (key prefix).
+    """
     start, end = shard.sharding.shard_range(keys.middle_key())
     if start and _first_key(keys, b"", start):
         return start

@@ -72,7 +72,7 @@ class Applier:
 
     @property
     def is_idle(self) -> bool:
-        """Whether every committed entry has been applied and reported to Raft."""
+        """Whether all committed entries are applied, and Raft has been told the applied index."""
         return not self._entries and self._unreported_bytes is None
 
     @property
@@ -129,11 +129,11 @@ class Applier:
 
 
 class LeaseGrace:
-    """Decides how long a leader postpones the expiry of leases after it has delayed writes.
+    """Computes the grace period by which the leader postpones lease expiry after a write stall.
 
-    A long command or a flush delays all writes, so a client may learn of its new lease only after
-    the TTL. The grace period is GRACE_DELAYS times the longest recent delay. Grace periods do not
-    accumulate, so the leases of dead clients expire even if long commands keep coming.
+    A long command or a flush stalls all writes, so a new lease could expire before its client even
+    receives the grant. The grace period is a multiple of the longest recent stall. Grace periods do
+    not add up, so the leases of dead clients still expire if stalls keep occurring.
 
     Attributes:
         ms: The current grace period.
@@ -150,7 +150,7 @@ class LeaseGrace:
         return now_ms - (self._unblocked_at_ms or 0) if self._was_blocked else 0
 
     def update(self, now_ms: int, *, is_blocked: bool) -> None:
-        """Update the grace period, given whether writes are currently blocked."""
+        """Recompute how long lease expiry is postponed, given whether writes are stalled now."""
         if self._was_blocked and not is_blocked and self._unblocked_at_ms is not None:
             grace_ms = GRACE_DELAYS * (now_ms - self._unblocked_at_ms)
             # A shorter delay must not shorten the period that a longer one is still owed.

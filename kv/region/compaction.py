@@ -16,7 +16,10 @@ SCAN_BYTES_FACTOR times `history_bytes`.
 
 
 class Checkpoint(NamedTuple):
-    """A timestamped sample of the revision and history growth, used to decide what to compact."""
+    """The store's revision and the total bytes of history written, at one point in time.
+
+    Automatic compaction uses these samples to find the revisions that are old enough to discard.
+    """
 
     at_ms: int
     revision: int
@@ -31,7 +34,7 @@ class AutoCompaction:
 
     Args:
         history_ms: A revision may be compacted once it is this old.
-        history_bytes: A revision may also be compacted once this many bytes were replaced since.
+        history_bytes: A revision may also be compacted once this much newer history exists.
 
     Attributes:
         revision: The revision to compact to.

@@ -31,13 +31,16 @@ class Cooldown:
         self._until_ms = 0
 
     def request(self) -> None:
-        """Schedule a pause for the next event loop iteration, unless a pause is already active."""
+        """Ask to pause a busy client's requests, starting in the next event loop iteration.
+
+        This does nothing if a pause is already active.
+        """
         self._is_requested = not self.is_active
 
     def update(self, now_ms: int, worked_ms: int) -> None:
-        """Start the pause if one was requested, and update `is_active`.
+        """Start a requested pause of a busy client's requests, or end a pause that has run out.
 
-        The pause's length is proportional to `worked_ms`, the duration of the previous iteration.
+        The pause lasts a multiple of `worked_ms`, the duration of the last event loop iteration.
         """
         if self._is_requested:
             self._until_ms = now_ms + min(COOLDOWN_MS_MAX, COOLDOWN_FACTOR * worked_ms)
@@ -81,9 +84,10 @@ class Contention:
             self._alternations_ms.append(self._now_ms)
 
     def start_turn(self, now_ms: int, *, has_reads: bool = True) -> None:
-        """Update which clients count as active, and start or end the pauses of a busy client.
+        """Update whether several clients are active, and start or end a busy client's pauses.
 
-        Call this at the start of each event loop iteration.
+        Call this at the start of each event loop iteration. The pauses apply to reads and watches,
+        so they are left unchanged if `has_reads` is False.
         """
         self.is_shared = now_ms < self._shared_until_ms
         worked_ms, self._now_ms = now_ms - self._now_ms if self.is_shared else 0, now_ms

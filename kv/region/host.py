@@ -84,7 +84,7 @@ class WriteBudget:
         self._bytes_max = bytes_max
 
     def has_capacity(self, size: int) -> bool:
-        """Return whether a request of `size` bytes fits into the remaining budget."""
+        """Return whether the node's memory limit for pending writes allows `size` more bytes."""
         return self.used_bytes + size <= self._bytes_max
 
     def add(self, size: int) -> None:
@@ -163,7 +163,9 @@ class DiskStatus:
 
 
 class SystemReplica:
-    """The node's replica of the system region, where all regions look up users and the catalog.
+    """The node's replica of the system region, the main Raft group that stores cluster metadata.
+
+    The node's other regions read the users and the catalog of regions from it.
 
     Attributes:
         may_authorize: Whether the replica is recent enough to authorize users' requests to the
@@ -176,7 +178,7 @@ class SystemReplica:
 
     @property
     def machine(self) -> "StateMachine":
-        """The replica's current state."""
+        """The state machine of this node's replica of the system region (the main Raft group)."""
         return self._regions[SYSTEM_REGION].machine
 
 

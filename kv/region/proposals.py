@@ -170,7 +170,7 @@ class Proposals:
 
     @property
     def is_idle(self) -> bool:
-        """Whether nothing is queued or in flight."""
+        """Whether no write request is queued or waiting to be committed."""
         return not (self._count_by_client or self._proposed or self._appended)
 
     def has_capacity(self, client: bytes, size: int, account: bytes = b"") -> bool:
@@ -222,9 +222,11 @@ class Proposals:
     def take_batches(
         self, now_ms: int, *, is_shared: bool = False, is_contended: bool = False
     ) -> Iterator[Batch]:
-        """Dequeue the requests that should be proposed now, and yield them in batches.
+        """Dequeue the write requests to propose now, and yield them in batches, one per log entry.
 
-        Each batch becomes one log entry. The flags say how clients compete; see `Contention`.
+        With `is_shared` (several clients are active), batches are smaller and small requests may go
+        first. With `is_contended` (several clients send frequently), a client that sends a very
+        large request has its next requests delayed.
         """
         requests = self._dequeue(is_shared=is_shared)
         if requests:
@@ -414,10 +416,11 @@ class BatchDelay:
     def start(
         self, answered: set[bytes], queued: Collection[bytes], now_ms: int, commit_ms: int
     ) -> None:
-        """Start delaying the next batch until the clients that were just `answered` write again.
+        """Start delaying the next batch of writes, so that clients have time to join it.
 
-        Clients that already have a request in `queued` are not waited for. `commit_ms` is how long
-        the previous batch took to commit.
+        The batch waits for the clients in `answered`, which just got a response, except those in
+        `queued`, which have already sent another write. `commit_ms` is how long the previous batch
+        took to commit, and bounds the delay.
         """
         previous, before_previous = self._recent
         self._recent = answered, previous
@@ -438,14 +441,17 @@ class BatchDelay:
         self._silence_ms_max = max(self._expected // CLIENTS_PER_MS, commit_ms)
 
     def on_request(self, client: bytes) -> None:
-        """Stop delaying the next batch for this client, whose request has arrived."""
+        """Record that a client's write has arrived, so the next batch no longer waits for it."""
         if client in self._missing:
             self._missing.remove(client)
             self._slow.pop(client, None)
             self._has_new_request = True
 
     def should_wait(self, size: int, now_ms: int) -> bool:
-        """Return whether a batch of `size` bytes should wait. Call it every millisecond."""
+        """Return whether the next batch of writes should keep waiting for more clients to join.
+
+        `size` is the batch's current size in bytes. Call this every millisecond.
+        """
         if not self._is_waiting:
             return False
         missing, silence_ms = len(self._missing), now_ms - self._last_request_ms
@@ -489,6 +495,9 @@ class SkipBackoff:
         return True
 
     def on_failure(self) -> None:
-        """Skip the next attempts, twice as many as after the previous failure."""
+        """Record a failed attempt, so that the next few attempts are skipped.
+
+        The number of skipped attempts doubles with each failure, up to `SKIPPED_MAX`.
+        """
         self._remaining_skips = self._next_skips
         self._next_skips = min(2 * self._next_skips, SKIPPED_MAX)

@@ -197,7 +197,7 @@ class Reads:
                 self._serve_watches()
 
     def waiting_clients(self) -> set[bytes]:
-        """Return the connections whose reads wait for an entry to be applied."""
+        """Return the connections with reads that wait for their Raft read index to be applied."""
         return self._queue.indexed_clients()
 
     def paused_requests(self) -> list[tuple[bytes, int]]:
@@ -231,11 +231,11 @@ class Reads:
             self._refuse(client, request.request_id, ErrorCode.OVERLOADED)
 
     def _may_overtake(self, request: ReadRequest) -> bool:
-        """Return whether a read request can be served before its read index is applied.
+        """Return whether a read can be served without waiting for its read index to be applied.
 
-        This holds for lease renewals, and for reads of an already applied revision outside the
-        users keyspace. It is safe only on a leader, which applies each write before acknowledging
-        it.
+        Lease renewals can, and so can reads at a past revision that is already applied, unless they
+        read users or roles. This is safe only on the leader, which has applied every acknowledged
+        write.
         """
         revision = self._region.machine.revision
         return request.consistency == RENEW or all(
@@ -286,7 +286,10 @@ class Reads:
             steps += self._advance(read)
 
     def _advance(self, read: PausedRead) -> int:
-        """Run one slice of a long read, and respond if it finishes. Return the work done."""
+        """Continue a long read for a bounded amount of work, and respond if it finishes.
+
+        Return the work done, roughly in keys visited.
+        """
         client, request_id, slices = read
         steps = 1
         try:
@@ -415,7 +418,10 @@ class ReadQueue:
         return self.waiting < reads_max and postponed < POSTPONED_PER_CLIENT_MAX
 
     def add(self, read: WaitingRead, *, lease: bool) -> None:
-        """Add a read to the next batch."""
+        """Add a read to the next batch that will share one Raft ReadIndex request.
+
+        If `lease` is set, Raft may rely on the leader lease instead of contacting a quorum.
+        """
         self.waiting += 1
         self._unbatched.setdefault(lease, []).append(read)
 
@@ -470,7 +476,10 @@ class ReadQueue:
         return [read for reads in batches for read in reads] + postponed
 
     def on_refused(self, context: int) -> list[WaitingRead]:
-        """Remove and return the reads of batch `context`, because Raft refused it a read index."""
+        """Remove and return a batch of reads whose ReadIndex request Raft has refused.
+
+        `context` is the batch's ID.
+        """
         reads = self._batches.pop(context)
         self.waiting -= len(reads)
         return reads
@@ -491,7 +500,8 @@ class ReadQueue:
         authentication, each connection counts as a user.
 
         Returns:
-            Whether one request exceeded the work limit, or only one user's reads are left over.
+            Whether a busy user should be paused: one request exceeded `steps_max`, or all postponed
+            reads belong to one user.
         """
         if not (self._indexed or self._stale or self._postponed_counts):
             return False
@@ -556,10 +566,11 @@ def split_values(values: tuple[Any, ...], size: int) -> Iterator[tuple[int, tupl
 
 
 def _refusal(operation: Operation, machine: StateMachine) -> tuple[ErrorCode, int] | None:
-    """Return the error with which a region of a sharded space refuses a read, or None.
+    """Return `(error code, 0)` if this region of a sharded space must refuse a read, or else None.
 
-    The seal is checked here, and not when the read arrives: if a child has accepted a write before
-    the read began, then the read index covers the seal. A sealed region still serves its history.
+    A region that has been split refuses reads of the current state, but still serves past
+    revisions. This is checked after the read index is applied, so a read cannot miss a write that
+    one of the new regions has already accepted.
     """
     assert machine.shard is not None
     if code := region_error(operation, machine.shard):

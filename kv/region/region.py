@@ -69,7 +69,7 @@ MachineFactory = Callable[[Keyspaces, Snapshot, bytes], StateMachine]
 
 
 class DurableState(Protocol):
-    """A region's stored state: memtables on top of a database (storage/state.py)."""
+    """The interface to a region's storage: in-memory memtables on top of an LMDB database."""
 
     @property
     def keyspaces(self) -> Keyspaces:
@@ -93,7 +93,7 @@ class DurableState(Protocol):
 
     @property
     def data_bytes(self) -> int:
-        """The size of all keys and their history, on disk and in memory."""
+        """The size in bytes of the region's keys, values and history, on disk and in memory."""
 
     @property
     def is_flushing(self) -> bool:
@@ -119,10 +119,10 @@ class DurableState(Protocol):
         """Merge the frozen memtables back into the active memtables, because the flush failed."""
 
     def release(self) -> None:
-        """Drop the frozen memtables if their flush has completed."""
+        """Free the memtables that were set aside for a flush, if that flush has completed."""
 
     def adopt(self) -> None:
-        """Switch to the leader's snapshot, which has just been installed on disk."""
+        """Replace this state with the leader's snapshot, which has just been installed on disk."""
 
 
 def load_machine(factory: MachineFactory, state: DurableState, base: Snapshot) -> StateMachine:
@@ -167,7 +167,7 @@ class LeaderClock:
         self._last_taken = (0, 0)  # the latest proposal's number, and the time that it carries
 
     def advance(self, now_ms: int, *, is_running: bool) -> None:
-        """Add the time that has passed since the last call to `unlogged_ms`.
+        """Add the time since the last call to the elapsed time that the next log entry records.
 
         Nothing is added if `is_running` is False, or if a long gap suggests a process pause.
         """
@@ -176,7 +176,10 @@ class LeaderClock:
         self._now_ms = now_ms
 
     def take(self, proposal: int) -> int:
-        """Return the milliseconds to record in the next log entry, and restart the count at 0."""
+        """Return the elapsed milliseconds that no log entry has recorded yet, and reset them to 0.
+
+        `proposal` is the ID of the Raft proposal that will record them.
+        """
         self._last_taken, self.unlogged_ms = (proposal, self.unlogged_ms), 0
         return self._last_taken[1]
 
@@ -252,7 +255,7 @@ class Region:
 
     @property
     def has_deadlines(self) -> bool:
-        """Whether the region has watches or keys with a TTL, which must expire on time."""
+        """Whether the region has anything that must expire on time: TTLs or watch long polls."""
         return self.machine.deadlines.earliest_ms is not None or bool(self.reads.watches)
 
     @property
@@ -289,9 +292,10 @@ class Region:
 
     @property
     def unlogged_ms(self) -> int:
-        """The milliseconds since this leader last proposed a log entry, or 0 on a follower.
+        """The elapsed milliseconds that the leader has not recorded in the log; 0 on a follower.
 
-        The next entry records this time, so that all replicas expire leases at the same log index.
+        Each log entry records the time since the previous one. Replicas add up these times to get
+        the clock on which leases expire.
         """
         return self._clock.unlogged_ms if self.is_leader else 0
 
@@ -424,9 +428,10 @@ class Region:
         self._host.outbox.replies += [(client, Busy(each, self.id)) for client, each in requests]
 
     def _flush_for_quota(self) -> bool:
-        """Flush to free quota after a NOSPACE alarm is disarmed. Return True if writes must wait.
+        """Flush to delete compacted data from disk, and return True if writes must wait for that.
 
-        Compacted data counts against the storage quota until a flush has deleted it.
+        This runs after a NOSPACE alarm is disarmed, because compacted data counts against the
+        storage quota until a flush has deleted it.
         """
         is_flushed = self.state.applied_index >= self._flush.quota_index
         if (is_flushed and not self.state.has_garbage) or not self._host.disk.has_space:

@@ -1,9 +1,9 @@
-"""Renews leases without making clients wait for the log.
+"""Renews leases without making clients wait for the Raft log.
 
-A long command delays every later write, but a client gives up on a lease that it could not renew
-for one TTL. The leader therefore serves a renewal like a linearizable read, and *promises* the
-result: it lists the lease in each of its entries until one of them is applied, and an entry renews
-its leases before it expires any. If the leader is deposed first, the next one renews all leases.
+A long command delays every later write, which could make a client miss its lease's TTL. The leader
+therefore answers a renewal like a linearizable read, and logs it afterwards: every new log entry
+lists the lease until one of those entries is applied. An entry renews its listed leases before it
+expires any lease. If the leader is deposed first, the next leader renews all leases.
 """
 
 from collections import deque
@@ -87,7 +87,8 @@ class Renewals:
     def for_entry(self, proposal: int, elapsed_ms: int, grace_ms: int) -> tuple[int, ...]:
         """Return the IDs of the leases that a new log entry must renew.
 
-        Also record how far the entry advances the replicated clock.
+        Also record, under the ID `proposal`, how far the entry advances the lease clock
+        (`elapsed_ms`) and how long it postpones lease expiry (`grace_ms`).
         """
         self._unapplied[proposal] = elapsed_ms, grace_ms
         return tuple(self._promised)
@@ -97,7 +98,10 @@ class Renewals:
         self._unapplied.pop(proposal, None)
 
     def on_applied(self, now_ms: int) -> None:
-        """Stop tracking the renewals in the entry that was just applied, and send due responses."""
+        """Stop tracking the lease renewals in the log entry that was just applied.
+
+        Also respond to the clients that were waiting for those renewals.
+        """
         applied = self._region.proposals.last_applied
         self._applied_clock_ms = self._region.machine.sessions.clock_ms
         self._unapplied.pop(applied, None)
@@ -109,7 +113,7 @@ class Renewals:
             self.send_responses(now_ms)
 
     def send_responses(self, now_ms: int) -> None:
-        """Respond to the renewals that have been applied or have waited RESPONSE_DELAY_MS_MAX."""
+        """Respond to each lease renewal once its log entry is applied, or after a short timeout."""
         region, responses = self._region, self._responses
         while responses and (
             responses[0].proposal <= region.proposals.last_applied or responses[0].due_ms <= now_ms
@@ -141,9 +145,10 @@ class Renewals:
         return ErrorCode.OK, *ttls_ms
 
     def _latest_expired_deadline(self) -> int:
-        """Return the time up to which leases will expire once the proposed entries are applied.
+        """Return the latest lease deadline that the proposed but unapplied entries will expire.
 
-        The time is on the replicated clock. It is 0 if no entry is waiting to be applied.
+        A lease with an earlier deadline is about to be revoked. The time is on the replicated
+        clock, and is 0 if no entry is waiting to be applied.
         """
         clock_ms, expired_ms = self._applied_clock_ms, 0
         for elapsed_ms, grace_ms in self._unapplied.values():

@@ -70,8 +70,8 @@ class Watches:
     """The long-poll requests of a region's watches.
 
     A poll is either due or suspended. A due poll is queued to be checked for new events. A
-    suspended poll found no events, and waits for a watched key to change. Accounts take turns with
-    their due polls, so that a client with thousands of watches does not delay the others.
+    suspended poll found no events, and waits for a watched key to change. Due polls are served
+    round-robin by user or connection, so a client with thousands of watches does not delay others.
     """
 
     def __init__(self) -> None:
@@ -203,9 +203,9 @@ class Watches:
         return tuple([WatchedRange(*key, count) for key, count in counts.most_common(RANGES_MAX)])
 
     def _wake_space(self, index: "RangeIndex", space: Space | None, machine: StateMachine) -> None:
-        """Wake the polls on one keyspace that watch a key changed since the last call.
+        """Wake the suspended watches on one keyspace whose keys have changed since the last call.
 
-        If the changed keys cannot be determined quickly, wake all of them.
+        If the changed keys cannot be determined quickly, wake all watches on that keyspace.
         """
         if space is None or space.create_revision > index.revision or machine.is_sealed:
             self._resume(list(index.all()))  # the keys have been dropped, or have moved elsewhere

@@ -105,9 +105,10 @@ class Admission:
         return self._regions[SYSTEM_REGION].machine.auth
 
     def admit_write(self, region: Region, client: bytes, request: WriteRequest, size: int) -> bool:
-        """Submit a write request of `size` bytes to its region. Return False if it is refused.
+        """Check a write request of `size` bytes, and pass it to its region to be proposed.
 
-        A request that the region refuses because of its load still counts as submitted.
+        Return True if it was passed on, even if the region then refuses it as overloaded.
+        Otherwise, send the client a refusal or a redirect and return False.
 
         Raises:
             CodecError: An operation is malformed.
@@ -256,7 +257,11 @@ class Admission:
         return None
 
     def _may_serve(self, region: Region, user: bytes | None) -> bool:
-        """Return whether a region of a sharded space may accept a user's requests right now."""
+        """Return whether a region of a sharded space may accept a user's requests right now.
+
+        It may not during recovery from a lost quorum. If this node's copy of the permissions may be
+        outdated, it serves only the operator.
+        """
         record = self.system.machine.catalog.regions.regions.get(region.id)
         if record and record.is_recovering and record.state is not RegionState.SEALED:
             return False  # it would reuse the revisions of the writes that were lost

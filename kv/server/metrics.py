@@ -1,9 +1,9 @@
-"""The KVServer's timing counters, which show where the time of a put goes.
+"""The server's timing counters, which break down the latency of a write into stages.
 
-All counters grow from zero at startup, so rates are differences between two readings. The actor
-supplies the timestamps, in nanoseconds, and reads its clock a few times per turn rather than per
-frame. Per-frame times are summed over frames: a batch of ten counts ten times, as it does in the
-mean latency that clients see.
+All counters grow from zero at startup, so rates are differences between two readings. The caller
+supplies the timestamps, in nanoseconds, and reads its clock only a few times per event loop
+iteration. Times are summed per client request: a batch of ten requests counts ten times, as it does
+in the mean latency that clients see.
 """
 
 from collections import deque
@@ -60,7 +60,7 @@ class ServerMetrics:
 
     @property
     def is_timing_batch(self) -> bool:
-        """Whether a proposed batch is being timed."""
+        """Whether the latency of a batch of writes is being measured (only one is at a time)."""
         return self._in_flight is not None
 
     @property
@@ -116,11 +116,14 @@ class ServerMetrics:
         self._received = 0
 
     def on_requests_queued(self, count: int) -> None:
-        """Record how many requests remain queued for a later batch."""
+        """Record how many write requests are still waiting to be proposed to Raft."""
         self._queued = count
 
     def on_proposed(self, now: int, region: int = SYSTEM_REGION) -> None:
-        """Start timing the batch that was just proposed, unless another is being timed."""
+        """Start measuring the latency of the write batch that was just proposed to Raft.
+
+        Only one batch is measured at a time, so this batch is skipped if another is being measured.
+        """
         if self._in_flight is None:
             self._in_flight = _TimedBatch(now, self._ready, self._oldest_at, region)
         self._oldest_at = now  # for the requests that did not fit into the batch
@@ -203,7 +206,7 @@ class SampleHistory:
         self._rows: deque[TraceRow] = deque(maxlen=SAMPLES_MAX)
 
     def add(self, now_ms: int, *values: int) -> None:
-        """Add a row. The next one is due at the next whole second."""
+        """Add a sample of the metrics, and schedule the next sample for the next whole second."""
         self.due_ms = now_ms - now_ms % SAMPLE_MS + SAMPLE_MS
         self._rows.append((now_ms, *values))
 

@@ -296,7 +296,10 @@ class Server:
             region.flush()
 
     def _turn_sharded(self, now_ms: int, *, may_propose: bool) -> int:
-        """Run the regions of sharded spaces, and return how many requests they have queued."""
+        """Run one event loop iteration of each active region, except the system region.
+
+        Return the total number of write requests that still wait to be proposed in those regions.
+        """
         active, queued = self._active, 0
         for region in self.placement.turn(now_ms):
             active[region.id] = region

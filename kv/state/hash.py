@@ -73,7 +73,7 @@ class HashChain:
         return self._recent[index % RECENT_MAX] if is_kept else None
 
     def add_counters(self, counters: tuple[int, ...]) -> None:
-        """Add the state machine's counters, as they are after a log entry, to the state hash."""
+        """Mix counters, such as the number of sessions, into the hash that replicas compare."""
         self.value = extend_hash(self.value, counters)
 
     def add_changes(self, keyspace: Keyspace, since: Position) -> Sliced[int]:

@@ -34,16 +34,19 @@ class DeadlineBounds:
         self.added = 0
 
     def on_added(self, deadline_ms: int) -> None:
-        """Record a key's new TTL deadline, and lower `earliest_ms` to it if necessary.
+        """Record a key's new TTL deadline, which may lower the bound on the earliest deadline.
 
-        A rollback need not undo this, because `earliest_ms` is only a lower bound.
+        A rollback need not undo this, because a bound that is too low only causes an extra check.
         """
         self.added += 1
         if self.earliest_ms is None or deadline_ms < self.earliest_ms:
             self.earliest_ms = deadline_ms
 
     def take_due(self, index: Keyspace, now_ms: int, limit: int) -> Sliced[list[bytes]]:
-        """Return the index keys of up to `limit` keys whose TTL has expired, earliest first."""
+        """Find up to `limit` keys whose TTL has expired, earliest first.
+
+        Return the keys of their rows in `index`, the internal index of leases and TTLs.
+        """
         if self.earliest_ms is None or self.earliest_ms >= now_ms:
             return []
         start = _NUMBER.pack(b"t", self.earliest_ms)  # skips the rows that were deleted earlier
@@ -55,33 +58,36 @@ class DeadlineBounds:
 
 
 def lease_key(lease: int) -> bytes:
-    """Return the index key under which a lease's TTL, last renewal and owner are stored."""
+    """Return the key of a lease's row in the internal index of leases and TTLs."""
     return _NUMBER.pack(b"l", lease)
 
 
 def attachments(lease: int, start: Attachment = (0, b"")) -> KeyRange:
-    """Return the range of index keys that lists a lease's attached keys, from `start` on."""
+    """Return the key range of the index rows that list the keys attached to a lease.
+
+    The range begins at `start`, a (space ID, key) pair.
+    """
     return EXPIRY_KEY.pack(b"a", lease, start[0]) + start[1], _NUMBER.pack(b"a", lease + 1)
 
 
 def number_in(row_key: bytes) -> int:
-    """Return the lease ID or the deadline that is encoded in an index key."""
+    """Extract the lease ID or the TTL deadline from a row key of the lease and TTL index."""
     number: int = _NUMBER.unpack_from(row_key)[1]
     return number
 
 
 def attachment_in(row_key: bytes) -> Attachment:
-    """Return the (space ID, key) that is encoded in the index key of a leased or expiring key."""
+    """Extract the (space ID, user's key) from a row key of the lease and TTL index."""
     return EXPIRY_KEY.unpack_from(row_key)[2], row_key[EXPIRY_KEY.size :]
 
 
 def first_keys(
     index: Keyspace, keys: KeyRange, limit: int, before: Callable[[], Position]
 ) -> Sliced[list[bytes]]:
-    """Return the first `limit` keys in a range of the index database.
+    """Return the first `limit` row keys in a range of the internal index of leases and TTLs.
 
-    The `before` callback returns the history position to read at. It is called for every chunk,
-    because the index keeps no old versions.
+    The `before` callback returns the point in the history at which to read. It is called again
+    after each pause, because the index keeps no old versions.
     """
     rows: list[Row] = []
     rest: KeyRange | None = keys

@@ -38,7 +38,7 @@ Lease = tuple[int, int, bytes | None]
 
 
 def encode_lease(lease: Lease) -> bytes:
-    """Serialize a lease for the index database."""
+    """Serialize a lease for storage in the internal index of leases and TTLs."""
     value: bytes = msgpack.packb(lease)
     return value
 
@@ -51,7 +51,7 @@ class LeaseTable:
     """All committed leases by ID. Times are on the replicated clock.
 
     Args:
-        index: The index database.
+        index: The internal keyspace in which the leases are stored.
         dump: The result of `dump()` to restore, or None to start empty.
 
     Attributes:
@@ -122,9 +122,10 @@ class LeaseTable:
         self.commit(renewed, self.last_id)
 
     def take_unsaved(self, limit: int) -> dict[int, Lease]:
-        """Return up to `limit` renewed leases, which the caller must write to the index database.
+        """Return up to `limit` leases with unsaved renewals, which the caller must now store.
 
-        The result is empty unless more than UNSAVED_RENEWALS_MAX renewals are unwritten.
+        Renewals are normally saved in bulk by a flush, so the result is empty unless more than
+        `UNSAVED_RENEWALS_MAX` have accumulated.
         """
         if len(self._unsaved) <= UNSAVED_RENEWALS_MAX:
             return {}
@@ -157,5 +158,8 @@ class LeaseTable:
         return None
 
     def dump(self) -> tuple[Any, ...]:
-        """Return the last lease ID and the recent renewals, for saving with the metadata."""
+        """Return the lease state that a flush saves, apart from the leases themselves.
+
+        This is (the time when all leases were last renewed, the last lease ID, recent renewals).
+        """
         return self._all_renewed_ms, self.last_id, self._unsaved

@@ -102,9 +102,10 @@ class LeaderSettings(NamedTuple):
 
 @dataclass(slots=True)
 class LeaderHints:
-    """In-memory notes from commands to the leader: a leadership transfer, or a scan in progress.
+    """Requests that commands leave for the leader to act on, kept only in this node's memory.
 
-    They are neither replicated nor stored.
+    A command can ask for a leadership transfer, or ask that compaction spare the revision that a
+    paginated scan is reading.
     """
 
     transfer_to: int | None = None
@@ -192,7 +193,10 @@ class StateMachine:
         )
 
     def meta(self) -> bytes:
-        """Serialize everything except the keys. A flush stores both in one transaction."""
+        """Serialize the state machine's metadata, which is all of its state except the keys.
+
+        A flush writes this metadata and the keys to disk in one transaction.
+        """
         spaces, last_space_id, members, alarms, regions = self.catalog
         return encode_meta(
             Meta(
@@ -230,7 +234,12 @@ class StateMachine:
         return self.shard is not None and self.shard.sealed_index > 0
 
     def sealed_response(self, session_id: int, number: int) -> Sealed | ErrorResponse:
-        """Return a sealed region's response to a write request, or to OpenSession (session 0)."""
+        """Return the response to a write that reached this region after it was split or dropped.
+
+        The response has the results of the session's executed writes, or is an error if the session
+        does not exist. `number` is the write's sequence number. For an OpenSession request,
+        `session_id` is 0 and `number` is the request ID.
+        """
         session = self.sessions.get(session_id)
         if session is None:
             code = ErrorCode.SESSION_EXPIRED if session_id else ErrorCode.REGION_SEALED
@@ -257,18 +266,18 @@ class StateMachine:
         return self.revision > max(self._history_start, INITIAL_REVISION)
 
     def oldest_retained(self, space: Space) -> int:
-        """Return the oldest revision of a keyspace whose state has not been discarded.
+        """Return the oldest revision at which storage still has a keyspace's state.
 
-        After a client compacts at revision R, the result is R - 1. A watch may still start with the
-        events of R, and those events include each key's previous value.
+        After a compaction at revision R, this is R - 1, because a watch may still ask for the
+        events of R together with each key's previous value.
         """
         return max(self._retention(space), space.create_revision)
 
     def oldest_readable(self, space: Space, offset: int = 0) -> int:
         """Return the oldest revision at which clients can read a keyspace.
 
-        A read with an `offset` may name the revision before the space was created, because it sees
-        a part of the transaction that created the space.
+        `offset` is how many changes of the following revision the read also sees. If it is nonzero,
+        the read may start one revision before the keyspace was created.
         """
         compacted = 0 if space.name == USERS else self.compacted
         return max(self._retention(space), compacted, space.create_revision - bool(offset))
@@ -280,7 +289,10 @@ class StateMachine:
         return max(self._history_start, self.revision - space.history)
 
     def last_revision(self, counter: Revisions) -> int:
-        """Return the last committed revision of one counter: keys, users or the index database."""
+        """Return the last committed revision of the data that `counter` selects.
+
+        Keys, users and the internal index of leases and TTLs each have their own revision counter.
+        """
         if counter is Revisions.KEYS:
             return self.revision
         return self.users_revision if counter is Revisions.USERS else self.index_revision
@@ -312,9 +324,10 @@ class StateMachine:
         return target
 
     def take_unfinished_scan(self) -> int | None:
-        """Return the oldest revision that a paginated scan still needs, and clear that record.
+        """Return the oldest revision that paginated scans have reported needing, and reset it.
 
-        Return None if `on_unfinished_scan` has not been called since this method last ran.
+        The leader uses this to delay compaction. The result is None if no scan has reported a
+        revision since the last call.
         """
         revision, self._hints.scanned_revision = self._hints.scanned_revision, None
         return revision
@@ -328,7 +341,9 @@ class StateMachine:
         return complete(self.apply_in_slices(log_index, entry))
 
     def apply_in_slices(self, log_index: int, entry: Entry) -> Sliced[list[Response]]:
-        """Apply the next log entry and return one response for each request in it.
+        """Apply the next log entry, and return one response for each request in it.
+
+        This is a generator that yields periodically, so that the node can do other work.
 
         Raises:
             UnsupportedFeatureLevel: The entry needs a newer version. The node must stop, because
@@ -382,7 +397,10 @@ class StateMachine:
         return responses
 
     def _execute_for_leader(self, operations: tuple[Operation, ...]) -> Sliced[None]:
-        """Run the leader's own commands. Those that an earlier entry has outdated do nothing."""
+        """Apply the internal commands that the leader proposed on its own, without a client.
+
+        A command that is rejected, because the state changed after it was proposed, is skipped.
+        """
         for operation in operations:
             txn = WriteTxn(self, None, self.sessions.clock_ms)
             try:
@@ -439,7 +457,11 @@ class StateMachine:
     # The effects of a committing WriteTxn.
 
     def publish(self, counters: Collection[Revisions], catalog: Catalog) -> None:
-        """Make a transaction's changes visible by advancing the revision counters that it used."""
+        """Make a transaction's changes visible to reads.
+
+        This increments each revision counter in `counters`, and replaces the catalog (the
+        keyspaces, members and alarms) with the transaction's copy.
+        """
         self.catalog = catalog
         if _KEYS in counters:
             self.revision += 1
@@ -463,7 +485,7 @@ class StateMachine:
         self.compact(self.revision, keep_events=False)
 
     def seal(self) -> None:
-        """Make the state final at the end of the entry that is being applied."""
+        """Make the region read-only after the current log entry, for a split or a drop."""
         assert self.shard is not None
         self.shard = self.shard._replace(sealed_index=self.applied_index + 1)
 
@@ -634,7 +656,7 @@ class EntryBudget:
         self._by_session[session_id] = self._by_session.get(session_id, 0) + steps
 
     def is_exhausted(self, session_id: int, operation: Operation) -> bool:
-        """Return whether the log entry's work budget is too depleted to run this operation."""
+        """Return whether this session or log entry has done too much work to run `operation`."""
         if self._by_session.get(session_id, 0) >= SESSION_STEPS_MAX:
             return True
         # If long commands used up the share of light ones, they could starve lease renewals.

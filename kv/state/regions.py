@@ -49,9 +49,10 @@ PENDING, ACTIVE, SPLITTING, SEALING, SEALED = RegionState
 def initial_state(
     catalog: RegionCatalog, record: RegionRecord, parent: "StateMachine | None"
 ) -> InitialState:
-    """Return a new region's initial metadata, which is identical on all of its peers.
+    """Return a new region's initial metadata, which is identical on all of its replicas.
 
-    A child continues its sealed parent's revisions, clock and state hash, but has no sessions.
+    A region created by a split inherits the revision, clock and state hash of `parent`, the region
+    that was split. It inherits no client sessions.
     """
     name, history, value_bytes_max, sharding, *_ = catalog.spaces[record.space]
     revision = record.revision_offset + (parent.revision if parent else 0)
@@ -123,7 +124,11 @@ class CatalogEditor:
             self._set_space(space._replace(is_full=is_full))
 
     def place(self, region: int, nodes: Sequence[int], stores: Sequence[int] = ()) -> None:
-        """Add a peer on each of `nodes` to a new space's first region, led by `nodes[0]`."""
+        """Assign a new sharded space's first region to `nodes`, with one replica on each.
+
+        `nodes[0]` is the preferred leader. `stores` has the server IDs of the cluster's members,
+        which the catalog records the first time that any region is placed.
+        """
         record = self._record(region, 0, PENDING)
         if record.peers or not nodes or len(set(nodes)) < len(nodes):
             raise Rejected(ErrorCode.REGION_BUSY)
@@ -134,9 +139,10 @@ class CatalogEditor:
         self._update(record, state=ACTIVE, peers=peers, initial_peers=ids, leader=nodes[0])
 
     def split(self, name: bytes, key: bytes, generation: int) -> bool:
-        """Start splitting the space `name` at the shard key of `key`.
+        """Start splitting the region that contains `key` in the sharded space `name`.
 
-        Returns False if a region already starts there.
+        The split point is the shard key of `key`: its prefix through the first separator. Returns
+        False if a region already starts there.
         """
         space = self.catalog.spaces.get(name)
         if space is None or space.is_dropping or not space.sharding.splittable:
@@ -159,7 +165,10 @@ class CatalogEditor:
         return True
 
     def advance(self, region: int, generation: int, state: int) -> None:
-        """Move a region to its next state. Moving from SPLITTING to ACTIVE abandons the split."""
+        """Move a region to `state`, the next step of a split or a drop.
+
+        A split goes from SPLITTING to SEALING to SEALED. Going back to ACTIVE abandons the split.
+        """
         record = self._record(region, generation, ACTIVE, SPLITTING, SEALING)
         is_dropping = self.catalog.spaces[record.space].is_dropping
         step = record.state, state
@@ -176,7 +185,11 @@ class CatalogEditor:
             raise Rejected(ErrorCode.REGION_BUSY)
 
     def drop_region(self, region: int) -> None:
-        """Remove a sealed region, or a dropped space's peerless region, from the catalog."""
+        """Remove a region that is no longer in use from the catalog.
+
+        The region must be sealed (read-only after a split or a drop), or belong to a dropped space
+        and have no replicas.
+        """
         record = self._record(region, 0, PENDING, SEALED)
         space = self.catalog.spaces[record.space]
         is_unused = space.is_dropping and not record.peers
@@ -212,7 +225,10 @@ class CatalogEditor:
         return True
 
     def drop_peer(self, region: int, peer: int) -> None:
-        """Remove a peer that has left its Raft group, or any peer of a sealed region."""
+        """Remove one of a region's replicas (peers) from the catalog.
+
+        The replica must be marked as leaving, unless the region was sealed by a split or a drop.
+        """
         record = self._record(region, 0, *RegionState)
         kept = tuple(each for each in record.peers if each.id != peer)
         if record.state is not SEALED and any(each.id == peer for each in record.desired_peers):
@@ -229,11 +245,12 @@ class CatalogEditor:
     def recover(self, region: int, node: int, *, is_empty: bool, is_copy: bool = False) -> int:
         """Replace a region that has lost its quorum with a new one, and return the new ID.
 
-        The new region has one peer, on `node`. It gets the keys of that node's peer, or no keys if
-        `is_empty` is set.
+        The new region has one replica, on `node`. It gets the keys of that node's old replica, or
+        no keys if `is_empty` is set. If the region was split but `node` missed the split, the split
+        is undone.
 
-        With `is_copy`, the node's store is a copy of the one that the peer is bound to, as after
-        `kvorum recover`. Recovering a sealed region undoes a split that this store has missed.
+        `is_copy` accepts the old replica even though the node's store ID has changed, as it does
+        after `kvorum recover`.
         """
         record = self._record(region, 0, ACTIVE, SPLITTING, SEALING, SEALED)
         store = self._store_of(node)

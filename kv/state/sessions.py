@@ -94,7 +94,10 @@ class Sessions:
 
     @property
     def open_before_ms(self) -> int:
-        """The deadline, on the replicated clock, for an OpenSession request that is created now."""
+        """The deadline to put in a new OpenSession request, on the replicated clock.
+
+        Servers refuse the request after this time, so a delayed copy cannot reopen an old session.
+        """
         # This passes long before the session can expire, so a delayed duplicate cannot reopen it.
         return self.clock_ms + self._idle_ms // 2
 

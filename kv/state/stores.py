@@ -18,14 +18,17 @@ class Keyspace(Protocol):
 
     @property
     def live_keys(self) -> int:
-        """The number of current keys."""
+        """The number of keys that currently exist in this keyspace."""
 
     def middle_key(self) -> bytes:
-        """Return a key that has about half of the flushed keys before it, or b"" if none exist."""
+        """Return the approximate median of the keys on disk, or b"" if the disk has no keys."""
 
     @property
     def last(self) -> Position:
-        """The `Position` (revision and index) of the latest change, or b"" if there is none."""
+        """The position of the latest change to this keyspace, or b"" if there is none.
+
+        A position encodes a revision and the change's index within that revision.
+        """
 
     def get(self, key: bytes, before: Position = LATEST) -> bytes | None:
         """Return the key's value, or None if the key does not exist."""
@@ -70,9 +73,10 @@ class Keyspace(Protocol):
         """Return the keys changed at or after `since`, or None if finding them would be slow."""
 
     def recent_changes(self, since: Position, limit: int) -> tuple[list[Any], Position | None]:
-        """List up to `limit` unflushed changes from `since` on, as input for the state hash.
+        """Return `(changes, next position)` for up to `limit` memtable changes from `since` on.
 
-        Also return the position of the next change, or None if there are no more.
+        The changes are input for the hash that replicas compare. The next position is where to
+        continue, or None if there are no more changes.
         """
 
     def put(self, revision: int, key: bytes, value: bytes, expiry: int = 0) -> int:
@@ -100,18 +104,24 @@ class Keyspace(Protocol):
         """Return how many bytes of keys and values the uncommitted `revision` has added."""
 
     def undo(self, revision: int) -> int:
-        """Undo a batch of the changes of an uncommitted revision, and return how many remain."""
+        """Roll back some changes of the uncommitted `revision`, and return how many are left.
+
+        Call this repeatedly until it returns 0.
+        """
 
 
 class Keyspaces(Protocol):
-    """The keyspaces of a region, as a mapping from database number to keyspace."""
+    """A region's key storage: a mapping from LMDB database number to the keyspace stored there."""
 
     @property
     def memtable_bytes(self) -> int:
         """The estimated memory use of the active memtables, in bytes."""
 
     def sizes(self) -> tuple[int, int]:
-        """Return the bytes of keys and values in unflushed changes, and in the current state."""
+        """Return the total size in bytes of `(the changes in the memtables, all live data)`.
+
+        Live data is the current keys and values, without their history.
+        """
 
     def __getitem__(self, database: int, /) -> Keyspace: ...
 

@@ -27,10 +27,10 @@ ALARMS_MAX = 1_024
 
 
 class Revisions(Enum):
-    """The independent revision counters of a region.
+    """Identifies one of a region's three independent revision counters.
 
-    Users, roles and leases are counted separately, so changing them does not advance the keys'
-    revision.
+    One counts changes to keys, one to users and roles, and one to the internal index of leases and
+    TTLs. Changing a user or a lease therefore does not advance the revision of the keys.
     """
 
     KEYS = auto()
@@ -39,7 +39,7 @@ class Revisions(Enum):
 
     @classmethod
     def of(cls, space: Space) -> "Revisions":
-        """Return the counter that numbers the changes to a space."""
+        """Return the revision counter of a keyspace: USERS for users and roles, else KEYS."""
         return cls.USERS if space.name == USERS else cls.KEYS
 
 

@@ -138,7 +138,7 @@ class ReadView:
         return True
 
     def check_attachments(self, permission: int, attachments: list[Attachment]) -> None:
-        """Reject the command unless the user has `permission` for all of these keys."""
+        """Reject the command unless the user has `permission` for each `(space ID, key)` pair."""
         if self.guard is not None:
             names = {space.id: name for name, space in self.catalog.spaces.items()}
             for space_id, key in attachments:
@@ -146,7 +146,7 @@ class ReadView:
                     self.guard.check_key(permission, names[space_id], key)
 
     def index_keys(self, keys: KeyRange, limit: int) -> Sliced[list[bytes]]:
-        """Return the first `limit` keys in a range of the index database."""
+        """Return the first `limit` row keys in a range of the internal index of leases and TTLs."""
         keyspace = self.machine.keyspaces[INDEX_DATABASE]
         return index.first_keys(keyspace, keys, limit, self._index_position)
 
@@ -217,7 +217,7 @@ class WriteTxn(ReadView):
         return self.machine.leases.get(lease)
 
     def write_index(self, key: bytes, value: bytes | None) -> None:
-        """Write a row of the index database. A value of None deletes the row."""
+        """Write a row of the internal index of leases and TTLs. A value of None deletes the row."""
         keyspace, revision = self.machine.keyspaces[INDEX_DATABASE], self.machine.index_revision + 1
         self.written[keyspace] = Revisions.INDEX
         if value is None:
@@ -243,7 +243,7 @@ class WriteTxn(ReadView):
         self._deferred += (effect,)
 
     def commit(self) -> None:
-        """Publish the changes and run the deferred effects."""
+        """Make the transaction's changes visible, and run the callbacks registered with `defer`."""
         self.machine.publish(self.written.values(), self.catalog)
         for effect in self._deferred:
             effect()
@@ -262,7 +262,7 @@ class WriteTxn(ReadView):
             raise Rejected(ErrorCode.QUOTA_EXCEEDED)
 
     def check_space_quota(self, bytes_max: int) -> None:
-        """Reject the finished operation if it has grown a space beyond `bytes_max`."""
+        """Reject this transaction if its writes have grown a keyspace beyond `bytes_max` bytes."""
         for keyspace, counter in self.written.items():
             is_over = counter is _KEYS and keyspace.live_bytes > bytes_max
             if is_over and keyspace in map(
@@ -277,7 +277,7 @@ class WriteTxn(ReadView):
 
 
 class SpaceReader:
-    """Implements `KeyReader` for one keyspace of a view."""
+    """Reads the keys of one keyspace for a command, checking the user's permissions."""
 
     __slots__ = ("_current", "_guard", "_keyspace", "_space", "_view", "revision")
 
@@ -347,9 +347,10 @@ class SpaceReader:
         return self._keyspace.events(*keys, since, before, previous=previous)
 
     def _position(self, revision: int, offset: int) -> Position:
-        """Return the storage position for a read at `revision` plus `offset` later changes.
+        """Return the point in the key history at which to read, or reject an unavailable revision.
 
-        Reject the command if that part of the history cannot be read.
+        The read sees the state at `revision`, plus the first `offset` changes of the next revision.
+        A `revision` of 0 means the current state.
         """
         view, space = self._view, self._space
         machine = view.machine
@@ -374,7 +375,7 @@ class SpaceReader:
 
 
 class SpaceWriter(SpaceReader):
-    """Implements `Keys` for one keyspace of a transaction."""
+    """Reads and writes one keyspace's keys in a transaction, checking the user's permissions."""
 
     __slots__ = ()
     _view: WriteTxn
@@ -438,9 +439,9 @@ class SpaceWriter(SpaceReader):
         self._view.written[self._keyspace] = _USERS if self._space.name == USERS else _KEYS
 
     def _reindex(self, key: bytes, old_expiry: int, expiry: int) -> None:
-        """Update the index database after a key's lease or TTL deadline has changed.
+        """Update the internal index of leases and TTLs after a key's lease or TTL has changed.
 
-        An expiry of 0 means that the key has neither a lease nor a TTL.
+        An expiry is a lease ID if positive, a negated deadline if negative, and 0 for neither.
         """
         txn = self._view
         if old_expiry:
@@ -461,7 +462,7 @@ class SpaceWriter(SpaceReader):
 
 
 class LeaseWriter:
-    """Implements `Leases` for a transaction.
+    """Grants, renews and revokes leases within a transaction.
 
     Any user may grant a lease, and becomes its owner. A lease that was granted without a login has
     no owner, and anyone may renew it.
@@ -561,7 +562,7 @@ class LeaseWriter:
 
 
 class AdminWriter:
-    """Implements `Admin` for a transaction."""
+    """Performs a transaction's administrative operations, such as creating a keyspace."""
 
     def __init__(self, txn: WriteTxn) -> None:
         self._txn = txn
