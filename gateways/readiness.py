@@ -21,9 +21,10 @@ def health_problem(status: Status | None) -> str:
 
 
 def region_summary(counters: Mapping[str, int]) -> str:
-    """Describe the regions of sharded spaces in one line, or return "" if there are none.
+    """Return a line that counts the regions, and those without a leader or enough replicas.
 
-    Only the counters of the system region's leader say how many regions have problems.
+    The result is "" if there are no sharded spaces. The last two counts are "unknown" unless
+    `counters` come from the leader of the system region (the main Raft group).
     """
     if "regions" not in counters:
         return ""

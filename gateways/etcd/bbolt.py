@@ -68,7 +68,10 @@ class PageWriter:
         file.seek(RESERVED_PAGES * PAGE_BYTES)
 
     def write_tree(self, pairs: Pairs, *, are_buckets: bool = False) -> int:
-        """Write a tree of sorted key-value pairs and return its root page ID."""
+        """Write sorted key-value pairs as a B+ tree, and return its root page ID.
+
+        With `are_buckets`, the values are marked as bbolt buckets instead of plain data.
+        """
         level = self._leaves(pairs, are_buckets=are_buckets)
         while len(level) > 1:
             level = self._branches(level)

@@ -65,7 +65,10 @@ class Composite(Generic[M]):
 
     @classmethod
     def of(cls, head: M, field: str, parts: Sequence["Part"]) -> "Composite[M]":
-        """Build a `Composite` from the message `head` and the serialized `parts` of its `field`."""
+        """Build a protobuf message whose large `field` is given as already serialized `parts`.
+
+        `head` is a message that holds all the other fields.
+        """
         return cls(type(head), head.SerializeToString(), field, parts)
 
     def __len__(self) -> int:
@@ -106,7 +109,10 @@ def field_tag(message_type: type[Message], field: str) -> bytes:
 
 
 def encode_items(tag: bytes, items: Iterable[Item], *, keys_only: bool = False) -> bytes:
-    """Serialize items as the entries of a KeyValue field that has the given tag."""
+    """Serialize items as a repeated protobuf field of etcd KeyValue messages.
+
+    `tag` is the field's encoded protobuf tag. With `keys_only`, the values are left out.
+    """
     if keys_only:
         items = [Item(item.key, b"", *item[2:]) for item in items]
     return b"".join([b"%b%b%b" % (tag, VARINTS[len(kv)], kv) for kv in map(encode_item, items)])
@@ -132,7 +138,7 @@ def encode_item(item: tuple[bytes, bytes, int, int, int, int, int]) -> bytes:
 
 @lru_cache(maxsize=4_096)
 def _put_event_header(kv_bytes: int) -> bytes:
-    """Return the bytes that precede a serialized KeyValue of this size in a plain PUT event."""
+    """Return the protobuf tags and lengths that wrap a KeyValue of `kv_bytes` as a PUT event."""
     size = VARINTS[kv_bytes]
     return b"\x5a%b\x12%b" % (VARINTS[1 + len(size) + kv_bytes], size)
 

@@ -101,7 +101,10 @@ def import_keys(etcd: EtcdReader, clerk: Clerk) -> Iterator[int]:
 
 
 def _put(clerk: Clerk, etcd: EtcdReader, page: list[EtcdKey], leases: dict[int, bool]) -> int:
-    """Write a page's keys, skipping those whose lease has expired. Return how many were written."""
+    """Write a page of etcd's keys to Kvorum, and return how many were written.
+
+    Keys whose lease has expired are skipped. `leases` caches whether each lease ID is still alive.
+    """
     for lease in {key.lease for key in page} - leases.keys():
         ttl = etcd.ttl(lease)
         if ttl:

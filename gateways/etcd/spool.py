@@ -98,11 +98,10 @@ class Spool:
 
     @asynccontextmanager
     async def admission(self, *, is_continuation: bool = False) -> AsyncIterator[None]:
-        """Wait for capacity to build a large response, and hold it during the `with` body.
+        """Wait until a large response may be buffered, and hold that slot during the `with` body.
 
-        Once admitted, a response never waits for disk space, so partly built responses cannot
-        deadlock. If one response enters this context several times, pass `is_continuation` every
-        time but the first.
+        If a response enters this context several times, set `is_continuation` after the first time.
+        It then does not wait for disk space, so partly built responses cannot deadlock.
         """
         while True:
             async with self._writers:
@@ -112,7 +111,9 @@ class Spool:
             await asyncio.sleep(FULL_POLL_S)  # without a slot, which a continuation may need
 
     def store(self, data: bytes) -> Chunk:
-        """Keep `data` for as long as the returned chunk is referenced.
+        """Buffer `data` in memory or in a temporary file, and return a handle to it.
+
+        The data is freed when the handle is no longer referenced.
 
         Raises:
             CallFailed: A temporary file cannot be written.

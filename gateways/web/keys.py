@@ -172,8 +172,8 @@ async def _count(space: AsyncClerk, start: bytes, end: bytes) -> dict[str, Any]:
 async def _revisions(space: AsyncClerk, key: bytes, known: int) -> list[tuple[int, int | None]]:
     """Return a key's recent history as `(revision, value size)` pairs.
 
-    The size is None for a revision that deleted the key. `known` is a revision at which the key is
-    known to have been written.
+    The size is None for a revision that deleted the key. `known` is a revision that wrote the key;
+    an empty page of changes before that revision does not end the search.
     """
     revisions: list[tuple[int, int | None]] = []
     after = 1

@@ -42,7 +42,7 @@ T = TypeVar("T")
 
 @dataclass(slots=True)
 class _Viewer:
-    """The last region map and the last event that were sent to one browser."""
+    """Tracks what one browser has already received, so that updates send only what is new."""
 
     map_number: int  # the region map is large, so it is sent only when it has changed
     last_event: int = 0
@@ -262,7 +262,10 @@ class LiveCluster:
             self._map, self._map_number = updated, self._map_number + 1
 
     async def _read_catalog(self) -> list[op.CatalogPage] | None:
-        """Read the catalog, even without a quorum. Return None if authentication is enabled."""
+        """Read the catalog of regions with stale reads, which work without a quorum.
+
+        Return None if authentication is enabled, because the web page has no credentials.
+        """
         pages: list[op.CatalogPage] = []
         try:
             while not pages or pages[-1].has_more:

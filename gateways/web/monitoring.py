@@ -50,9 +50,10 @@ class Monitoring:
         self._clerk.close()
 
     async def _describe_regions(self, status: Status, deadline: float) -> str:
-        """Return the region summary line for /health, from the system region leader's counters.
+        """Return the line of /health that counts the regions without a leader or enough replicas.
 
-        At `deadline`, this stops waiting and uses the counters that it has.
+        Only the cluster's leader has these counts. They are shown as unknown if it has not
+        responded by `deadline`.
         """
         admin = self._clerk.admin
         counters: dict[str, int] = {}

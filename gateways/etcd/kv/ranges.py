@@ -124,7 +124,7 @@ class RangeReader:
 
     Attributes:
         spool: Holds the keys that have been read.
-        page_slots: Must be held while a page other than the first is read.
+        page_slots: A semaphore that limits how many follow-up pages are read concurrently.
     """
 
     def __init__(self, spool: Spool) -> None:
@@ -142,10 +142,11 @@ class RangeReader:
         *,
         is_continuation: bool = False,
     ) -> RangeResult:
-        """Read the remaining pages of a range request, given the result of its `first_read`.
+        """Read the pages of a range that follow `first`, and return the complete result.
 
-        The keys are serialized as entries of the protobuf field with the given `tag`. Pass
-        `is_continuation` if the response already holds buffered keys from another range.
+        The keys are serialized as entries of the protobuf field with the given `tag`. Set
+        `is_continuation` if the same response has already buffered another range, so that this one
+        does not wait for buffer space.
         """
         if not isinstance(first, Page) or first.rest is None:
             return select(request, first, tag)
@@ -245,7 +246,11 @@ class RangeScan:
 
 
 def select(request: RangeRequest, whole: FirstResult, tag: bytes) -> RangeResult:
-    """Apply a request's filters, sort order and limit to `whole`, the complete range."""
+    """Build the result of a range request from `whole`, a read that covered the entire range.
+
+    This applies the request's filters, sort order and limit, and serializes the keys as entries of
+    the protobuf field with the given `tag`.
+    """
     if isinstance(whole, int):
         return RangeResult([], whole, more=False)
     items = whole.items if isinstance(whole, Page) else [whole] if whole else []

@@ -109,7 +109,11 @@ class ResponseBuilder:
 
 
 def _operations(txn: pb.TxnRequest, result: TxnResult) -> Iterator[tuple[str, Any, list[Any]]]:
-    """Yield the kind, the request and the Kvorum results of each operation that ran."""
+    """Pair each operation in the executed branch of an etcd transaction with its results.
+
+    Yield `(kind, etcd request, Kvorum results)`, where the kind is a name such as "put". A write
+    with `prev_kv` has two results, because it also reads the old value.
+    """
     position = 0
     for operation in txn.success if result.succeeded else txn.failure:
         field = operation.WhichOneof("request")

@@ -67,7 +67,7 @@ class Callers:
 
     @property
     def login(self) -> str:
-        """A string that identifies the caller, or "" if it has no token or certificate."""
+        """The user name and secret of the current etcd call, as one string, or "" if anonymous."""
         return _login.get()
 
     @property
@@ -92,7 +92,11 @@ class Callers:
 
     @property
     def revision(self) -> int:
-        """The highest store revision seen by the current user's client or the anonymous client."""
+        """The latest store revision that this gateway knows of, for the current call.
+
+        This is the maximum of the revisions seen by two Kvorum clients: the calling user's, and the
+        one that the gateway uses for anonymous calls.
+        """
         return max(self._anonymous.revision, self.clerk.revision)
 
     def request_bytes_max(self) -> int:

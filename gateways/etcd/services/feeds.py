@@ -73,7 +73,7 @@ class Subscriber(Protocol):
     Attributes:
         subscription: The key range, login and options of the watch.
         after: The revision up to which the watcher has received all events.
-        wanted_revision: The revision up to which the watcher needs a batch, even an empty one.
+        wanted_revision: The revision for which the watcher awaits a progress notification.
         feed: The feed that serves it, if any.
     """
 
@@ -104,7 +104,10 @@ class Feeds:
         self._live: dict[Subscription, Feed] = {}  # the feeds that have reached the present
 
     def attach(self, watcher: Subscriber) -> None:
-        """Start delivering the events after `watcher.after`, sharing a watch if possible."""
+        """Start delivering the events after revision `watcher.after` to an etcd watcher.
+
+        Watchers of the same range share one underlying Kvorum watch where possible.
+        """
         subscription, after = watcher.subscription, watcher.after
         feed = self._live.get(subscription)
         if feed is None or feed.read_revision > after:
@@ -212,14 +215,17 @@ class Feed:
 
     @property
     def read_revision(self) -> int:
-        """The last revision that this feed has read.
+        """The last revision that this shared watch (feed) has read from the cluster.
 
         A watcher that needs earlier events cannot join the feed.
         """
         return max(self.after, self._watch.revision) if self._watch else self.after
 
     def request_progress(self, revision: int) -> None:
-        """Ask the feed to publish a batch once it has read up to `revision`, even an empty one."""
+        """Ask this shared watch to notify its watchers once it has read up to `revision`.
+
+        If there are no events, the watchers get an empty batch.
+        """
         if revision > self._wanted_revision:
             self._wanted_revision = revision
             if self._watch is not None:

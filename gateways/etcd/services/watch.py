@@ -225,7 +225,10 @@ class WatchStream:
             self.service.feeds.detach(watcher)
 
     def on_caught_up(self, watcher: "Watcher") -> None:
-        """Record that a watcher has caught up and no longer delays a pending progress response."""
+        """Record that a watcher has reached the revision that a progress request is waiting for.
+
+        The progress response is sent once all watchers on the stream have reached that revision.
+        """
         self._lagging.discard(watcher)
         if not self._lagging:
             self._has_caught_up.set()

@@ -37,7 +37,10 @@ class AuthorityRewriter:
         self._is_done = False
 
     def feed(self, data: bytes) -> bytes:
-        """Consume received bytes and return those that are ready to pass to nghttp2."""
+        """Take bytes from the client, and return the bytes to pass on to the HTTP/2 parser.
+
+        Input is buffered as needed to rewrite the `:authority` header of the first request.
+        """
         if self._is_done:
             return data
         self._received += data

@@ -66,7 +66,7 @@ class Usage:
 
 
 class Scheduler:
-    """Derives the limits for the connections of one port from their recent usage.
+    """Throttles the busiest connections on a port, based on each connection's recent usage.
 
     Attributes:
         running_max: How many calls a connection may run at once.
@@ -81,7 +81,7 @@ class Scheduler:
         self._windows = deque[defaultdict[Share, Usage]](maxlen=WINDOWS)
 
     def usage(self, share: "Share") -> Usage:
-        """Return a connection's record for the current window."""
+        """Return the usage statistics of `share`'s connection in the current time window."""
         if not self._windows:
             self._start_window()
         return self._windows[-1][share]
@@ -131,7 +131,10 @@ class Share:
         return (self._open - self._running - len(self._waiting)) * BYTES_PER_CALL
 
     def record_activity(self) -> None:
-        """Record this connection as active, so that much busier connections are throttled."""
+        """Mark this connection as active in the current measurement window.
+
+        Busy connections are throttled only while a much less busy one is active.
+        """
         usage = self._scheduler.usage(self)
         usage.calls = max(usage.calls, self._open, 1)
 
@@ -155,17 +158,17 @@ class Share:
             raise
 
     def release(self, weight: int) -> None:
-        """Record that a call has finished, and start waiting ones."""
+        """Record that a call counting as `weight` calls has finished, and start waiting calls."""
         self._open -= weight
         self._running -= weight
         if self._waiting:
             self._start_waiting()
 
     def release_after(self, weight: int, duration_s: float) -> None:
-        """Record that a call has finished, and free its share of the concurrency limit.
+        """Record that a call has finished, and free its `weight` slots of the concurrency limit.
 
-        If the call's weight is at least `HUGE_WEIGHT_MIN` and the connection is at its limit, the
-        share is freed only after a cooldown that is proportional to `duration_s`.
+        After a very large call on a connection that is at its limit, the slots are freed only after
+        a delay that is proportional to `duration_s`, the call's duration.
         """
         if self._has_capacity() or weight < HUGE_WEIGHT_MIN:
             self.release(weight)
@@ -180,7 +183,10 @@ class Share:
             self.record_activity()  # or the scheduler would forget a connection that only waits
 
     def charge(self, reading_s: float) -> float:
-        """Record time spent on processing input, and return how long to stop reading."""
+        """Record that processing this connection's input took `reading_s` seconds.
+
+        Return for how many seconds to stop reading from it, which is 0 unless it is throttled.
+        """
         self._scheduler.usage(self).reading_s += reading_s
         if not self.is_paced:
             return 0.0

@@ -215,7 +215,10 @@ class ClusterModel:
             state.process = processes.get(name)
 
     def catalog_version(self, now: int) -> int | None:
-        """Return the version of the catalog of regions, or None if there is no sharded space."""
+        """Return the newest version of the catalog of regions that the nodes have reported.
+
+        The result is None if there is no sharded space.
+        """
         nodes = self.up_nodes(now) or self.names
         counters = (self._states[self.names[node]].counters for node in nodes)
         versions = (each["region_catalog_version"] for each in counters if "regions" in each)
@@ -376,8 +379,8 @@ class ClusterModel:
     def _adjust_sampling(self, now: int, progress: int) -> None:
         """Adjust the sampling rate for tracing Raft messages, lowering it as the load rises.
 
-        One in N messages is traced. N is a power of two, so that the web gateways of different
-        nodes usually choose the same value.
+        The load is the growth of `progress`, a running count of log entries and heartbeat rounds.
+        One in N messages is traced, where N is a power of two so that all gateways tend to agree.
         """
         since, previous = self._last_progress
         if now - since >= 1_000_000:

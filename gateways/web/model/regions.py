@@ -42,7 +42,10 @@ class RegionMap:
         self._settled_on: object = None  # the inputs of `_map`, unless time alone will change it
 
     def expire_catalog(self) -> None:
-        """Force the catalog to be read again, to check that the web page still has access to it."""
+        """Invalidate the cached catalog of regions, so that the next update reads it again.
+
+        That read also detects whether authentication now denies the web page access.
+        """
         self._version = None
 
     def needs_catalog(self, version: int, now: float) -> bool:
@@ -62,7 +65,10 @@ class RegionMap:
         )
 
     def on_catalog(self, pages: Sequence[op.CatalogPage] | None, version: int, now: float) -> None:
-        """Record the catalog. `pages` is None if authentication keeps the page from reading it."""
+        """Cache the catalog of regions, which was read from the cluster as `pages`.
+
+        `pages` is None if the read was denied because authentication is enabled.
+        """
         if (pages is None) != (self._pages is None):
             self._previous = None
         self._pages, self._version, self._read_at = pages, version, now
