@@ -155,10 +155,10 @@ class WriteResponse(NamedTuple):
 
 
 class Sealed(NamedTuple):
-    """The response to a write in a sealed (split or dropped) region, with the session's results.
+    """The response to a write request in a region that has been split or dropped.
 
-    The writes after `through` were not executed and never will be, so the client sends them to the
-    regions that replace this one.
+    It has the results of the session's writes up to sequence number `through`. Later writes were
+    not executed and never will be, so the client sends them to the regions that replace this one.
     """
 
     session: int
@@ -180,7 +180,7 @@ class ReadResponse(NamedTuple):
     """The results of a ReadRequest's operations, starting with the one at index `offset`.
 
     A result is a value, None, or an array that starts with an error code. A large response is split
-    into several messages, all from the same state.
+    into several messages, which were all read at the same revision.
     """
 
     request_id: int

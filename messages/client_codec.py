@@ -230,7 +230,7 @@ def _read_result(value: object) -> Result:
 
 
 def _check_code(code: object, *rest: object) -> None:
-    """Validate a result's status code and, unless it is OK, the integer that must follow it."""
+    """Validate a result's status code. An error code must be followed by an integer in `rest`."""
     if _read_integer(code) != ErrorCode.OK:
         _read_integer(rest[0] if rest else None)
 

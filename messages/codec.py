@@ -222,7 +222,7 @@ def _read_entries(value: object) -> tuple[Entry, ...]:
             raise CodecError("entry must be [term, kind, payload]")
         term, kind, payload = raw
         if type(term) is not int or type(kind) is not int or type(payload) is not bytes:
-            raise CodecError("entry fields must be [integer, integer, bin]")
+            raise CodecError("an entry's term and kind must be integers, and its payload bytes")
         if not term_min <= term <= INTEGER_MAX:
             raise CodecError("entry term is out of range or decreases")
         if kind != COMMAND:
@@ -243,7 +243,7 @@ def _check_payload(kind: int, payload: bytes) -> None:
 
 def _read_membership(value: object) -> Membership:
     if type(value) is not tuple or len(value) != len(Membership._fields):
-        raise CodecError("membership must be an array of five arrays")
+        raise CodecError("membership must be an array of five arrays of server IDs")
     membership = Membership(*map(_read_server_ids, value))
     if error := membership_error(membership):
         raise CodecError(error)
