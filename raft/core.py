@@ -154,9 +154,10 @@ def start(
 def create(
     group: int, server_id: int, config: RaftConfig, random: RandomSource, snapshot: Snapshot
 ) -> Raft:
-    """Create a server that has never run, and whose state machine is at `snapshot`.
+    """Create a brand-new Raft server, whose state machine starts from `snapshot`.
 
-    The first `Ready` writes its log. The other arguments are those of `start`.
+    Nothing is on disk yet: the first `Ready` asks the caller to persist the initial Raft state. See
+    `start`, which restarts an existing server, for the other arguments.
     """
     index, term, _ = snapshot
     saved = PersistentState(HardState(term, NOBODY, index), snapshot, (), index)

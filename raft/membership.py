@@ -35,7 +35,7 @@ class Action(Enum):
 
 
 class Change(NamedTuple):
-    """An action to apply to one server."""
+    """One membership change, such as adding, promoting or removing a server."""
 
     action: Action
     server: int

@@ -68,7 +68,7 @@ def chunks_to_send(raft: Raft) -> list[InstallSnapshot]:
 
 
 def snapshot_sent(raft: Raft, message: InstallSnapshot, expected_bytes: int = 0) -> None:
-    """Report that a chunk was sent. Chunks of an earlier term or snapshot are ignored.
+    """Record that a snapshot chunk was sent to a follower, unless its transfer is obsolete.
 
     Args:
         raft: The leader.

@@ -59,9 +59,10 @@ class IdleRegions:
             self._lists = None
 
     def due(self, ticks: int) -> dict[int, Peer]:
-        """Return the peers to tick when the store's tick count is `ticks`, by region ID.
+        """Return the replicas whose Raft clock must advance at tick number `ticks`, by region ID.
 
-        Suspended peers are left out, and peers that have long had no leader skip some ticks.
+        Idle (suspended) replicas are left out. Replicas that have long had no leader skip some
+        ticks, so that they campaign less often.
         """
         if len(self.awake) == 1:
             return self.awake
@@ -80,9 +81,11 @@ class IdleRegions:
         self._lists = None
 
     def on_heartbeat_due(self, servers: Mapping[int, int]) -> list[StoreHeartbeat]:
-        """Suspend the idle leaders, and return a heartbeat for each store that shares a region.
+        """Suspend the timers of idle leaders, and return the node-level heartbeats to send.
 
-        `servers` is a mapping from node ID to the node's server ID in the system region.
+        There is one heartbeat for each node that shares a region with this one. It lists the idle
+        regions, and replaces their Raft heartbeats. `servers` maps each node ID to the Raft server
+        ID to which that node's heartbeat is addressed.
         """
         now, config = self._system.clock, self._system.config
         for node, heard_at in list(self._heard_at.items()):
@@ -133,7 +136,10 @@ class IdleRegions:
             self._received[node] = listed
 
     def _on_store_changed(self, node: int, missed_ticks: int) -> None:
-        """Resume the peers that depend on a store that has stopped or started responding."""
+        """Wake the idle replicas whose leader or follower is on `node`, which went down or up.
+
+        A follower's election timer is advanced by `missed_ticks`, so that failover is not delayed.
+        """
         for region, peer in self._peers.items():
             if region in self.awake:
                 continue

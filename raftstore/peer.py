@@ -180,9 +180,9 @@ class Peer:
         core.campaign(self.raft)
 
     def is_settled(self, live_nodes: Container[int]) -> bool:
-        """Return whether the catalog requires no membership change and no leadership transfer.
+        """Return whether this region's members and leader match its desired placement.
 
-        A transfer to a node that is not in `live_nodes` is ignored.
+        A desired leader whose node is not in `live_nodes` is ignored.
         """
         raft, placement = self.raft, self._placement
         if placement is None:
@@ -227,7 +227,7 @@ class Peer:
             core.step(self.raft, message)
 
     def on_local(self, message: ToRaft) -> None:
-        """Handle a local message for this region, other than `Propose`."""
+        """Handle a message from another thread of this node. Proposals go to `propose` instead."""
         _HANDLERS[type(message)](self, message)
 
     def propose(self, message: Propose, space: DiskSpace) -> None:
@@ -244,7 +244,10 @@ class Peer:
             respond(ProposalRefused(region, number, ERROR_CODES.get(outcome, ErrorCode.NOT_LEADER)))
 
     def limit_log(self, trailing: int, space: DiskSpace) -> None:
-        """Retain `trailing` bytes of entries for lagging followers, or fewer on a full disk."""
+        """Set how many bytes of applied entries log compaction keeps for lagging followers.
+
+        The limit is `trailing`, or less if `space` reports that the disk is full.
+        """
         if not space.has_space:
             trailing = min(trailing, FULL_DISK_TRAILING_BYTES)
         core.set_log_trailing_bytes(self.raft, trailing)
@@ -420,7 +423,10 @@ class SenderFilter:
         self._silent_ticks = {server: previous.get(server, 0) + 1 for server in raft.progress}
 
     def admit(self, server: int) -> bool:
-        """Note that `server` is responsive, and return whether to process its message."""
+        """Return whether to accept a Raft message from `server`, based on the group's membership.
+
+        This also records that `server` is responsive.
+        """
         self._silent_ticks.pop(server, None)
         is_admitted = self._admits(server)
         self.refused += not is_admitted
@@ -477,9 +483,10 @@ class DelayedSends:
     def release(
         self, raft: Raft, messages: list[PeerMessage], *, has_ticked: bool
     ) -> list[PeerMessage]:
-        """Return the messages to send now, and hold back those for followers that can wait.
+        """Return the messages that the leader must send now, and buffer the others.
 
-        The result includes messages that were held back earlier and are now due.
+        Appends and heartbeats are buffered for the followers that are not needed for a quorum. The
+        result includes messages that were buffered earlier and are now due.
         """
         if raft.role is not LEADER and not self._appends and not self._heartbeats:
             return messages
@@ -561,13 +568,13 @@ def _awaited(raft: Raft) -> tuple[int | None, int | None]:
 def _prompt_followers(
     raft: Raft, previous: frozenset[int], sent_to_all: int | None
 ) -> frozenset[int]:
-    """Choose just enough followers to form a quorum. Messages to the others can be delayed.
+    """Return the followers that get messages without delay: just enough to form a quorum.
 
-    Return an empty set if no messages may be delayed, for example during joint consensus.
+    Messages to the other followers can be delayed and batched. Return an empty set if no messages
+    may be delayed, for example during joint consensus.
 
-    `previous` is the set that the last call returned. When a heartbeat is due, `sent_to_all` is a
-    log index that was sent to every follower, which reveals the followers that lag. At other times,
-    `sent_to_all` is None.
+    `previous` is the result of the last call. `sent_to_all` is a log index that was sent to every
+    follower, so a follower that has not acknowledged it is lagging. It is None between heartbeats.
     """
     voters = raft.membership.voters
     is_enabled = raft.config.majority_first and not raft.membership.outgoing

@@ -46,7 +46,9 @@ def admit_server(
 ) -> None:
     """Propose the next membership change needed to add the server `joining`.
 
-    See `next_changes` for the meaning of the other arguments.
+    `silent` holds the servers that have stopped responding. `is_added` is True if an operator added
+    the node, and False if it can only replace its own former server ID after a wipe. If `votes` is
+    False, the server remains a learner.
     """
     changes = next_changes(raft, joining, silent, is_added=is_added, votes=votes)
     if changes:
@@ -86,11 +88,11 @@ def next_changes(
 
 
 def next_peer_changes(raft: Raft, desired: DesiredPeers) -> list[Change]:
-    """Return the next membership changes that move a region toward its peers in the catalog.
+    """Return the next membership changes that bring a region closer to its `desired` replicas.
 
-    An outdated catalog cannot undo a move: only peers that it marks as leaving are removed, and
-    Raft never readmits those. A leaving peer that never joined is first added and then removed, so
-    that Raft records its ID as removed too.
+    New replicas are added as learners and then promoted. Only replicas in `desired.leaving` are
+    removed, and Raft never readmits a removed ID, so an outdated `desired` cannot undo a move. A
+    leaving replica that never joined is added and then removed, so that its ID is barred too.
     """
     membership = raft.membership
     missing = {*desired.voters, *desired.leaving} - membership.servers() - set(membership.removed)

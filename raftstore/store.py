@@ -109,10 +109,10 @@ class Store:
         self._limit_logs()
 
     def servers(self) -> dict[int, int]:
-        """Return a dict from node ID to the node's server ID in the system region.
+        """Return a dict from node ID to the Raft server ID to which its messages are addressed.
 
-        Messages of all regions are addressed to that ID. A wiped node has two IDs until its new
-        one, a learner, has replaced the old one.
+        That is the node's server ID in the system region. A wiped node briefly has both an old and
+        a new ID there, and the new one is returned.
         """
         voters, outgoing, learners, *_ = self.system.raft.membership
         return {node_of(server): server for server in (*outgoing, *voters, *learners)}
@@ -203,7 +203,10 @@ class Store:
                 self._on_region_request(message, now)
 
     def on_join_request(self, server: int) -> None:
-        """Handle a server's request to join the cluster. The leader proposes the next step."""
+        """Handle a server's request to join the cluster.
+
+        If this node is the leader, it proposes the next membership change needed to add the server.
+        """
         self.system.on_join_request(server)
         self._active[SYSTEM_REGION] = self.system
 
@@ -358,7 +361,10 @@ class PeerLogs:
         self.stopping[request.peer] = request
 
     def take_deletions(self) -> list[WriteLog]:
-        """Return the writes that delete stopped peers' logs. Pass each of them to `on_write`."""
+        """Return the write requests that erase the Raft logs of stopped replicas.
+
+        The caller must pass each request to `on_write` when it sends the request to the log writer.
+        """
         empty = HardState(0, NOBODY, 0), Snapshot(0, 0, Membership())
         idle = [peer for peer in self.stopping if peer not in self._writing]
         return [WriteLog(peer, 0, *empty, None, 0, ()) for peer in idle]

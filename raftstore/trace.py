@@ -87,7 +87,10 @@ class MessageTrace:
         self._timeout_left = 1000  # the election timer's minimum since the last view, in permille
 
     def on_tick(self, raft: Raft) -> None:
-        """Record the state of the election timer, and stop sampling if no dashboard is open."""
+        """Sample the remaining election timeout for the web dashboard, on each Raft tick.
+
+        Sampling stops when no dashboard has polled this node recently.
+        """
         if self.is_watched:
             self._timeout_left = min(self._timeout_left, _timeout_permille(raft))
             self.is_watched = raft.clock < self._watched_until
@@ -279,7 +282,8 @@ class RaftCounters:
     def on_turn_end(self, now: int, last_index: int, applying_index: int) -> None:
         """Update the loop duration and commit latency metrics after an event loop iteration.
 
-        On a node that is not the leader, pass 0 as `last_index`.
+        `last_index` is the end of the leader's log, or 0 if this node is not the leader.
+        `applying_index` is the last committed index that was passed to the state machine.
         """
         if self._turn_started:
             self._turns += 1

@@ -127,7 +127,9 @@ class Log:
         self.truncated_term = term
 
     def last_possible_match(self, index: int, term: int) -> int:
-        """Return the highest index at which this log may match one that has `term` at `index`.
+        """Return the highest index at which this log may agree with another server's log.
+
+        The other log is known to have an entry of `term` at `index`.
 
         The result is the highest index, up to `index`, whose term is no greater than `term`. The
         leader and the follower both use it after a rejected AppendEntries, so that each round trip

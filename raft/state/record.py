@@ -186,7 +186,7 @@ class Write(NamedTuple):
 
     @property
     def last_index(self) -> int:
-        """The index of the last entry to write."""
+        """The index of the last log entry in this disk write."""
         return self.first_index + len(self.entries) - 1
 
 
