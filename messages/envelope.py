@@ -99,7 +99,7 @@ def unpack_envelope(frame: bytes) -> Envelope:
             max_ext_len=0,
         )
     except ValueError as error:
-        raise CodecError("invalid or oversized msgpack") from error
+        raise CodecError("the frame is not valid msgpack, or exceeds a size limit") from error
     if type(fields) is not tuple or len(fields) != FIELDS:
         raise CodecError("the frame is not a peer message envelope")
     version, cluster, source, target, incarnations, messages = fields
@@ -111,7 +111,7 @@ def unpack_envelope(frame: bytes) -> Envelope:
         raise CodecError("envelope has invalid incarnations (data directory IDs)")
     for message in messages:
         if type(message) is not bytes:
-            raise CodecError("message is not a byte string")
+            raise CodecError("a message in the envelope is not a byte string")
     envelope: Envelope = tuple.__new__(Envelope, fields)
     return envelope
 

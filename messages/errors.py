@@ -18,7 +18,7 @@ class ErrorCode(IntEnum):
     message: str
 
     def __new__(cls, number: int, message: str = "") -> Self:
-        """Create a member from its number and its message."""
+        """Create an error code from its number and its description for users."""
         code = int.__new__(cls, number)
         code._value_, code.message = number, message
         return code

@@ -107,7 +107,7 @@ def decode_hello(data: bytes) -> PeerHello:
             data, use_list=False, max_array_len=MEMBERS_MAX, max_map_len=0, max_ext_len=0
         )
     except ValueError as error:
-        raise CodecError("invalid or oversized msgpack") from error
+        raise CodecError("the handshake message is invalid msgpack, or too large") from error
     if type(array) is not tuple or len(array) != 1 + len(PeerHello._fields) or array[0] != TAG:
         raise CodecError("the message is not a hello (bootstrap handshake)")
     _, nodes, source, target, number, is_response, incarnation, stage, initial_members = array
@@ -119,7 +119,7 @@ def decode_hello(data: bytes) -> PeerHello:
         (incarnation, 1, INCARNATION_MAX),
     ):
         if type(value) is not int or not low <= value <= high:
-            raise CodecError("hello field is not an integer in the allowed range")
+            raise CodecError("a field of the handshake message is not an integer in its range")
     if type(is_response) is not bool or stage not in list(MemberStage):
         raise CodecError("handshake message has an invalid `is_response` or `stage` field")
     header = (nodes, source, target, number)
@@ -139,7 +139,7 @@ def parse_initial_members(value: object) -> InitialMembers:
     initial_members, previous = [], 0
     for raw in value:
         if not isinstance(raw, tuple | list) or [type(item) for item in raw] != [int, int]:
-            raise CodecError("initial member is not a [node, incarnation] pair")
+            raise CodecError("an initial member is not a [node ID, data directory ID] pair")
         node, incarnation = raw
         if not previous < node <= INTEGER_MAX or not 1 <= incarnation <= INCARNATION_MAX:
             raise CodecError("initial members are not sorted by node ID, or have an invalid ID")

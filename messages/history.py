@@ -56,7 +56,10 @@ class Record(NamedTuple):
 
     @property
     def deadline_ms(self) -> int:
-        """The time on the replicated clock after which the key expires, or 0 if it has no TTL."""
+        """The time after which the key expires, or 0 if it has no TTL.
+
+        The time is on the cluster's clock, which advances through the Raft log.
+        """
         return max(0, -self.expiry)
 
 

@@ -280,7 +280,7 @@ class CreateState(NamedTuple):
 
 
 class ChildCopy(NamedTuple):
-    """One child of a splitting region: its new peer, and the key range to copy from the parent."""
+    """A new region that a split creates: its ID, its local replica, and its key range."""
 
     region: int
     peer: int
@@ -290,11 +290,12 @@ class ChildCopy(NamedTuple):
 
 
 class CopyState(NamedTuple):
-    """Ask the StateWriter to copy a splitting region's keys to `children`.
+    """Ask the StateWriter to copy a splitting region's keys to `children`, the new regions.
 
-    Copies to any other children are abandoned. The response is `CopyPrepared` once the copies have
-    caught up, and they are then updated after each flush. If the children have `initial` set, the
-    copies are completed, and the response is a `StateCreated` for each.
+    This replaces any earlier request for the region. The response is `CopyPrepared` once all
+    flushed keys are copied; later flushes are then copied too. When the parent has stopped
+    accepting writes, the request is repeated with each child's `initial` state set. The writer then
+    finishes the copies, and responds with a `StateCreated` for each child.
     """
 
     region: int
@@ -338,7 +339,7 @@ class StateDamaged(NamedTuple):
 
 
 class StartPeer(NamedTuple):
-    """Start a new peer, whose log is empty and whose state is at `snapshot`."""
+    """Ask Raft to start a new replica, with an empty log that continues after `snapshot`."""
 
     region: int
     peer: int
@@ -362,7 +363,7 @@ class PeerStopped(NamedTuple):
 
 
 class DesiredPeers(NamedTuple):
-    """Tells Raft which voters and which leader a region should have, according to the catalog."""
+    """Tells Raft which voters and which leader the placement controller has chosen for a region."""
 
     region: int
     voters: tuple[int, ...]

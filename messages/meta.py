@@ -56,7 +56,7 @@ DEFAULT_SPACE = Space(b"", 0, 0, 0, INTEGER_MAX, VALUE_BYTES_LIMIT)
 
 
 class Alarm(NamedTuple):
-    """An active alarm."""
+    """An active cluster alarm, such as NOSPACE, as in etcd."""
 
     kind: int
     member: int  # an arbitrary ID chosen by whoever raised it
@@ -104,12 +104,15 @@ class Meta(NamedTuple):
 
 
 def encode_meta(meta: Meta) -> bytes:
-    """Encode the metadata. The bytes are identical on every replica at the same log index."""
+    """Serialize the state machine's metadata, which is all replicated state except the keys.
+
+    The bytes are identical on every replica at the same log index.
+    """
     return pack(meta)
 
 
 def decode_meta(data: bytes) -> Meta:
-    """Decode the metadata. The caller has already verified its checksum."""
+    """Deserialize the state machine's metadata. The caller has already verified its checksum."""
     meta = Meta(*msgpack.unpackb(data, use_list=False, strict_map_key=False))
     shard = meta.shard and Shard._make(meta.shard)
     return meta._replace(
@@ -122,7 +125,10 @@ def decode_meta(data: bytes) -> Meta:
 
 
 def expiry_key(expiry: int, space_id: int, key: bytes) -> bytes:
-    """Return the index key that records a key's lease (`expiry` > 0) or deadline (`expiry` < 0)."""
+    """Return the key under which `key` is listed in the internal index of leases and TTLs.
+
+    `expiry` is a lease ID if it is positive, and a negated deadline if it is negative.
+    """
     return EXPIRY_KEY.pack(b"a" if expiry > 0 else b"t", abs(expiry), space_id) + key
 
 

@@ -21,7 +21,7 @@ REQUESTS_MAX = 4_096
 
 
 class SessionOpen(NamedTuple):
-    """A logged request to open a client session.
+    """A request to open a client session, as stored in a Raft log entry.
 
     The request is refused if the replicated clock has passed the deadline `before_ms`.
     """
@@ -32,7 +32,10 @@ class SessionOpen(NamedTuple):
 
 
 class SessionWrite(NamedTuple):
-    """Execute a session's writes with a user's permissions. See `WriteRequest` for the fields."""
+    """A batch of one client session's writes in a log entry, with the user who sent them.
+
+    The other fields are those of `WriteRequest`.
+    """
 
     session: int
     first_sequence: int

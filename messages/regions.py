@@ -91,7 +91,7 @@ class ShardedSpace(NamedTuple):
 
 
 class RegionPeer(NamedTuple):
-    """One replica of a region, as the catalog lists it."""
+    """One replica of a region, as recorded in the catalog (the cluster's table of regions)."""
 
     id: int  # its Raft server ID, which is never reused
     store: int  # its node's server ID in the system region, which changes if the node is wiped
@@ -104,7 +104,10 @@ class RegionPeer(NamedTuple):
 
 
 def peer_id(node: int, serial: int) -> int:
-    """Combine a node ID and a number from the catalog's counter into a Raft server ID."""
+    """Return the Raft server ID for a new replica on `node`.
+
+    `serial` comes from a cluster-wide counter, which makes the ID unique.
+    """
     return node + serial * NODE_IDS
 
 
@@ -150,7 +153,7 @@ class RegionCatalog(NamedTuple):
     first_stores: tuple[int, ...] = ()  # the cluster's members when the first region was placed
 
     def has_dropped(self, region: int, peer: int) -> bool:
-        """Return whether a peer was once in the catalog, and no longer is."""
+        """Return whether replica `peer` was once listed for `region`, but was later removed."""
         record = self.regions.get(region)
         is_listed = record is not None and any(each.id == peer for each in record.peers)
         return peer // NODE_IDS <= self.last_serial and not is_listed
@@ -194,7 +197,11 @@ def decode_catalog(fields: Any) -> RegionCatalog:  # noqa: ANN401 - from msgpack
 
 
 class Shard(NamedTuple):
-    """A region's space, key range and seal status, as stored in the region's own state machine."""
+    """A region's own record of which part of a sharded keyspace it holds.
+
+    It also records whether the region is sealed, that is, closed to writes for good, as for a
+    split.
+    """
 
     space: bytes
     start: bytes
