@@ -90,9 +90,9 @@ def _diagnose(
 ) -> list[Damaged]:
     """Return a `Damaged` error for each LMDB environment that may have caused the last crash.
 
-    A stack trace shows that a region's state was in use, but not which region's. If the node has
-    several, each is read in full. That may crash again, so each state's name is first appended to
-    the crash report.
+    `report` is the stack trace of that crash. It may show that a region's store was in use, but not
+    which region's, so `check_state` reads each store in full. That may crash again, so each store's
+    name is first appended to `file`, the new crash report.
     """
     if crashed := _CRASHED_CHECK.search(report):
         return [Damaged(crashed[1], f"it crashed the process inside LMDB ({crashed[2]})")]
@@ -115,9 +115,10 @@ def _diagnose(
 
 
 def _next_suspects(node: Path, peers: list[str]) -> list[str]:
-    """Return the directories to mark as damaged after a crash whose cause was not found.
+    """Guess which directories to mark as damaged after an LMDB crash that no check explains.
 
-    The first time, that is the system region's state. The next time, it is the peers' states.
+    After the first such crash, return the system region's state directory. After the next, return
+    `peers`, the state directories of the other regions.
     """
     marker = node / REGIONS / UNEXPLAINED
     if marker.exists():

@@ -50,12 +50,15 @@ class NodeDirectory(NamedTuple):
         return Path(self.log.path()).parent
 
     def close(self) -> None:
-        """Close both environments and unlock the directory. No transaction may be open."""
+        """Close the log and state databases, and unlock the data directory.
+
+        No transaction may be open.
+        """
         self.close_environments()
         self.member.close()
 
     def close_environments(self) -> None:
-        """Close both environments, but keep the directory locked."""
+        """Close the log and state databases, but keep the data directory locked."""
         self.log.close()
         self.state.close()
 
@@ -131,7 +134,10 @@ def open_environments(member: MemberFile) -> NodeDirectory:
 
 
 def open_log_of(member: MemberFile) -> lmdb.Environment:
-    """Open only the Raft log of a locked directory. The errors are those of `open_environments`."""
+    """Open the Raft log of a locked data directory, without opening the state machine's data.
+
+    Raises the same errors as `open_environments`.
+    """
     check_usable(member.directory / LOG)
     return open_log(member.directory / LOG, member.identity, must_exist=True)
 
@@ -183,7 +189,10 @@ def copy_node(
 
 
 def copy_peer(environment: lmdb.Environment, node: Path, identity: Identity) -> None:
-    """Add a copy of a peer's state to a directory that `copy_node` has created."""
+    """Copy one region replica's LMDB environment into the new data directory `node`.
+
+    `copy_node` must already have created that directory.
+    """
     path = node / REGIONS / Path(environment.path()).name
     path.parent.mkdir(mode=0o700, exist_ok=True)
     path.mkdir()

@@ -44,7 +44,7 @@ class Identity(NamedTuple):
         try:
             owner = Identity(**_parse_line(stored))
         except _PARSE_ERRORS as error:
-            raise Damaged(path.name, "its identity record does not match its checksum") from error
+            raise Damaged(path.name, "the identity record does not match its checksum") from error
         _check_owner(path, owner, self)
 
 
@@ -59,7 +59,7 @@ class MemberFile:
     """The current state. It is set by `load` or `create`."""
 
     def __init__(self, directory: Path, identity: Identity) -> None:
-        """Open and lock the file, creating it if necessary.
+        """Open and lock the data directory's `member` file, creating it if necessary.
 
         Raises:
             StorageUnusable: Another process holds the lock.
@@ -104,7 +104,7 @@ class MemberFile:
         self._append(state)
 
     def close(self) -> None:
-        """Release the lock."""
+        """Close the `member` file, which releases the lock on the data directory."""
         self._file.close()
 
     def _complete_lines(self) -> bytes:
@@ -135,7 +135,7 @@ def _encode_line(fields: dict[str, Any]) -> bytes:
 def _parse_line(line: bytes) -> dict[str, Any]:
     fields: dict[str, Any] = json.loads(line)
     if fields.pop("crc") != _checksum(fields):
-        raise ValueError("the record does not match its checksum")
+        raise ValueError("a line of the `member` file does not match its checksum")
     return fields
 
 

@@ -80,7 +80,7 @@ class Disk:
         self._databases: tuple[lmdb._Database, ...] = ()  # the named databases, counted as in use
 
     def track_databases(self, databases: Iterable["lmdb._Database"]) -> None:
-        """Register the environment's named databases, so that their pages count as in use."""
+        """Register the LMDB databases whose pages `unused_bytes` must not count as free space."""
         self._databases = tuple(databases)
 
     def check_space(self) -> None:

@@ -168,7 +168,8 @@ class LogStore:
     def reset(self, region: int, hard_state: HardState, snapshot: Snapshot) -> None:
         """Discard a region's log, so that it continues after the newly installed `snapshot`.
 
-        A snapshot at index 0 without members deletes the log together with its term and vote.
+        If `snapshot` is empty (index 0 and no members), the region's stored term and vote are
+        deleted too, so nothing of the log remains.
         """
         # Raft paper, Figure 13, step 7.
         self._ranges.pop(region, None)

@@ -59,15 +59,15 @@ def check_state(identity: Identity, path: Path) -> None:
 
 
 class PeerDirectory:
-    """Opens, creates and deletes the state store (LMDB environment) of each peer on a node.
+    """Opens, creates and deletes the key-value store of each region replica (peer) on a node.
 
-    The StateWriter's thread creates and deletes states. The KVServer's thread calls `get` for a
-    state that has been announced to it, and stops using the state before it asks for its deletion.
+    Only the StateWriter's thread creates and deletes stores. The KVServer's thread calls `get` once
+    it is told that a store exists, and stops using the store before it requests the deletion.
 
     Args:
         node: The node's data directory.
-        identity: The owner of that directory.
-        reserve_bytes: The free disk space that does not count as available.
+        identity: The cluster and node that own that directory.
+        reserve_bytes: The disk space that is reserved for emergencies.
     """
 
     def __init__(self, node: Path, identity: Identity, reserve_bytes: int) -> None:
@@ -115,7 +115,7 @@ class PeerDirectory:
         return peer in self._open
 
     def create(self, region: int, peer: int) -> StateStore:
-        """Create and open an empty state, or raise `OutOfSpace`."""
+        """Create and open an empty key-value store for a replica, or raise `OutOfSpace`."""
         if free_bytes(self._path.parent) < FULL_BYTES:
             raise OutOfSpace(f"not enough disk space to create {self.path(region, peer)}")
         if not self._path.exists():
@@ -127,18 +127,18 @@ class PeerDirectory:
         return state
 
     def open(self, region: int, peer: int) -> StateStore:
-        """Open an existing state, or raise `Damaged`."""
+        """Open a replica's existing key-value store, or raise `Damaged`."""
         return self._open_state(region, peer, must_exist=True)
 
     def delete(self, region: int, peer: int) -> None:
-        """Close and delete a state, if it exists. A `region` of 0 means that it is unknown."""
+        """Close and delete a replica's store, if it exists. Pass 0 if the `region` is unknown."""
         self._close(peer)
         for path in self._path.glob(f"{region or '*'}-{peer}*"):
             if (match := _NAME.fullmatch(path.name)) and int(match[2]) == peer:
                 shutil.rmtree(path, ignore_errors=True)
 
     def set_aside(self, region: int, peer: int) -> None:
-        """Close a damaged state, and keep it for inspection until `delete` is called."""
+        """Close a replica's damaged store, and keep its files for inspection until `delete`."""
         self._close(peer)
         path = self.path(region, peer)
         with suppress(FileNotFoundError):

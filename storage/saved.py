@@ -34,7 +34,11 @@ _CRC = Struct(">I")
 
 
 class StateHeader(NamedTuple):
-    """The record that stores the state machine's log position, metadata and active database set."""
+    """The header of a stored state machine: its Raft log position and its metadata.
+
+    `slot` says which of two sets of LMDB databases holds the keys. The other set receives incoming
+    snapshots.
+    """
 
     slot: int
     installed: bool  # the state came from a snapshot, so it may be ahead of the log
@@ -92,7 +96,10 @@ def read_slot(txn: "lmdb.Transaction[bytes]") -> int:
 
 
 def write_header(txn: "lmdb.Transaction[bytes]", saved: StateHeader) -> None:
-    """Write the state's header. Call this in the transaction that writes the keys."""
+    """Store the state machine's log position and metadata.
+
+    Call this in the transaction that writes the keys, so that both change atomically.
+    """
     assert len(saved.meta) < META_BYTES_MAX // 2
     body = _FLAGS.pack(saved.slot, saved.installed) + encode_position(saved.snapshot, saved.meta)
     txn.put(_SAVED, body + _CRC.pack(crc32(body)))

@@ -68,7 +68,7 @@ class SnapshotCorrupt(Exception):
 
 
 class UnknownOffset(Exception):
-    """The reader knows no chunk at the requested offset, so the transfer must restart."""
+    """No snapshot chunk can be read at the requested offset, so the transfer must restart."""
 
 
 class _Row(NamedTuple):
@@ -266,7 +266,7 @@ class SnapshotWriter:
         self.is_complete = False
 
     def discard(self) -> None:
-        """Free the space of an abandoned transfer."""
+        """Delete the chunks received so far, because the snapshot transfer was abandoned."""
         self._reset()
         self._drop_staged()
 
@@ -326,9 +326,9 @@ class SnapshotWriter:
 
     def _verify(self, trailer: bytes) -> None:
         if self._rest or not self._records:
-            raise SnapshotCorrupt("the stream ends inside a record")
+            raise SnapshotCorrupt("the snapshot stream ends inside a record")
         if trailer != _TRAILER.pack(self._records, self._digest.digest()):
-            raise SnapshotCorrupt("the stream does not match its digest")
+            raise SnapshotCorrupt("the snapshot stream does not match its digest")
 
 
 def _encode_chunk(sequence: int, done: bool, frame: bytes) -> bytes:  # noqa: FBT001 a field

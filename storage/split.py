@@ -33,14 +33,14 @@ class CopyableState(Protocol):
 
     @property
     def layout(self) -> Layout:
-        """The storage engine's size limits."""
+        """The size limits and batch sizes that this state store uses."""
 
     @property
     def keyspaces(self) -> Keyspaces:
-        """The keys, including the memtables."""
+        """This region's key-value data, including writes that have not been flushed to disk."""
 
     def has_space(self) -> bool:
-        """Return whether the disk has free space beyond its reserve."""
+        """Return whether the disk has free space besides that reserved for emergencies."""
 
     def freeze(self, meta: bytes, snapshot: Snapshot, retention: Mapping[int, int], /) -> None:
         """Freeze the current memtables for `flush` to write, and start new ones."""
@@ -49,36 +49,36 @@ class CopyableState(Protocol):
         """Write the frozen memtables, or raise `OutOfSpace`."""
 
     def release(self) -> None:
-        """Drop the flushed memtables."""
+        """Free the memtables that `flush` has written to disk."""
 
     def frozen_keys(self, database: int, /) -> Iterable[bytes]:
         """Return the keys in `database` that the next `flush` will write or delete."""
 
     def read_flushed(self) -> AbstractContextManager[Databases]:
-        """Open a view of the state on disk."""
+        """Open a read-only view of the region's keys on disk, without unflushed writes."""
 
 
 S_co = TypeVar("S_co", bound=CopyableState, covariant=True)
 
 
 class PeerStates(Protocol[S_co]):
-    """Creates and deletes the states of a node's peers."""
+    """Creates and deletes the on-disk key-value stores of a node's region replicas."""
 
     def create(self, region: int, peer: int, /) -> S_co:
-        """Create and open an empty state, or raise `OutOfSpace`."""
+        """Create and open an empty key-value store for a replica, or raise `OutOfSpace`."""
 
     def is_open(self, peer: int, /) -> bool:
         """Return whether the peer's state exists and is open."""
 
     def delete(self, region: int, peer: int, /) -> None:
-        """Close and delete a state, if it exists."""
+        """Close and delete a replica's key-value store, if it exists."""
 
     def set_aside(self, region: int, peer: int, /) -> None:
-        """Close a damaged state, and keep it for inspection until `delete` is called."""
+        """Close a replica's damaged store, and keep its files for inspection until `delete`."""
 
 
 class StateCopy(Generic[S_co]):
-    """Copies one region's keys to its children, a step at a time.
+    """Copies a splitting region's keys to the new (child) regions, a batch at a time.
 
     Attributes:
         states: The children's states, by region.
@@ -102,12 +102,12 @@ class StateCopy(Generic[S_co]):
 
     @property
     def peers(self) -> tuple[int, ...]:
-        """The IDs of the children's peers."""
+        """The IDs of this node's replicas of the new regions that the split creates."""
         return tuple(child.peer for child in self._children)
 
     @property
     def is_final(self) -> bool:
-        """Whether the parent region is sealed and flushed, so its keys will not change again."""
+        """Whether the region being split accepts no more writes, and has flushed all its keys."""
         return self._children[0].initial is not None
 
     @property
@@ -117,11 +117,14 @@ class StateCopy(Generic[S_co]):
         return (is_behind or self.is_final) and not self._is_disk_full
 
     def update(self, children: tuple[ChildCopy, ...]) -> None:
-        """Store the children's initial metadata, which is known once the parent is sealed."""
+        """Replace the descriptions of the new regions that the split creates.
+
+        They gain their initial metadata once the region being split stops accepting writes.
+        """
         self._children = children
 
     def before_flush(self) -> None:
-        """Note the keys that the parent is about to flush, which must be copied again."""
+        """Queue the keys that the splitting region is about to flush, to copy their new values."""
         keys = self._parent.frozen_keys(REGION_DATABASE)
         if self._unread is not None:
             keys = [key for key in keys if key < self._unread[0]]
@@ -132,7 +135,10 @@ class StateCopy(Generic[S_co]):
         self._is_disk_full = False
 
     def restart(self) -> None:
-        """Discard the partial copies and start again, as after the parent installs a snapshot."""
+        """Discard the keys copied so far for the split, and start copying from the beginning.
+
+        This is needed, for example, when a snapshot replaces the data of the region being split.
+        """
         self.abandon()
         self._unread: KeyRange | None = b"", b""
         self._changed: dict[bytes, None] = {}
@@ -145,7 +151,11 @@ class StateCopy(Generic[S_co]):
             self._peers.delete(child.region, child.peer)
 
     def step(self) -> list[FromStateWriter]:
-        """Copy and sync the next keys. Return any `CopyPrepared` or `StateCreated` responses."""
+        """Copy the next batch of keys to the split's new regions, and sync them to disk.
+
+        Return `CopyPrepared` when the copy has caught up with the source region, a `StateCreated`
+        for each new region when the copy is complete, and otherwise an empty list.
+        """
         try:
             return self._step()
         except OutOfSpace:
@@ -205,7 +215,7 @@ class StateCopy(Generic[S_co]):
 
 
 def finish(state: CopyableState, initial: InitialState) -> None:
-    """Flush a new peer's state with its region's initial metadata, so that the peer can start."""
+    """Write a new replica's initial metadata and revision to disk, so that it can start."""
     revisions = {REGION_DATABASE: initial.revision, INDEX_DATABASE: INITIAL_REVISION}
     for database, revision in revisions.items():
         state.keyspaces[database].skip_to(revision)

@@ -70,7 +70,10 @@ class LmdbDatabase:
 
 
 def databases_of(txn: "lmdb.Transaction[bytes]", slot: Slot) -> Databases:
-    """Return a function from a database number to the transaction's view of that database."""
+    """Return a function that looks up a database by number, for use within `txn`.
+
+    `slot` holds the LMDB database handles, by number.
+    """
     return lambda number: LmdbDatabase(txn, slot[number])
 
 
@@ -157,7 +160,8 @@ class StateStore:
     def freeze(self, meta: bytes, snapshot: Snapshot, retention: Mapping[int, int]) -> None:
         """Set the current memtables aside for `flush` to write, and start new memtables.
 
-        `snapshot` is the log position of the last change in the frozen memtables.
+        `snapshot` and `meta` are the Raft log position and the state machine's metadata to store
+        with them. `retention` maps each database to the oldest revision that must stay readable.
         """
         assert self._frozen is None, "the previous frozen memtable was not released"
         assert snapshot.last_included_index >= self.applied_index
@@ -211,7 +215,10 @@ class StateStore:
         self.disk.unmap_pages()
 
     def frozen_keys(self, database: int) -> Iterable[bytes]:
-        """Return the keys that the next `flush` writes or deletes. Runs on a background thread."""
+        """Return the keys in `database` that the next memtable flush will write or delete.
+
+        This runs on a background thread.
+        """
         frozen = self._frozen
         return frozen.changes.keys_of(database) if frozen else ()
 

@@ -62,7 +62,10 @@ class Reader(Protocol):
     snapshot: Snapshot
 
     def chunk(self, offset: int, /) -> tuple[bytes, bool]:
-        """Return a chunk and whether it is the last, or raise `UnknownOffset`."""
+        """Return the snapshot chunk at byte `offset`, and whether it is the last one.
+
+        Raises `UnknownOffset` if no chunk starts there.
+        """
 
     def expected_bytes(self, offset: int, /) -> int:
         """Estimate the snapshot's size from its first `offset` bytes. Return 0 if unknown."""
@@ -147,7 +150,10 @@ class StateWriter(Generic[StateT]):
         return any(copy.has_work for copy in self._copies.values())
 
     def copy_step(self) -> list[FromStateWriter]:
-        """Copy a few more keys for a split. Sealed regions go first, as their writes are paused."""
+        """Copy the next batch of keys for one region split, and return any resulting responses.
+
+        A split in its final phase goes first, because its region's writes are paused until it ends.
+        """
         waiting = [item for item in self._copies.items() if item[1].has_work]
         if not waiting:
             return []
@@ -309,7 +315,9 @@ class StateWriter(Generic[StateT]):
         return [StateChunk(region, server, peer, *reader.snapshot, offset, data, done)]
 
     def _reader_for(self, region: int, peer: int, index: int, *, or_later: bool = False) -> Reader:
-        """Return the reader that sends `peer` the snapshot at `index`, opening one if necessary.
+        """Return a reader for the snapshot at log index `index`, to send that snapshot to `peer`.
+
+        The reader is opened if necessary. With `or_later`, a newer snapshot is acceptable too.
 
         Raises:
             UnknownOffset: No reader has that snapshot, and the state on disk is at another index.

@@ -105,7 +105,7 @@ class Tails:
             self._prefix = _MAGIC + os.urandom(_FILE_ID_BYTES)
 
     def on_committed(self) -> None:
-        """Record that the transaction last passed to `put` has committed."""
+        """Record that the latest log write has committed, so that the next one links to it."""
         self._last_committed = self._last_used
 
 
@@ -232,7 +232,7 @@ def _encode(prefix: bytes, tail: Tail) -> bytes:
 
 
 def _decode(raw: bytes) -> Tail | None:
-    """Decode a `Tail`, or return None if the bytes are truncated or corrupt."""
+    """Decode the recovery copy of a log write, or return None if it is truncated or corrupt."""
     if len(raw) < _HEADER.size:
         return None
     *header, size, crc = _HEADER.unpack_from(raw)

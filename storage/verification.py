@@ -17,7 +17,10 @@ class Verifiable(Protocol):
         """Start checking all stored rows for damage."""
 
     def verify(self, verifier: Verifier, size: int, /) -> None:
-        """Check about `size` more bytes of stored rows, and raise `CorruptRecord` on damage."""
+        """Check about `size` more bytes of stored rows, continuing where `verifier` stopped.
+
+        Raises `CorruptRecord` if a row is damaged.
+        """
 
 
 class _Pass(NamedTuple):
@@ -61,9 +64,10 @@ class Verification:
         return ("verifications", self._completed), ("verified_bytes", self._checked_bytes)
 
     def restart(self, region: int, *, is_new: bool = False) -> None:
-        """Abandon a region's current verification, and start another.
+        """Restart the background check of a region's stored data from the beginning.
 
-        With `is_new`, the state was just written or verified, so the next pass is not due yet.
+        Set `is_new` if the data was just written or checked. The check then starts after the usual
+        interval, instead of immediately.
         """
         delay_s = self._interval_s if is_new else 0.0
         self._passes[region] = _Pass(self._states[region].new_verifier(), self._clock() + delay_s)

@@ -129,10 +129,11 @@ class LongKeys:
         )
 
     def _walk(self, namespace: bytes, prefix: bytes, start: bytes, end: bytes) -> Iterator[RawRow]:
-        """Yield the rows below one trie node, whose keys all start with `prefix`.
+        """Yield the keys that start with `prefix`, and their values, in order.
 
-        `[start, end)` bounds the part of each key after the prefix. An empty `end` means no upper
-        bound.
+        Long keys are split into parts and stored as a trie, and `namespace` identifies the trie
+        node for `prefix`. `[start, end)` bounds the rest of each key after the prefix. An empty
+        `end` means no upper bound.
         """
         low, high, skip = start[:PART_BYTES], end or _AFTER_ALL_PARTS, len(namespace)
         if len(high) > PART_BYTES:
@@ -154,7 +155,10 @@ def _are_short(keys: Sequence[bytes]) -> bool:
 
 
 def _path(key: bytes) -> list[bytes]:
-    """Return the keys of the trie rows that store a long key. The last row holds the value."""
+    """Split a key that is too long for LMDB into the keys of a chain of rows.
+
+    The last row holds the value, and each earlier row links to the next.
+    """
     path, namespace = [], b""
     last = (len(key) - 1) // PART_BYTES * PART_BYTES
     for start in range(0, last, PART_BYTES):

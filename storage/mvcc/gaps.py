@@ -38,7 +38,7 @@ class Gaps:
         return bisect_right(self.edges, key) % 2 == 1
 
     def remove(self, key: bytes) -> None:
-        """Stop treating a key as deleted, because it may have been written again."""
+        """Stop letting scans skip `key` as deleted, because it may exist again."""
         if key in self:
             self._mark(key, key + b"\0", is_gap=False)
 

@@ -87,7 +87,10 @@ class Keyspace:
 
     @property
     def last(self) -> Position:
-        """The `Position` (revision and index) of the latest change, or b"" if there is none."""
+        """The history position of the latest change to any key, or b"" if there is none.
+
+        A position encodes a revision, and the change's sequence number within that revision.
+        """
         for memtable in (self.memtable, self.frozen):
             if memtable is not None and memtable.versions:
                 position: Position = memtable.versions[-1][POSITION]
@@ -131,7 +134,10 @@ class Keyspace:
     # Writes
 
     def put(self, revision: int, key: bytes, value: bytes, expiry: int = 0) -> int:
-        """Set a key's value and expiry, and return its previous expiry."""
+        """Set a key's value and expiry, and return its previous expiry.
+
+        An expiry is a lease ID if positive, a negated deadline if negative, and 0 for neither.
+        """
         return self._write(revision, key, self._head_for_write(key), value, len(value), expiry)
 
     def append(self, revision: int, key: bytes, suffix: bytes) -> None:
@@ -148,7 +154,10 @@ class Keyspace:
         self._write(revision, key, head, (buffer, len(buffer)), len(buffer), expiry)
 
     def delete(self, revision: int, key: bytes) -> int | None:
-        """Delete a key and return its expiry, or return None if it does not exist."""
+        """Delete a key and return the expiry that it had, or None if it did not exist.
+
+        An expiry is a lease ID if positive, a negated deadline if negative, and 0 for neither.
+        """
         head = self._head(key, LATEST)
         if head is None:
             return None
@@ -166,10 +175,13 @@ class Keyspace:
         return Chunk(_without_values(heads), rest, work + 2 * len(heads))
 
     def restore(self, key: bytes, record: Record | None) -> int:
-        """Copy a key's value and metadata from another keyspace, and return its previous expiry.
+        """Store a key that a region split copies here, keeping its original revisions.
 
-        A `record` of None deletes the key. The change is stored as part of revision 0, before all
-        history, so this must not be mixed with other writes. Call `skip_to` after the last one.
+        A `record` of None deletes the key. Return the expiry (encoded lease or TTL) of the record
+        that was replaced, or 0.
+
+        The change is not part of the MVCC history, so this must not be mixed with ordinary writes.
+        After the last key, call `skip_to` to set the current revision.
         """
         head = self._head(key, LATEST)
         if head is not None:
@@ -182,7 +194,11 @@ class Keyspace:
         return expiry
 
     def skip_to(self, revision: int) -> None:
-        """Make `revision` the latest one without changing a key. The next flush must compact it."""
+        """Advance the keyspace's current revision to `revision`, without changing any key.
+
+        This adds a placeholder to the history. The next flush must compact the history up to
+        `revision`, which removes the placeholder.
+        """
         self.memtable.add(
             (b"", 0, revision, 0, b"", 0, position_of(revision, 0), 1, b"", 0, True), 0
         )
@@ -192,11 +208,17 @@ class Keyspace:
         return self._index + 1 if revision == self._revision else 0
 
     def growth_in(self, revision: int) -> int:
-        """Return the net growth of the live data at `revision` (the latest one), in bytes."""
+        """Return by how many bytes the writes of `revision` grew the current keys and values.
+
+        The result is negative if they shrank. `revision` must be the latest revision.
+        """
         return self.live_bytes - self._live_bytes_before if revision == self._revision else 0
 
     def undo(self, revision: int) -> int:
-        """Roll back some changes of an uncommitted revision, and return how many remain."""
+        """Roll back one batch of the changes made at `revision`, which is not committed yet.
+
+        Return how many changes are left to undo. Call this repeatedly until it returns 0.
+        """
         remaining = self.changes_in(revision)
         if not remaining:
             return 0
@@ -277,7 +299,11 @@ class Keyspace:
     # Reads of one key
 
     def get(self, key: bytes, before: Position = LATEST) -> bytes | None:
-        """Return a key's value, or None if it does not exist."""
+        """Return a key's value, or None if it does not exist.
+
+        By default this reads the latest version. Pass `before` to read at an earlier point in the
+        history.
+        """
         version = self._head(key, before)
         if version is None:
             return None
@@ -287,7 +313,11 @@ class Keyspace:
         return value if type(value) is bytes else self._row(version)[4]
 
     def record(self, key: bytes, before: Position = LATEST) -> Record | None:
-        """Return a key's value and metadata, or None if it does not exist."""
+        """Return a key's value and metadata, or None if it does not exist.
+
+        By default this reads the latest version. Pass `before` to read at an earlier point in the
+        history.
+        """
         head = self._head(key, before)
         return None if head is None else _new(Record, self._row(head)[1:])
 
@@ -320,7 +350,10 @@ class Keyspace:
         return None if first[DELTA] > 0 else self._version(first[PREVIOUS])
 
     def _first_since(self, head: Version, position: Position) -> Version:
-        """Return a key's oldest version at or after `position`, searching back from `head`."""
+        """Return a key's first version that was written at or after `position` in the history.
+
+        The search goes backwards from `head`, a later version of the key.
+        """
         version = self._version(head[POSITION]) if type(head[VALUE]) is int else head
         may_skip = True
         while version[PREVIOUS] >= position:
@@ -466,10 +499,11 @@ class Keyspace:
     def _newest(
         self, start: bytes, end: bytes, before: Position, *, reverse: bool
     ) -> tuple[list[Version], KeyRange]:
-        """Return the latest versions of a bounded number of keys, and the key range that was read.
+        """Return the latest versions of the first keys in `[start, end)`, and the subrange read.
 
-        The versions include tombstones. Tombstones on disk are read only if `before` is not later
-        than the last flushed change, because only then can those keys have existed at `before`.
+        With `reverse`, read the last keys instead. The versions include tombstones, so that the
+        caller can rewind them to the history position `before`. Tombstones on disk are skipped if
+        they all precede `before`.
         """
         disk = self._disk
         keys, bodies, part = disk.live.read(start, end, reverse=reverse)
@@ -551,10 +585,12 @@ class Keyspace:
         return keys
 
     def recent_changes(self, since: Position, limit: int) -> tuple[list[Any], Position | None]:
-        """List up to `limit` unflushed changes from `since` on, as input for the state hash.
+        """List up to `limit` unflushed changes, starting at the history position `since`.
+
+        Replicas hash these changes to detect divergence.
 
         Returns:
-            The changes, and the position of the next change, if there is one.
+            The changes, and the position at which to continue, or None if no changes remain.
         """
         versions, first = self.memtable.versions, self.memtable.index_of(since)
         changes = [
@@ -564,9 +600,10 @@ class Keyspace:
         return changes, versions[first + limit][POSITION] if first + limit < len(versions) else None
 
     def _versions_from(self, since: Position) -> tuple[list[Version], Position | None]:
-        """Return a batch of versions from position `since` on, and the next batch's position.
+        """Read the next batch of the MVCC history, starting at the position `since`.
 
-        The returned position is None after the last batch.
+        Return the key versions in the order written, and the position at which to continue, or None
+        at the end of the history.
         """
         if since <= self._disk.status.last:
             versions, resume = self._disk.versions_from(since)
@@ -581,12 +618,15 @@ class Keyspace:
         return next((each.versions[0][POSITION] for each in self._memtables if each.versions), None)
 
     def _has_existed(self, deletion: Version) -> bool:
-        """Return whether a deleted key existed at the start of the revision that deleted it."""
+        """Return whether a deleted key existed before the revision that deleted it.
+
+        The result is False if one transaction both created and deleted the key.
+        """
         revision_start = position_of(deletion[MOD_REVISION], 0)
         return deletion[PREVIOUS] < revision_start or bool(self._rewind(deletion, revision_start))
 
     def _skip_unrelated(self, start: bytes, end: bytes, since: Position) -> Position | None:
-        """Skip ahead from `since` over changes that affect no key in `[start, end)`.
+        """Find the first change to a key in `[start, end)` from the history position `since` on.
 
         Return the position at which to continue reading, or None if no later change affects the
         range.

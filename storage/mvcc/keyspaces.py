@@ -52,7 +52,11 @@ class Keyspaces:
         return size
 
     def sizes(self) -> tuple[int, int]:
-        """Return the bytes of keys and values in unflushed changes, and in the current state."""
+        """Return `(unflushed bytes, live bytes)`, summed over all keyspaces.
+
+        The first is the size of the changes in the active memtables. The second is the size of all
+        current keys and values, without their history.
+        """
         unflushed = live = 0
         for keyspace in self._keyspaces.values():
             unflushed += keyspace.memtable.data_bytes

@@ -45,9 +45,10 @@ class SortedKeys:
     def read(
         self, start: bytes, end: bytes, limit: int, *, reverse: bool
     ) -> tuple[list[bytes], KeyRange]:
-        """Return the `limit` lowest keys in `[start, end)`, and the subrange that they cover.
+        """Return the `limit` lowest keys in `[start, end)`, and the part of the range searched.
 
-        With `reverse`, return the highest keys instead. The keys are always in ascending order.
+        The result has every key in that part. With `reverse`, return the highest keys instead. The
+        keys are always in ascending order.
         """
         keys: list[bytes] = []
         for run, first, last in self._slices(start, end):
@@ -77,7 +78,7 @@ class SortedKeys:
 
 
 class Memtable:
-    """The unflushed versions of one keyspace.
+    """The key versions of one keyspace that have not been flushed to disk yet.
 
     Attributes:
         versions: All versions, oldest first.
@@ -98,7 +99,7 @@ class Memtable:
 
     @property
     def memory_bytes(self) -> int:
-        """The estimated memory use."""
+        """An estimate of the memory that this memtable uses, in bytes."""
         return self.data_bytes + VERSION_OVERHEAD_BYTES * len(self.versions)
 
     def add(self, version: Version, size: int) -> None:
@@ -116,7 +117,10 @@ class Memtable:
             self.checkpoints.setdefault(key, []).append(version[POSITION])
 
     def pop(self) -> Version:
-        """Remove and return the most recently added version. This leaves `data_bytes` unchanged."""
+        """Undo the latest write: remove its key version from the memtable, and return it.
+
+        The memtable's size estimate, `data_bytes`, is not reduced.
+        """
         version = self.versions.pop()
         key, previous = version[KEY], self.at(version[PREVIOUS])
         if previous is None:
@@ -135,7 +139,7 @@ class Memtable:
         self.versions[self.index_of(version[POSITION])] = (*version[:IS_OVERWRITTEN], True)
 
     def index_of(self, position: Position) -> int:
-        """Return the index in `versions` of the first version written at or after `position`."""
+        """Return the list index of the first key version at or after a position in the history."""
         return bisect_left(self.versions, position, key=_POSITION)
 
     def at(self, position: Position) -> Version | None:

@@ -60,7 +60,7 @@ class Totals(NamedTuple):
 
 
 class Segment(NamedTuple):
-    """A run of consecutive rows: its key range `[start, end)`, and the totals that verify it."""
+    """A range `[start, end)` of table rows, with the row count and checksum to verify it by."""
 
     start: bytes
     end: bytes
@@ -73,7 +73,7 @@ def seal(key: bytes, body: bytes) -> bytes:
 
 
 def unseal(key: bytes, value: bytes) -> bytes:
-    """Return the body of a stored value, or raise CorruptRecord if its checksum is wrong."""
+    """Strip the checksum from a stored value, or raise CorruptRecord if it does not match."""
     if crc32(value, crc32(key)) != _CRC_RESIDUE:
         raise CorruptRecord(f"the LMDB record {key[:80]!r} does not match its checksum")
     return value[: -_CRC.size]
@@ -212,7 +212,7 @@ class Table:
         return rows
 
     def _load(self, segment: Segment) -> tuple[list[bytes], list[bytes]]:
-        """Read a segment's keys and values, and check them against its recorded totals."""
+        """Read the keys and values of one run of rows, and verify their count and checksums."""
         start, end, totals = segment
         keys, values = self._database.first_rows(start, end, totals.rows + 1)
         if Totals.of(values) != totals or not all(map(lt, keys, keys[1:])):
@@ -251,9 +251,9 @@ class Table:
     # Writes
 
     def create(self) -> None:
-        """Initialize a new table by writing the summary row of one empty segment.
+        """Initialize an empty table, by writing a summary record with a row count of 0.
 
-        Every table thus has a summary row, so the loss of all its rows can be detected.
+        Every table thus has a summary record, so the loss of all its rows can be detected.
         """
         self._store_all([Segment(self._prefix, self._end, Totals())])
 

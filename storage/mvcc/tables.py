@@ -61,7 +61,7 @@ class Layout(NamedTuple):
 
 
 class Status(NamedTuple):
-    """A keyspace's size on disk, and the positions up to which it is flushed and compacted."""
+    """A keyspace's stored size and key count, and how far its history is flushed and compacted."""
 
     last: Position = b""  # of the latest version
     compacted: Position = b""  # the garbage left by versions before this one has been deleted
@@ -115,7 +115,7 @@ class Tables:
         return None if body is None else (key, *_HEAD.unpack(body))
 
     def version(self, position: Position) -> Version:
-        """Return the version written at `position`. Raise CorruptRecord if it is missing."""
+        """Return the key version at `position` in the history. Raise CorruptRecord if missing."""
         body = self._versions.get(position, verify_absence=False)
         if body is None:
             raise CorruptRecord(
@@ -129,15 +129,19 @@ class Tables:
         return _decode_versions(self._versions.get_many(positions))
 
     def versions_from(self, position: Position) -> tuple[list[Version], Position]:
-        """Return a batch of versions starting at `position`, and the position of the next batch.
+        """Read the next batch of the MVCC history on disk, starting at `position`.
 
-        The returned position is b"" after the last batch.
+        Return the key versions in the order written, and the position at which to continue, or b""
+        at the end of the history.
         """
         _, bodies, (_, end) = self._versions.read(position, b"")
         return _decode_versions(bodies), end and end.ljust(len(position_of(0, 0)), b"\0")
 
     def count_versions_from(self, position: Position, limit: int) -> int:
-        """Count the versions from `position` on. The count stops soon after it exceeds `limit`."""
+        """Count the key versions on disk that were written at or after `position` in the history.
+
+        Counting stops soon after the count exceeds `limit`.
+        """
         return self._versions.count(position, b"", limit)[0]
 
     def blob(self, position: Position) -> bytes:
@@ -207,9 +211,10 @@ class Tables:
             self.status, self._is_new = status, False
 
     def _compact(self, horizon: Position, limit: int) -> Generator[None, None, Position]:
-        """Compact about `limit` versions written before `horizon`, oldest first.
+        """Delete old key versions that precede the history position `horizon` and are obsolete.
 
-        Return the position at which the next compaction must continue.
+        This examines about `limit` versions, oldest first, and yields after each batch. It returns
+        the position at which the next compaction must continue.
         """
         position = self.status.compacted
         while position < horizon and position <= self.status.last:
@@ -298,7 +303,7 @@ def _batches(versions: list[Version], size: int) -> Iterator[list[Version]]:
 
 
 def decode_heads(keys: list[bytes], bodies: list[bytes]) -> list[Version]:
-    """Decode rows of the `live` or `deleted` table into versions that have only metadata."""
+    """Decode rows that hold the metadata of each key's latest version, without its value."""
     return list(map(add, zip(keys, strict=True), _HEAD.iter_unpack(b"".join(bodies))))
 
 

@@ -1,6 +1,6 @@
-"""One version of a key, which is the unit that memtables and the disk store.
+"""Defines the tuple that represents one MVCC version of a key, in memtables and on disk.
 
-A version is a plain tuple. The garbage collector stops tracking those, whereas it would pause all
+It is a plain tuple because the garbage collector stops tracking those, whereas it would pause all
 threads to traverse a million instances of a class. Its first six fields are a `Row`.
 """
 
