@@ -33,7 +33,10 @@ class LeaseHolder:
 
     @property
     def lease(self) -> Lease:
-        """The lease behind this lock or job. Releasing the lock or job deletes the lease's keys."""
+        """The lease to which the key of this lock or claimed job is attached.
+
+        Any other keys attached to the lease are deleted too when the lock or job is released.
+        """
         if self._lease is None:
             raise UsageError(f"{self!r} has not been acquired")
         return self._lease
