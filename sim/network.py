@@ -32,7 +32,7 @@ class Network:
         self._last_arrival: dict[Link, int] = {}
 
     def send(self, messages: Iterable[PeerMessage]) -> None:
-        """Send messages, subject to this seed's network faults."""
+        """Send messages, randomly delaying, dropping, duplicating or corrupting some of them."""
         swarm, stats, random = self._timeline.swarm, self._timeline.stats, self._random
         loss, duplicate = swarm.loss, swarm.duplicate
         for message in messages:

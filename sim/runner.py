@@ -107,7 +107,7 @@ def _run_one_of_many(kind: Kind, seed: int) -> Outcome:
 
 
 def _report(outcomes: Iterable[Outcome]) -> int:
-    """Print the total event counts, or the first failure."""
+    """Print the first failure and return 1, or print the summed event counts and return 0."""
     started = time.monotonic()
     stats: Counter[str] = Counter()
     seeds = 0

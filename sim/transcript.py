@@ -36,7 +36,7 @@ class Transcript:
         self._live = live
 
     def note(self, now: int, server: int, what: str, detail: object = None) -> None:
-        """Add an event; it is formatted only when it is read."""
+        """Add an event to the simulation's log. For speed, it is formatted only when displayed."""
         self._notes.append((now, server, what, detail))
         if self._live:
             print(Note(now, server, what, detail))

@@ -62,7 +62,7 @@ class SimulatedCluster:
         return TICK * (100 + self.timeline.random.randint(-percent, percent)) // 100
 
     def set_clock(self, server: SimulatedServer, tick_units: int) -> None:
-        """Change the rate of a server's clock, from its next tick on."""
+        """Change a server's clock speed, so that each later tick lasts `tick_units` of time."""
         server.tick_units = self._clocks[server.server_id] = tick_units
         self.timeline.note(server.server_id, "tick length is now", tick_units)
 

@@ -141,9 +141,9 @@ class SimulatedServer:
             self.call(core.snapshot_refused, receiving.source, index)
 
     def pause(self, *, in_turn: bool = False) -> None:
-        """Pause the process now or, if `in_turn` is set, during its next event loop iteration.
+        """Pause the simulated process, as SIGSTOP would. Disk writes in progress still complete.
 
-        Its disk keeps working.
+        If `in_turn` is set, the pause starts in the middle of the next event loop iteration.
         """
         if in_turn:
             self._pauses_in_turn = True

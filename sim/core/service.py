@@ -44,7 +44,7 @@ class Service:
         self._applying.clear()
 
     def expect(self, context: int) -> None:
-        """Record the commit index when a read starts, so that a stale result can be detected."""
+        """Record the commit index as read `context` starts, to check later that it is not stale."""
         self._floors[context] = self._invariants.history.last_index
 
     def forget(self, context: int) -> None:

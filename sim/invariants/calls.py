@@ -98,7 +98,7 @@ class ClientCalls:
         return call
 
     def on_write_request(self, request: WriteRequest) -> None:
-        """Record the session and sequence number under which each call is sent."""
+        """Map the session and sequence number of each write in `request` to its client call."""
         for sequence, operation in enumerate(request.operations, request.first_sequence):
             call = self._by_operation.get(id(operation))
             if call is not None:
@@ -307,8 +307,8 @@ class ClientCalls:
 def with_follow_up_reads(model: Model, operation: Operation, result: object) -> object:
     """Return a transaction's complete result, as the client would assemble it.
 
-    A client fetches the read results that a transaction's response omits with follow-up reads.
-    This function runs those reads against the reference model.
+    A response omits read results that are too large, and the client fetches them with further
+    requests. This function runs those requests against the reference model.
     """
     reads, value = follow_up(operation, result), None
     try:

@@ -37,7 +37,7 @@ WITHOUT_PROMISES = PreVote | PreVoteReply | ServerMessage | PeerAddress | StoreH
 
 
 class MachineOptions(NamedTuple):
-    """The node that runs a state machine, and the settings that simulations vary."""
+    """The settings of one simulated state machine, including the ID of the node that runs it."""
 
     node: int
     supported_level: int
@@ -46,9 +46,9 @@ class MachineOptions(NamedTuple):
 
 
 class GroupInvariants:
-    """The invariant checker for one Raft group, whose log starts after `base`.
+    """The invariant checker for one Raft group. A violation raises AssertionError.
 
-    A violation raises AssertionError.
+    `base` is the snapshot from which the group's log starts.
 
     Attributes:
         membership: The last applied membership. In the system region, it is empty until the
@@ -96,7 +96,10 @@ class GroupInvariants:
             assert is_durable, f"durability: vote sent before it was written: {message}"
 
     def on_state_mismatch(self, node: int, reason: str) -> None:
-        """Check that a node that reports a state hash mismatch was corrupted by the simulation."""
+        """Assert that a node's report of a state hash mismatch is not a false alarm.
+
+        Only the node whose data the simulation corrupted on purpose may report one.
+        """
         assert node == self._corrupt_node, f"hash check: S{node} stopped needlessly: {reason}"
         self._stats["corrupt states detected"] += 1
 
@@ -143,7 +146,7 @@ class SystemInvariants(GroupInvariants, ABC):
     @property
     @abstractmethod
     def members(self) -> Members:
-        """The desired membership, as of the last applied entry."""
+        """The nodes that operators have added or removed, as of the last applied entry."""
 
     @property
     @abstractmethod
@@ -164,8 +167,14 @@ class SystemInvariants(GroupInvariants, ABC):
         return self
 
     def on_peer_start(self, message: StartPeer) -> None:
-        """Check that a node may start a new peer."""
-        raise AssertionError(f"regions: {message} without a sharded space")
+        """Check the start of a new region replica.
+
+        This default always fails, because only simulations of sharded spaces may create replicas.
+        """
+        raise AssertionError(f"a replica was started, but no sharded space exists: {message}")
 
     def check_reply(self, commit_at_start: int, reply: ClientReply) -> None:
-        """Check a node's response, given its commit index in the system region at startup."""
+        """Check that a node's response to a client is not stale. By default this does nothing.
+
+        `commit_at_start` is the system region's commit index on that node when the node started.
+        """

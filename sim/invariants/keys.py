@@ -66,7 +66,11 @@ class KeyHistory:
     def add(
         self, revision: int, records: Mapping[bytes, Record | None], *, is_event: bool = True
     ) -> None:
-        """Record an atomic change, and check that no key's revision falls."""
+        """Record an atomic change to some keys, and check that each key's revision increases.
+
+        A record of None means that the key is absent. `is_event` is False if watches do not see the
+        change.
+        """
         self.time += 1
         for key, record in records.items():
             last = self.versions[key][-1].revision
@@ -98,7 +102,11 @@ class KeyHistory:
     def check_scan(
         self, keys: KeyRange, items: Sequence[tuple[bytes, bytes]], called: int, *, reverse: bool
     ) -> None:
-        """Check that a scan is ordered, misses and repeats no key, and is atomic per shard key."""
+        """Check that a scan returned its keys in order, with none missing or repeated.
+
+        Keys that share a shard key (and so a region) must have been read at a single instant
+        between the logical time `called` and now.
+        """
         values, returned = dict(items), [key for key, _ in items]
         expected = sorted(values.keys() & self.keys_in(keys), reverse=reverse)
         assert returned == expected, f"scan: {keys} returned {returned}"
@@ -109,14 +117,18 @@ class KeyHistory:
             self.check_read(shard, called)
 
     def check_count(self, keys: KeyRange, count: int, called: int) -> None:
-        """Check that a count includes each key that existed throughout, and none that never did."""
+        """Check the result of a request that counted the keys in a range.
+
+        `count` must be at least the number of keys that existed during the whole request, and at
+        most the number that existed at any point in it. The request began at logical time `called`.
+        """
         exists = [[bool(v.record) for v in self.since(key, called)] for key in self.keys_in(keys)]
         low, high = sum(map(all, exists)), sum(map(any, exists))
         assert low <= count <= high, f"count: {keys} returned {count}, not {low} to {high}"
 
 
 class Execution(NamedTuple):
-    """A write that one region executed, with its result and the region's reference model."""
+    """One execution of a write in one region: the operation, its result and the reference model."""
 
     operation: Operation
     result: Result
@@ -125,7 +137,7 @@ class Execution(NamedTuple):
 
 @dataclass(slots=True, eq=False)
 class ShardCall:
-    """A simulated client's call, with its outcome and its executions in the regions."""
+    """A simulated client's call to a sharded space, its outcome, and each region's execution."""
 
     clerk: str
     number: int
@@ -162,11 +174,14 @@ class ShardCalls:
         return call
 
     def on_routed(self, call: ShardCall, operation: Operation) -> None:
-        """Record that a clerk has queued `operation` for some region, as all or part of a call."""
+        """Associate `operation` with the client call that it belongs to.
+
+        A call that spans several regions is sent as one operation per region.
+        """
         self._by_operation[id(operation)] = operation, call
 
     def on_write_request(self, request: WriteRequest) -> None:
-        """Record the session and sequence number under which each call is sent."""
+        """Map the session and sequence number of each write in `request` to its client call."""
         for sequence, operation in enumerate(request.operations, request.first_sequence):
             if routed := self._by_operation.get(id(operation)):
                 self._by_sequence[request.session, sequence] = routed[1]
@@ -176,7 +191,11 @@ class ShardCalls:
         self.pending = {call for call in self.pending if call.clerk != clerk}
 
     def on_executed(self, session: int, sequence: int, execution: Execution) -> None:
-        """Check that a write that was just applied is not a duplicate, out of order or failed."""
+        """Check a write that a region has just applied.
+
+        It must not have been applied before, must follow the client's earlier writes to the same
+        shard key, and must not have been reported to the client as failed.
+        """
         if execution.operation == NOOP:
             return
         call = self._by_sequence[session, sequence]
@@ -227,5 +246,5 @@ class ShardCalls:
 
 
 def _range_of(operation: Operation) -> KeyRange:
-    """Return the first range that an operation touches."""
+    """Return the key range that an operation accesses, or the first one if there are several."""
     return next(spans_of(operation)).keys

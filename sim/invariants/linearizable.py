@@ -66,8 +66,8 @@ class Verdict(Enum):
 class Finding(NamedTuple):
     """The result of a linearizability check.
 
-    For a violation, `key` is the affected key, and `stuck` lists the operations that were next in
-    line when the search got furthest.
+    For a violation, `key` is the affected key. `stuck` lists the operations that could not be
+    appended to the longest valid order that the search found.
     """
 
     verdict: Verdict
@@ -181,7 +181,7 @@ class _Search:
 
     @property
     def states_seen(self) -> int:
-        """The number of states visited so far."""
+        """The number of distinct states that the search for a linearization has visited."""
         return len(self._seen)
 
     def advance(self) -> bool:
@@ -204,7 +204,10 @@ class _Search:
         return False
 
     def backtrack(self) -> bool:
-        """Undo the last ordered write and the reads after it. Return False if there is none."""
+        """Remove the last write, and the reads after it, from the order being tried.
+
+        Return False if there is no write to remove, which means that the search has failed.
+        """
         while self._steps:
             index, self._done, self._value, self._first, self._first_read = self._steps.pop()
             operation = self._operations[index]
@@ -253,7 +256,7 @@ class _Search:
         return True
 
     def _is_matching_read(self, index: int) -> bool:
-        """Return whether the operation is a read that matches the current value."""
+        """Return whether operation `index` is a read whose result fits the key's current value."""
         operation = self._operations[index]
         return operation.is_read and _effect(operation, self._value)[0]
 

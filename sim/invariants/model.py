@@ -156,7 +156,7 @@ class Model:
         self._expire_keys(added)
 
     def expiries(self) -> list[Expiry]:
-        """Return the expected contents of the real store's index of leased and expiring keys."""
+        """Return the entries that the store's internal index of leases and TTLs should contain."""
         entries = [entry for space_id in self.contents.states for entry in self._expiries(space_id)]
         return sorted([*self.contents.orphans, *entries], key=lambda e: (abs(e[0]), *e[1:]))
 

@@ -54,7 +54,10 @@ class RegionInvariants(SystemInvariants):
         return partial(CheckedMachine, self, options)
 
     def check_reply(self, commit_at_start: int, reply: ClientReply) -> None:
-        """Check that a read response reflects all writes up to the commit index at startup."""
+        """Check that a node's read response is no older than what the node knew when it started.
+
+        `commit_at_start` is the commit index that the node loaded from disk at its last restart.
+        """
         if isinstance(reply, ReadResponse):
             revision = self.revisions.get(commit_at_start)
             is_current = revision is not None and reply.revision >= revision

@@ -1,7 +1,8 @@
-"""Checks the catalog, and compares each region of a sharded space with a reference model.
+"""Checks the catalog of regions, and compares each region's keys with a reference model.
 
-The first replica to reach a log entry applies it without pausing, together with the model. A
-child's model is taken from its parent's, so it does not depend on how the stores copy keys.
+The first replica to reach a log entry applies it in one step, and the model applies it at the same
+time. After a split, a new region's model is derived from its parent's model, so the check does not
+rely on the production code that copies the keys.
 """
 
 from collections.abc import Iterable, Mapping
@@ -59,7 +60,10 @@ class ReplicaStates:
         self._metadata: dict[int, int] = {}
 
     def check(self, node: int, machine: StateMachine, *, in_full: bool) -> None:
-        """Compare a replica's state hash, and with `in_full` its metadata, such as sessions."""
+        """Assert that a replica's state hash equals that of other replicas at the same log index.
+
+        With `in_full`, also compare its metadata, such as client sessions.
+        """
         index, value = machine.applied_index, machine.hashes.value
         is_same = self._hashes.setdefault(index, value) == value
         if in_full:
@@ -72,10 +76,10 @@ class ShardInvariants(GroupInvariants):
     """The invariant checker for one region of a sharded space.
 
     Attributes:
-        record: The region's record when it got its peers.
-        model: Its expected keys, or None until its first peer has started.
-        first_revision: The revision at which it started.
-        promised: The peers that have voted, or have acknowledged an entry.
+        record: The region's catalog entry when its first replicas were assigned.
+        model: A reference model of the region's keys, or None until a replica has started.
+        first_revision: The revision at which the region started.
+        promised: The replicas that have voted or acknowledged an entry, and must keep their logs.
     """
 
     def __init__(self, system: "CatalogInvariants", record: RegionRecord) -> None:
@@ -115,7 +119,10 @@ class ShardInvariants(GroupInvariants):
             assert is_same, f"state: {where} differs from the model in {key!r}"
 
     def before_entry(self, entry: Entry, level: int) -> None:
-        """Advance the model's clock, before the first replica applies an entry."""
+        """Apply a log entry's elapsed time and compaction to the reference model.
+
+        This is called before the first replica applies the entry.
+        """
         if entry.kind == COMMAND and self.model is not None and not self.is_sealed:
             payload, revision = decode_payload(entry.payload, level), self.model.revision
             self.model.advance_clock(payload.elapsed_ms)
@@ -133,7 +140,7 @@ class ShardInvariants(GroupInvariants):
         assert result == expected, f"result: expected {expected}, got {result}: {operation}"
 
     def after_entry(self, machine: StateMachine) -> None:
-        """Add the changes of the log entry that was just applied to the `KeyHistory`."""
+        """Add the changes of the log entry just applied to the history used to check reads."""
         model = self.model
         assert model is not None
         model.end_entry()
@@ -167,14 +174,14 @@ class ShardInvariants(GroupInvariants):
 
 
 class CatalogInvariants(SystemInvariants):
-    """Checks the system region and its catalog, and creates a checker for each other region.
+    """Checks the system region and its catalog of regions, and creates each region's checker.
 
     Attributes:
         catalog: The system region's state after the last applied entry.
-        shards: The checker of every region that has had peers, by ID.
+        shards: The checker of every region that has had replicas, by region ID.
         is_auth_enabled: Whether clients must log in.
-        denied_since: The time at which USER lost access to the space, or None if it has access.
-        dropped_at: The last time at which the space did not exist, or was being dropped.
+        denied_since: When the test user lost access to the sharded space, or None if it has access.
+        dropped_at: The last time at which the sharded space did not exist, or was being dropped.
     """
 
     def __init__(self, timeline: Timeline, history: KeyHistory) -> None:
@@ -199,7 +206,7 @@ class CatalogInvariants(SystemInvariants):
 
     @property
     def records(self) -> Mapping[int, RegionRecord]:
-        """The regions in the catalog."""
+        """A dict from region ID to the region's entry in the cluster's catalog of regions."""
         return self.catalog.regions.regions
 
     @property
@@ -220,13 +227,20 @@ class CatalogInvariants(SystemInvariants):
         return self if region == SYSTEM_REGION else self.shards[region]
 
     def on_peer_start(self, message: StartPeer) -> None:
-        """Check that a peer that has voted or acknowledged entries never gets an empty log."""
+        """Check that a replica that starts with an empty log has never voted or acknowledged.
+
+        Otherwise it would have forgotten a vote or log entries, which breaks Raft's safety.
+        """
         region, peer, *_ = message
         is_new = peer not in self.shards[region].promised
         assert is_new, f"peer IDs: peer {peer} of region {region} started again with an empty log"
 
     def on_space_started(self, first: ShardInvariants, revision: int) -> None:
-        """Check that the regions of a dropped space have stopped when a new space starts."""
+        """Check that no region of a dropped space still accepts writes when it is created again.
+
+        `first` is the checker of the new space's first region. All keys are recorded as absent at
+        `revision`.
+        """
         for shard in self.shards.values():
             is_stopped = shard is first or shard.model is None or shard.is_sealed
             assert is_stopped, f"one owner: region {shard.record.id} has outlived its space"
@@ -243,7 +257,11 @@ class CatalogInvariants(SystemInvariants):
         return False
 
     def on_own_command(self, command: Any, before: RegionCatalog, after: RegionCatalog) -> None:  # noqa: ANN401
-        """Check that a controller's command has no effect if it was based on an outdated record."""
+        """Check that a stale command from the placement controller leaves the regions unchanged.
+
+        A command is stale if it names an outdated generation (version) of its region. `before` and
+        `after` are the catalog of regions before and after the command was applied.
+        """
         generation = getattr(command, "generation", 0)
         changed = [each for each in before.regions.values() if after.regions.get(each.id) != each]
         is_current = not (generation and changed) or changed[0].generation == generation
@@ -251,7 +269,10 @@ class CatalogInvariants(SystemInvariants):
         self._stats[f"controller: {type(command).__name__ if after != before else 'outdated'}"] += 1
 
     def after_entry(self, machine: StateMachine) -> None:
-        """Check the catalog, after the first replica has applied an entry."""
+        """Check the catalog of regions, once a system region log entry is first applied.
+
+        Also record whether the sharded space exists, and whether the test user may access it.
+        """
         before, had_space, self.catalog = self.catalog.regions, self.has_space, machine.catalog
         if not (had_space and self.has_space):
             self.dropped_at = self.timeline.now
@@ -287,7 +308,10 @@ class CatalogInvariants(SystemInvariants):
 
 
 def is_serving(record: RegionRecord) -> bool:
-    """Return whether the catalog names this region as the one that holds its keys."""
+    """Return whether a region currently owns its key range.
+
+    It does not if it is the child of an unfinished split, or if a split has replaced it.
+    """
     is_future = record.state is RegionState.PENDING and record.parent != 0
     return not is_future and record.state is not RegionState.SEALED
 

@@ -223,7 +223,7 @@ class SimulatedClerk(ClientProcess):
         return call
 
     def renew(self, lease: int) -> None:
-        """Send a lease renewal, which does not go through the Raft log, as `keep_alive` does."""
+        """Send a keep-alive request for a lease. The request bypasses the Raft log."""
         deadline = self._deadline()
         operation = encode_operation(Renew((lease,)))
         call = ReadCall(self._calls.begin_renewal(lease), operation, deadline)
@@ -292,10 +292,10 @@ class SimulatedClerk(ClientProcess):
 
 
 class Workload:
-    """The clients, and the random calls that they make.
+    """The simulated clients, and the random calls that they make.
 
     Attributes:
-        calls: The call history and model.
+        calls: Records the calls, and checks them against a reference model.
         watch_clerk: A separate client for the watchers. The fault injector does not target it.
     """
 

@@ -85,21 +85,21 @@ class ClientProcess(ABC):
 
     @abstractmethod
     def _record_request(self, request: object) -> None:
-        """Record a request that is about to be sent."""
+        """Tell the invariant checker about a request that this client is about to send."""
 
     @abstractmethod
     def _complete(self, token: Token, outcome: Outcome) -> None:
-        """Handle the outcome of a call."""
+        """Record and check the outcome of the client call that `token` identifies."""
 
     @abstractmethod
     def _on_exit(self) -> None:
-        """Forget the calls of a process that has exited."""
+        """Stop tracking this client's pending calls, because its process has exited."""
 
     def _check_reply(self, reply: ClientReply) -> None:  # noqa: B027 - optional
-        """Check a response before the router handles it."""
+        """Let a subclass check a server's response before the client library processes it."""
 
     def _on_connection_lost(self) -> None:  # noqa: B027 - optional
-        """React to a broken connection, after which the client may retry without a delay."""
+        """Notify a subclass that a connection broke, so that immediate retries are expected."""
 
     def _start(self) -> None:
         self._runs += 1

@@ -77,9 +77,10 @@ class NodeCluster:
         self._feature_levels[number] = UPGRADED_LEVEL
 
     def keep_down(self, number: int) -> None:
-        """Crash node `number` and keep it down, and restart the node that was kept down before.
+        """Crash node `number`, and prevent it from restarting until the next call.
 
-        Pass 0 to only restart that node.
+        Only one node is kept down at a time, so the previous one is restarted. If `number` is 0, no
+        node is crashed.
         """
         released, self._kept_down = self._kept_down, number
         if number in self.servers:

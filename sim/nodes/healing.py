@@ -54,14 +54,14 @@ class Probe:
         network.attach(PROBE_CLERK, self)
 
     def send(self, node: int) -> None:
-        """Send a new request, and ignore the responses to earlier ones."""
+        """Ask `node` for the values of all keys. Responses to earlier requests are then ignored."""
         self.response = None
         self._request_id += 1
         request = ReadRequest(self._request_id, LINEARIZABLE, self._gets)
         self._network.to_node(f"C{PROBE_CLERK}.1", node, encode(request))
 
     def on_frame(self, _name: str, _node: int, frame: bytes) -> None:
-        """Keep the response if it belongs to the latest request."""
+        """Store a node's read response in `response`, unless it answers an earlier request."""
         reply = decode_reply(frame)
         if isinstance(reply, ReadResponse) and reply.request_id == self._request_id:
             self.response = reply

@@ -173,7 +173,7 @@ class SimulatedNode(Process):
         self._actor.raft.put(self._on_local, [TransferLeadership(each, target) for each in regions])
 
     def report_damage(self, region: int, peer: int) -> None:
-        """Report a peer as damaged to the KVServer, as a failed read or hash check would."""
+        """Make this node treat one of its replicas as corrupt, as if a disk read had failed."""
 
         def quarantine(_: object) -> None:
             if region in self.server.regions and self.server.regions[region].server_id == peer:
@@ -391,7 +391,7 @@ class SimulatedNode(Process):
         except CodecError:
             self.timeline.stats["corrupted envelopes"] += 1
         else:
-            raise AssertionError("codec: a corrupted envelope was accepted")
+            raise AssertionError("codec: a corrupted network frame was decoded without an error")
 
     # The KVServer actor, as in actors/kvserver.py
 
@@ -453,7 +453,7 @@ class _ServerChecks:
         self._largest_write_bytes = 0
 
     def on_request(self, frame: bytes) -> None:
-        """Record the details of a client request that later invariant checks need."""
+        """Track the size of the largest client write, to check the server's memory limit."""
         request = decode_request(frame)
         # Each region may accept one write beyond the server's memory limit, so `check_bounds`
         # needs the size of the largest write.

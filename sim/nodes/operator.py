@@ -100,6 +100,9 @@ class Operator:
 
 
 def member_fields(number: int) -> tuple[int, Value, Value, Value]:
-    """Return the arguments of `SetMember` for a node."""
+    """Return the arguments of the `SetMember` command that adds node `number` to the cluster.
+
+    They are the node's ID, name, client address and peer address.
+    """
     client = endpoints(number)[number].encode()
     return number, Value(b"node%d" % number), Value(client), Value(b"peer")

@@ -45,9 +45,10 @@ class Process:
         self.resume()
 
     def pauses_now(self) -> bool:
-        """Carry out a pause that was scheduled for the middle of an event loop iteration, if any.
+        """Pause the process if a pause in the middle of an event loop iteration was requested.
 
-        Returns True if this call paused the process.
+        The event loop calls this partway through each iteration. Returns True if the process
+        paused.
         """
         if not self._pauses_in_turn:
             return False
@@ -130,7 +131,10 @@ class SimulatedActor:
         process.add_actor(self)
 
     def send(self, handle: Handler, message: object, units: int) -> None:
-        """Deliver a message after a delay. Messages for the same handler keep their order."""
+        """Deliver `message` to the callback `handle` after `units` of simulated time.
+
+        Messages for the same callback keep their order.
+        """
         now = self._process.timeline.now
         arrival = max(now + units, self._last_arrival.get(handle, 0))
         self._last_arrival[handle] = arrival

@@ -55,7 +55,10 @@ class StateDisk:
         self.has_space = True  # not counting the emergency reserve
 
     def corrupt_value(self, key: bytes) -> bool:
-        """Change a stored value with `alter_value`. Return False if the key is not on disk."""
+        """Corrupt a key's value on the simulated disk, keeping its checksums valid.
+
+        Return False if the key is not on disk.
+        """
         database = self.durable.database(DEFAULT_SPACE.database)
         if not alter_value(database, self.layout, key):
             return False

@@ -39,7 +39,7 @@ snapshot would not arrive before the liveness checks time out.
 
 
 class NodePlan(NamedTuple):
-    """One seed's settings for nodes and clients."""
+    """The randomly chosen settings of the nodes and clients for one simulation run."""
 
     local_codec: bool  # pass messages between actors through the codec
     envelopes: bool  # pack peer messages into envelopes

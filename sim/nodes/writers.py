@@ -226,7 +226,7 @@ class SimulatedState(SimulatedStore):
 
     @contextmanager
     def read_flushed(self) -> Iterator[Databases]:
-        """Open a view of the durable state, unless that is damaged."""
+        """Yield a view of the flushed keys. Raise CorruptRecord if the store is marked damaged."""
         self.check_intact()
         yield self.stored.durable.database
 
@@ -251,11 +251,13 @@ class SimulatedState(SimulatedStore):
 
 
 class SimulatedPeers:
-    """Simulates `PeerDirectory`. At startup, it deletes the states that have no log.
+    """An in-memory `PeerDirectory`, which holds the key-value store of each replica on a node.
+
+    At startup, it deletes the stores of replicas that have no Raft log.
 
     Attributes:
-        open: The open states, by peer, including that of the system region.
-        damaged: The peers that could not be loaded at startup, with their regions or 0.
+        open: The open stores by replica ID, including that of the system region.
+        damaged: The region ID (0 if unknown) of each replica that could not be loaded.
     """
 
     def __init__(self, disk: NodeDisk) -> None:
@@ -350,7 +352,10 @@ class SimulatedStager:
 
 
 class StateWriterThread:
-    """Runs a `StateWriter`, one request or one step of a split's copy at a time."""
+    """Simulates the background thread that runs a `StateWriter`.
+
+    It does one job at a time: either a request, or copying a batch of keys for a region split.
+    """
 
     def __init__(
         self,

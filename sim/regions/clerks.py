@@ -35,7 +35,7 @@ TTL_S_MAX = 0.6
 
 
 def shard_keys(count: int) -> list[bytes]:
-    """Return the first `count` shard keys."""
+    """Return `count` distinct key prefixes, for the simulation to use as shard keys."""
     return [bytes([ord("a") + number]) + SEPARATOR for number in range(count)]
 
 
@@ -66,7 +66,7 @@ class _TracingRouter(Router):
 
 
 class ShardClerk(ClientProcess):
-    """A client of the sharded space, whose outcomes are checked."""
+    """A simulated client of the sharded space. The outcome of each of its calls is checked."""
 
     router_type = _TracingRouter
 
@@ -101,7 +101,10 @@ class ShardClerk(ClientProcess):
         return self._read(op.count(start=keys[0], end=keys[1]), check)
 
     def scan(self, keys: KeyRange, *, reverse: bool = False) -> ShardCall:
-        """Scan a range page by page, and check the result. Return the first page's call."""
+        """Start a paginated scan of a range, and check the result once all pages have arrived.
+
+        Return the record of the request for the first page.
+        """
         paginator = op.Paginator(start=keys[0], end=keys[1], reverse=reverse)
         called, name = self._history.time, self.name
         items: list[tuple[bytes, bytes]] = []
@@ -176,7 +179,10 @@ class ShardClerk(ClientProcess):
 
 
 class Workload:
-    """The clients, and the random calls that they make. The first client logs in as USER."""
+    """The simulated clients, and the random calls that they make.
+
+    The first client logs in as an ordinary user, and the others as the operator.
+    """
 
     def __init__(
         self, env: Environment, invariants: CatalogInvariants, shards: list[bytes]
@@ -204,7 +210,7 @@ class Workload:
             clerk.resume()
 
     def draw_range(self) -> KeyRange:
-        """Return a random range that is not empty. Its bounds may lie inside shard keys."""
+        """Return a random, non-empty key range. It may cover only some of a shard key's keys."""
         bounds = [shard + name for shard in self.shards for name in (b"", COUNTER)]
         start, end = sorted(self._random.sample(bounds, 2))
         return self._random.choice((b"", start)), self._random.choice((b"", end))

@@ -34,7 +34,11 @@ class RegionHealing:
         self._workload = workload
 
     def run(self, watchers: Sequence[ShardWatcher]) -> None:
-        """Check that the regions settle, serve reads and writes, and have the model's keys."""
+        """Check that the sharded space recovers once fault injection has stopped.
+
+        All splits and moves must finish, reads and writes must succeed, the watchers must catch up,
+        and the replicas' keys must match the reference model.
+        """
         calls = self._invariants.calls
         self.wait("completion of all calls", lambda: not calls.pending)
         self.settle()
@@ -70,7 +74,7 @@ class RegionHealing:
         cluster.keep_down(0)
 
     def rest(self) -> None:
-        """Let the cluster idle, and check that balancing finishes and all TTLs expire."""
+        """Run without client load, and check that region balancing ends and all TTLs expire."""
         invariants, config = self._invariants, self._timeline.swarm.config
         quiet_units = (IDLE_TIMEOUTS + 1) * config.election_ticks_max * TICK
         catalog, changed_at = invariants.catalog, self._timeline.now

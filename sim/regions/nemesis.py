@@ -44,7 +44,10 @@ class RegionNemesis(NodeNemesis):
         self._start(fault, self._fault_duration())
 
     def _freeze_system(self) -> None:
-        """Drop the system region's messages to one node, so that its catalog and users go stale."""
+        """Cut one node off from the system region for a while.
+
+        The node's copy of the cluster metadata, such as region locations and users, goes stale.
+        """
         fault = RegionFault(SYSTEM_REGION, None, self._nodes.pick().number)
         self._start(fault, 2 * self._fault_duration())
 
@@ -70,9 +73,10 @@ class RegionNemesis(NodeNemesis):
                     node.report_damage(node.disk.regions[peer], peer)
 
     def _revoke(self) -> None:
-        """Revoke the user's access while one node is cut off from the system region.
+        """Revoke the test user's access while one node cannot receive permission updates.
 
-        The node stays cut off for longer than it is allowed to use stale permissions.
+        The node is cut off for longer than it may rely on its cached permissions, to test that it
+        then stops serving the user.
         """
         if self._operator.denies_access:
             return

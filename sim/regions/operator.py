@@ -20,10 +20,10 @@ ROLE = b"writer"
 
 
 class RegionOperator(Operator):
-    """Creates the sharded space whenever it is missing, and changes its regions at random.
+    """A simulated administrator who creates the sharded space, and alters its regions at random.
 
     Attributes:
-        denies_access: Whether USER should have no access to the space.
+        denies_access: Whether the test user's access to the space should be revoked.
     """
 
     reconcile_ticks = 10
@@ -50,7 +50,7 @@ class RegionOperator(Operator):
             self._schedule(kind)
 
     def stop_requests(self) -> None:
-        """Stop sending random commands, and give USER access again."""
+        """Stop sending random admin commands, and restore the test user's access to the space."""
         self._is_requesting = self.denies_access = False
 
     def remove(self, number: int) -> None:
@@ -64,9 +64,9 @@ class RegionOperator(Operator):
             super().wipe(number)
 
     def may_lose(self, number: int, only: int = 0) -> bool:
-        """Return whether every region would keep a quorum if node `number` lost its peers.
+        """Return whether every region would keep a quorum if node `number` lost all its replicas.
 
-        If `only` is a peer ID, only that peer is assumed to be lost.
+        If `only` is not 0, assume instead that just the replica with that ID is lost.
         """
         records = self._invariants.records.values()
         peers = [peer.id for record in records for peer in record.peers if peer.node == number]
@@ -76,7 +76,7 @@ class RegionOperator(Operator):
         return all(self._has_quorum(record, lost) for record in records if record.peers)
 
     def create_space(self) -> None:
-        """Send the commands that are still needed to set up users and the space."""
+        """Send the next setup commands: enable authentication if needed, then create the space."""
         invariants = self._invariants
         is_busy = any(call.clerk == self._clerk.name for call in invariants.calls.pending)
         if is_busy or not invariants.last_index:  # before the first election, it would only wait
@@ -149,7 +149,11 @@ class RegionOperator(Operator):
         return 2 * failed < min(map(len, groups))
 
     def _is_intact(self, record: RegionRecord, peer: RegionPeer, lost: Collection[int]) -> bool:
-        """Return whether a peer has its data, or can build it locally without a snapshot."""
+        """Return whether a replica has its data, or can get it without a snapshot from a leader.
+
+        A replica that a split creates can copy its data from the parent region's replica on the
+        same node. The replicas whose IDs are in `lost` are assumed to have lost their data.
+        """
         disk = self._roster.disks[peer.node]
         is_there = not self._roster.is_absent(peer.node) and (
             server_of(peer.node, disk.member_state) == peer.store

@@ -41,7 +41,7 @@ UNLIMITED = 2**40
 
 
 class RegionPlan(NamedTuple):
-    """One seed's settings for the sharded space."""
+    """The randomly chosen settings of the sharded space for one simulation run."""
 
     shard_keys: int
     replicas: tuple[int, ...]  # each new space picks one of these

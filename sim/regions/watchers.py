@@ -21,7 +21,8 @@ PROGRESS_CHANCE, RESUME_CHANCE = 0.1, 0.05
 class ShardWatcher:
     """Watches a random range, and checks that each key's changes arrive once and in order.
 
-    A slow watcher falls behind by several splits. If the history is gone, it starts a new watch.
+    Some watchers are slow on purpose, so that regions split several times before they catch up. If
+    the events that a watcher needs were compacted, it starts a new watch.
     """
 
     def __init__(
@@ -44,7 +45,10 @@ class ShardWatcher:
         self._schedule(0)
 
     def finish(self) -> None:
-        """Request a last progress notification, and set `is_done` when it has arrived."""
+        """Start winding down the watcher at the end of the simulation.
+
+        The watcher requests a final progress notification, and sets `is_done` when that arrives.
+        """
         self._is_finishing = True
         self._schedule(0)
 
