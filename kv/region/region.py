@@ -59,6 +59,13 @@ The loop normally runs at least every 50 ms. The gap is not added to the replica
 paused leader does not expire sessions and leases when it resumes.
 """
 
+TTL_CLOCK_UPDATES, TTL_CLOCK_MS_MIN = 100, 1_000
+"""An idle leader logs the clock after 1% of the shortest remaining TTL, but at most once a second.
+
+The time since the last entry is lost when the leader changes, which would otherwise reset TTLs. A
+fixed interval would keep every region with a long TTL from being suspended.
+"""
+
 BUSY_INTERVAL_MS, BUSY_MS_MAX = 250, 600_000
 """How often, and for how long at most, clients waiting for a long command get a `Busy` message.
 
@@ -458,7 +465,13 @@ class Region:
         timeout_ms = machine.next_timeout_ms(self._lease_grace.ms)
         if timeout_ms is not None and self._clock.unlogged_ms >= timeout_ms:
             return True
-        return self._agreed_level() > machine.feature_level
+        return self._is_ttl_clock_due() or self._agreed_level() > machine.feature_level
+
+    def _is_ttl_clock_due(self) -> bool:
+        deadline_ms, unlogged_ms = self.machine.deadlines.earliest_ms, self._clock.unlogged_ms
+        if deadline_ms is None or unlogged_ms < TTL_CLOCK_MS_MIN:
+            return False
+        return unlogged_ms * TTL_CLOCK_UPDATES >= deadline_ms - self.machine.sessions.clock_ms
 
     def _agreed_level(self) -> int:
         if self.id != SYSTEM_REGION:  # any store may get a peer later, so all must support it
