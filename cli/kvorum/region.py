@@ -356,13 +356,16 @@ def _check_can_host(regions: RegionMap, node: int) -> None:
 def _system_region(regions: RegionMap) -> RegionInfo:
     members, leader = regions.members, regions.members.leader
     peers = tuple(
-        PeerInfo(node, "voter" if node in members.statuses else "down")
+        PeerInfo(node, "voter", status.term, status.applied_index)
+        if (status := members.statuses.get(node))
+        else PeerInfo(node, "down")
         for node in filter(members.is_member, members.listed)
     )
+    latest = max(members.statuses.values(), key=lambda status: status.applied_index)
     return RegionInfo(
         *(SYSTEM_REGION, "", b"", b"", "active", leader, leader, peers, len(peers)),
-        size=0,
-        keys=0,
+        size=latest.size,
+        keys=latest.keys,
         load=0,
         is_hot=False,
         is_indivisible=False,

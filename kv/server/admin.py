@@ -4,6 +4,7 @@ from collections import deque
 from collections.abc import Mapping
 from typing import Any, NamedTuple
 
+from ...messages.access import USERS
 from ...messages.client import (
     VERSION,
     ClientList,
@@ -213,6 +214,8 @@ class Admin:
         catalog = self._system.machine.catalog
         removed = {node for node, member in catalog.members.items() if member is None}
         draining = sorted(removed & catalog.regions.nodes()) if removed else ()
+        spaces = (each for each in region.machine.catalog.spaces.values() if each.name != USERS)
+        keyspaces = [region.machine.keyspaces[space.database] for space in spaces]
         return Status(
             request_id=request_id,
             cluster=info.cluster,
@@ -231,6 +234,8 @@ class Admin:
             reason=self._why_not_participating(),
             members=(*voters, *learners, *(("draining", node) for node in draining)),
             regions=len(catalog.regions.regions),
+            size=sum(keyspace.live_bytes for keyspace in keyspaces),
+            keys=sum(keyspace.live_keys for keyspace in keyspaces),
         )
 
     def _why_not_participating(self) -> str:

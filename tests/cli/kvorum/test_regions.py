@@ -154,6 +154,8 @@ def test_regions_appear_with_the_first_sharded_space_and_only_to_users_with_acce
         monkeypatch.setenv("KVORUM_ENDPOINTS", cluster.endpoints[0])
         assert "region" not in json.dumps(run("status"))
         clerk.create_space("plain")
+        clerk.put("a", "1")
+        clerk.space("plain").put("b", "234")
         assert "is not sharded" in run("region", "split", "plain", "m", code=2)["message"]
         assert "clerk export" in run("region", "merge", "1", "2", code=2)["message"]
 
@@ -166,6 +168,7 @@ def test_regions_appear_with_the_first_sharded_space_and_only_to_users_with_acce
             ("orders", "", "m/"),
             ("orders", "m/", ""),
         ]
+        assert (listed[0]["keys"], listed[0]["bytes"]) == (2, 6)
         assert listed[2]["peers"] == [listed[2]["leader"]] == ["node1"]
         assert run("region", "list", "--all")["regions"][1]["state"] == "sealed"
         assert run("status")["nodes"][0]["regions"] == 2
