@@ -54,7 +54,15 @@ from ..messages.meta import Alarm
 from ..messages.peer import SYSTEM_REGION
 from ..messages.regions import REPORT_NUMBERS, PeerReport, RegionRecord, ShardedSpace
 from .auth import Access, UserInfo, fingerprint_of, make_permission, new_salt, new_secret
-from .errors import ClerkClosed, NoSuchSpace, NotApplied, OutcomeUnknown, RegionBusy
+from .errors import (
+    ClerkClosed,
+    CrossShard,
+    InvalidRequest,
+    NoSuchSpace,
+    NotApplied,
+    OutcomeUnknown,
+    RegionBusy,
+)
 from .regions import RegionInfo, describe_region, survives_in_descendants
 from .status import leadership
 
@@ -492,20 +500,22 @@ class Admin:
     def compact(self, revision: int, *, timeout: float | None = None) -> None:
         """Discard key versions from before a revision. The revision itself stays readable.
 
-        This applies to all unsharded spaces, which share their revisions. The regions of a sharded
-        space have their own, and discard their history automatically.
+        This applies to all unsharded spaces, which share their revisions. If this clerk uses a
+        sharded space with `splittable=False`, it applies only to that space.
 
         Raises:
-            NotApplied: This clerk uses a sharded space.
+            InvalidRequest: This clerk uses a sharded space that can split.
             Compacted: The history is already compacted that far.
             FutureRevision: The store has not reached the revision.
         """
-        if self.is_sharded(self._space, timeout=timeout):
-            raise NotApplied(
-                "a sharded space cannot be compacted, because each region has its own revisions;"
-                " limit its history with the space's `history` option or storage.history_ms"
-            )
-        self._call(op.compact(revision, timeout=timeout))
+        try:
+            self._call(op.bind(op.compact(revision, timeout=timeout), self._space, op.BYTES))
+        except CrossShard:
+            raise InvalidRequest(
+                "a sharded space can be compacted only if it has splittable=False, because each"
+                " region has its own revisions; limit its history with the space's `history` option"
+                " or storage.history_ms"
+            ) from None
 
     def raise_revision(self, revision: int, *, timeout: float | None = None) -> bool:
         """Advance the store's revision to `revision`, and discard all older key versions.

@@ -182,8 +182,10 @@ def print_status(session: Session, endpoints: list[str] | None = None) -> None:
 @pass_session
 def compact(session: Session, revision: int) -> None:
     """Discard the history before a revision."""
-    if is_sharded(session.clerk, session.clerk.target.space):
-        session.clerk.admin.compact(revision)  # explains why a sharded space cannot be compacted
+    space = session.clerk.target.space
+    sharded = session.clerk.call(op.regions(space)).spaces if space else ()
+    if any(each.sharding.splittable for each in sharded):
+        session.clerk.admin.compact(revision)  # explains why the space cannot be compacted
     else:
         write(session, op.compact(revision), {})
 

@@ -367,7 +367,8 @@ class ShardRouter:
 
 
 def _uses_other_spaces(call: RoutedCall) -> bool:
-    return any(span.space != call.space for span in spans_of(call.operation))
+    spans = spans_of(call.operation)
+    return any(span.space != call.space and not span.is_compaction for span in spans)
 
 
 def _with_range(operation: Operation, keys: KeyRange) -> Operation:

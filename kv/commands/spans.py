@@ -9,6 +9,7 @@ from ...messages.history import KeyRange
 from ...messages.regions import Shard, Sharding, contains
 from . import COMMANDS, OPCODES, TRANSACTION
 from .command import Noop
+from .compact import Compact
 from .delete import DeleteRange
 from .put import PutWithOptions
 from .scan import Count, Scan
@@ -19,7 +20,7 @@ RANGE_OPCODES = frozenset(OPCODES[command] for command in (DeleteRange, Scan, Co
 SINGLE_KEY_OPCODES = frozenset(opcode for opcode, spec in COMMANDS.items() if spec.single_key)
 
 _KEYLESS_OPCODES = OPCODES[Noop], OPCODES[Clock]
-_PUT_WITH_OPTIONS = OPCODES[PutWithOptions]
+_PUT_WITH_OPTIONS, _COMPACT = OPCODES[PutWithOptions], OPCODES[Compact]
 _LEASE_FIELD = 1 + PutWithOptions._fields.index("lease")
 
 
@@ -29,6 +30,7 @@ class Span(NamedTuple):
     space: bytes | None  # None for a command about the cluster, such as granting a lease
     keys: KeyRange
     has_lease: bool = False  # it attaches the key to a lease
+    is_compaction: bool = False  # it applies to whichever Raft group executes it
 
 
 def spans_of(operation: Operation) -> Iterator[Span]:
@@ -49,7 +51,7 @@ def spans_of(operation: Operation) -> Iterator[Span]:
         for nested in (*then, *otherwise):
             yield from spans_of(nested)
     elif opcode not in _KEYLESS_OPCODES:
-        yield Span(None, (b"", b""))
+        yield Span(None, (b"", b""), is_compaction=opcode == _COMPACT)
 
 
 def sharding_error(operation: Operation, space: bytes, sharding: Sharding) -> ErrorCode | None:
@@ -62,6 +64,8 @@ def sharding_error(operation: Operation, space: bytes, sharding: Sharding) -> Er
     for span in spans_of(operation):
         if span.has_lease:
             return ErrorCode.LEASE_UNSUPPORTED
+        if span.is_compaction and not sharding.splittable:
+            continue
         shard = shard or sharding.shard_range(span.keys[0])
         if span.space != space or (operation[0] == TRANSACTION and not contains(shard, span.keys)):
             return ErrorCode.CROSS_SHARD

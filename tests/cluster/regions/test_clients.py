@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 
-from kvorum import AsyncClerk, Clerk, NotApplied, op
+from kvorum import AsyncClerk, Clerk, Compacted, CrossShard, NotApplied, op
 from tests.cluster.harness.cluster import DEADLINE_S, until
 from tests.cluster.harness.regions import SHARDS, ShardedSpace, shard
 
@@ -98,4 +98,27 @@ def test_recipes_and_compaction_are_refused_with_an_alternative(make_space):
     old, new = unsharded.put("key", "old"), unsharded.put("key", "new")
     with pytest.raises(NotApplied, match="history_ms"):
         clerk.admin.compact(new)
+    for request in (op.compact(new), op.txn(then=[op.compact(new)])):
+        with pytest.raises(CrossShard):
+            clerk.call(request)
     assert unsharded.get("key", revision=old) == b"old"
+
+
+def test_a_space_that_cannot_split_is_compacted_on_its_own(make_space):
+    unsharded = make_space(3).clerk.space("")
+    unsharded.create_space("events", sharded=True, splittable=False)
+    clerk = unsharded.space("events")
+    kept, _ = unsharded.put("key", "old"), unsharded.put("key", "new")
+    first, second, third = (clerk.put("key", value) for value in "123")
+
+    clerk.admin.compact(second)
+    with pytest.raises(Compacted):
+        clerk.get("key", revision=first)
+    assert clerk.get("key", revision=second) == b"2"
+
+    with Clerk(clerk.target, timeout=DEADLINE_S) as other:  # it does not know the space is sharded
+        assert other.space("events").call(op.compact(third)) is True
+    with pytest.raises(Compacted):
+        clerk.get("key", revision=second)
+    assert unsharded.get("key", revision=kept) == b"old"
+    unsharded.drop_space("events")
