@@ -1,10 +1,11 @@
 """The parts of `kvorum status` that appear only if a sharded space exists."""
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 
 from rich.text import Text
 
 from ...client.regions import RegionInfo
+from ...client.status import NodeReport
 from ...cluster.regions import RegionMap, has_lost_quorum, name_regions
 from ..output import format_bytes
 
@@ -13,7 +14,22 @@ COLUMNS = ("regions", "leaders", "size")
 
 def summary(regions: RegionMap) -> Text:
     """Render the number of regions, and how many of them are unavailable."""
-    total, leaderless = len(regions.serving), len(regions.leaderless)
+    return _summary(len(regions.serving), len(regions.leaderless))
+
+
+def summary_from_counters(reports: Iterable[NodeReport]) -> Text | None:
+    """Like `summary`, but from the nodes' metrics, which need no login. None without regions."""
+    latest = max(
+        (each for each in reports if each.counters),
+        key=lambda each: (each.status.term, each.status.role == "leader"),
+        default=None,
+    )
+    if latest is None or not (total := latest.counters.get("regions")):
+        return None
+    return _summary(total, latest.counters.get("regions_without_leader", 0))
+
+
+def _summary(total: int, leaderless: int) -> Text:
     count = f"{total:,} region{'s' * (total != 1)}"
     return Text(f"{leaderless:,} of {count} unavailable", "red") if leaderless else Text(count)
 

@@ -177,6 +177,10 @@ def headline(view: ClusterView) -> Text:
     parts = [Text.assemble((view.cluster, "bold"), "   ", state, "   ", count)]
     if view.regions and view.regions.regions:
         parts.append(region_status.summary(view.regions))
+    elif summary := region_status.summary_from_counters(
+        node.response for node in view.members if node.response
+    ):
+        parts.append(summary)
     return Text("   ").join(parts)
 
 

@@ -1,13 +1,14 @@
-"""The table of nodes."""
+"""The headline and the table of nodes."""
 
 import pytest
 from rich.console import Console
 
-from kvorum.cli.kvorum.screen import table
-from kvorum.client.status import Leadership
+from kvorum.cli.kvorum.screen import headline, table
+from kvorum.client.status import Leadership, NodeReport
 from kvorum.cluster.child import ChildState
 from kvorum.cluster.view import ClusterView, NodeView
 from kvorum.config import local_nodes
+from kvorum.messages.client import Status
 
 VIEW = ClusterView(
     "kvorum",
@@ -31,3 +32,23 @@ def test_narrow_terminal_drops_columns_instead_of_truncating_cells(width, column
 
     assert captured.get().splitlines()[1].split() == columns
     assert "…" not in captured.get()
+
+
+@pytest.mark.parametrize(
+    ("counters", "ending"),
+    [
+        ({"revision": 1}, "nodes up"),
+        ({"regions": 0}, "nodes up"),
+        ({"regions": 4}, "nodes up   4 regions"),
+        ({"regions": 4, "regions_without_leader": 1}, "nodes up   1 of 4 regions unavailable"),
+    ],
+)
+def test_supervisors_headline_summarizes_the_regions_from_the_leaders_metrics(counters, ending):
+    def node(index: int, role: str, counters: dict[str, int]) -> NodeView:
+        address = VIEW.nodes[index].address
+        status = Status(1, "kvorum", address.node_id, address.name, role, 2, 3, 4, 4, 4, 0, 0, 9)
+        return NodeView(address, ChildState.RUNNING, 9, NodeReport(status, 0, None, (), counters))
+
+    nodes = node(0, "follower", {"regions": 3}), node(1, "leader", counters), VIEW.nodes[2]
+
+    assert headline(VIEW._replace(nodes=nodes)).plain.endswith(ending)
