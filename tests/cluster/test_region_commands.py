@@ -1,7 +1,11 @@
 """Operating a cluster that has a sharded space, through the `kvorum` command."""
 
 import json
-from collections.abc import Iterator
+import shutil
+import subprocess
+import sys
+from collections.abc import Iterable, Iterator
+from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 from typing import Any
 
@@ -10,17 +14,21 @@ import pytest
 from kvorum import Clerk, Unavailable, op
 from kvorum.cli.kvorum import region as region_command
 from kvorum.cluster import members
+from kvorum.messages.client import LINEARIZABLE, STALE, ErrorResponse, ReadRequest, WriteRequest
+from kvorum.messages.errors import ErrorCode
+from kvorum.messages.regions import LEADS
 from tests.cluster.harness.cluster import until
+from tests.cluster.harness.raw_clerk import GET, PUT, RawClerk
 from tests.cluster.test_members import COMMAND_S, Deployment
 
 VALUES = {b"%c/%d" % (letter, number): b"%d" % number for letter in b"az" for number in range(50)}
 
 
 class Sharded(Deployment):
-    """Three nodes that move no region unless they have to."""
+    """Nodes that move no region unless they have to."""
 
-    def up(self) -> None:
-        self.configure(1, 2, 3)
+    def up(self, nodes: int) -> None:
+        self.configure(*range(1, nodes + 1))
         with (self.directory / "config.yaml").open("a") as config:
             config.write("regions: {balance: false}\nweb: {access: none}\n")
         self.run("up", "--detach")
@@ -49,12 +57,23 @@ class Sharded(Deployment):
             self.run("region", "move", str(region["id"]), source, target)
         return str(region["id"])
 
+    @contextmanager
+    def run_unsupervised(self, names: Iterable[str], data: Path) -> Iterator[None]:
+        """Run nodes from another data directory, as a service manager on their own host would."""
+        with ExitStack() as stack:
+            for name in names:
+                words = "node", "run", name, "--config", "config.yaml", "--data", str(data)
+                command = [sys.executable, "-m", "kvorum.launcher", *words]
+                process = stack.enter_context(subprocess.Popen(command, cwd=self.directory))
+                stack.callback(process.kill)
+            yield
+
 
 @pytest.fixture
-def sharded(tmp_path: Path) -> Iterator[Sharded]:
+def sharded(tmp_path: Path, request: pytest.FixtureRequest) -> Iterator[Sharded]:
     deployment = Sharded(tmp_path)
     try:
-        deployment.up()
+        deployment.up(getattr(request, "param", 3))
         yield deployment
     finally:
         deployment.run("down")
@@ -114,6 +133,69 @@ def test_regions_without_a_quorum_are_reported_and_recovered(sharded, monkeypatc
 
     assert (sharded.read("pair"), sharded.read("single")) == (VALUES, {})
     assert "removed node3" in sharded.run("member", "remove", "node3")
+
+
+@pytest.mark.parametrize("sharded", [5], indirect=True)
+def test_a_survivor_that_missed_a_split_is_recovered_and_removed_nodes_stay_out(
+    sharded, monkeypatch
+):
+    lost, old_data = ("node2", "node3"), sharded.directory / "old"
+    sharded.fill("orders", replicas=3)
+    parent = sharded.place("orders", "node1", *lost)
+    sharded.run("region", "transfer", parent, "node1")  # so that it has all keys
+    sharded.run("member", "transfer", "node4")
+    sharded.run("node", "stop", "node1")
+    with sharded.clerk() as clerk:
+        clerk.admin.split_region("orders", "m/")
+        lost_revision = clerk.space("orders").put("z/lost", "")
+        child = clerk.admin.regions("orders")[1].id
+    for name in lost:
+        sharded.run("fault", "crash", name)
+        shutil.copytree(sharded.directory / "data" / name, old_data / name)
+    sharded.run("node", "start", "node1")
+    with sharded.clerk() as clerk:
+        for node in (2, 3):  # `member remove` would wait in vain for the regions to move
+            clerk.admin.remove_member(node)
+        survivor = clerk.target.endpoints[0]
+        until(lambda: any(each.applied_index for each in clerk.admin.peers(survivor)), COMMAND_S)
+
+    monkeypatch.setattr(region_command, "GRACE_S", 0)
+    refusal = sharded.run("region", "recover", str(child), "node1", "--empty", "--yes", code=2)
+    assert f"has its keys in region {parent}" in refusal
+    sharded.run("region", "recover", parent, "node1", "--yes")
+
+    assert [(each["start"], each["end"]) for each in sharded.regions("orders")] == [("", "")]
+    assert sharded.read("orders") == VALUES
+    until(lambda: not sharded.members().keys() & lost, COMMAND_S)
+
+    # Together, the removed nodes are a majority of the child, and know nothing of the recovery.
+    shutil.copy(sharded.directory / "data/cluster.key", old_data)
+    endpoints = [f"127.0.0.1:{sharded.base_port + node}" for node in (2, 3)]
+    with sharded.run_unsupervised(lost, old_data), Clerk(endpoints) as clerk:
+        until(lambda: leader_of(child, clerk), COMMAND_S)
+        get, put = (GET, b"z/lost", 0, 0, b"orders"), (PUT, b"z/1", b"", b"orders")
+        with RawClerk(leader_of(child, clerk), COMMAND_S) as raw:
+            for request in (
+                ReadRequest(1, LINEARIZABLE, (get,), child),
+                ReadRequest(2, STALE, (get,), child),
+                WriteRequest(1, 1, 1, (put,), child),
+            ):
+                reply = raw.call(request)
+                assert isinstance(reply, ErrorResponse)
+                assert reply.code == ErrorCode.OVERLOADED
+
+    with sharded.clerk() as clerk:
+        assert clerk.space("orders").put("z/new", "") > lost_revision
+
+
+def leader_of(region: int, clerk: Clerk) -> str:
+    """Return the endpoint that claims to lead a region, or "" if none of the clerk's does."""
+    for endpoint in clerk.target.endpoints:
+        with suppress(Unavailable):
+            reports = clerk.admin.peers(endpoint)
+            if any(each.region == region and each.flags & LEADS for each in reports):
+                return endpoint
+    return ""
 
 
 def test_recovered_cluster_keeps_the_survivors_regions_and_names_the_others(sharded, monkeypatch):
