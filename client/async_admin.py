@@ -801,7 +801,9 @@ class AsyncAdmin:
         result = await self._call_users(request)
         members = [member for member in members if member.kind != "removed"]
         if members and (late := await self._late_nodes(members, needs_all=needs_all_nodes)):
-            nodes = ", ".join(f"node {member.node} at {member.client}" for member in late)
+            nodes = ", ".join(
+                f"node {each.node} at {each.client or 'an unknown address'}" for each in late
+            )
             if needs_all_nodes:
                 raise OutcomeUnknown(
                     f"authentication is enabled, but {nodes} did not confirm it and may serve"

@@ -1059,11 +1059,7 @@ def compact(revision: int, *, timeout: float | None = None) -> Request[bool]:
 
     In a sharded space, this fails with `CrossShard` unless the space has `splittable=False`.
     """
-    return Request(Compact(revision), timeout, None, _compacted)
-
-
-def _compacted(_result: object, _codec: "Codec[Any]") -> bool:
-    return True  # also if `bind` has wrapped the command in a transaction
+    return Request(Compact(revision), timeout)
 
 
 def raise_revision(revision: int, *, timeout: float | None = None) -> Request[bool]:
@@ -1187,10 +1183,6 @@ def _set_space(command: Any, space: bytes) -> Any:  # noqa: ANN401 - any command
     """
     if type(command) is Transaction:
         return Transaction(*(tuple([_set_space(one, space) for one in part]) for part in command))
-    if type(command) is Compact:
-        # Compact has no space field. A compare that always holds routes it to the space's region.
-        always = Compare(VERSION, RELATIONS.index(ne), b"\0", b"\0\0", INTEGER_MAX, space)
-        return Transaction((always,), (command,), ())
     if command._fields[-1:] == ("space",) and command.space is None:
         return type(command)(*command[:-1], space)
     return command

@@ -40,7 +40,7 @@ from ..commands.scan import (
     Scan,
     without_values,
 )
-from ..commands.spans import RANGE_OPCODES, SINGLE_KEY_OPCODES, sharding_error, spans_of
+from ..commands.spans import COMPACT, RANGE_OPCODES, SINGLE_KEY_OPCODES, sharding_error, spans_of
 from ..commands.watch import Changes
 from .outcomes import NEVER, Completion, Failed, Ok, Outcome, Token, Unknown
 from .reads import ReadCall
@@ -63,7 +63,7 @@ def named_space(operation: Operation) -> bytes | None:
 
     The operation must already be validated.
     """
-    if operation[0] in _KEYED_OPCODES:
+    if operation[0] in _KEYED_OPCODES or operation[0] == COMPACT:
         space: bytes | None = operation[-1]
         return space
     if operation[0] == TRANSACTION:
@@ -227,7 +227,8 @@ class ShardRouter:
         elif operation[0] in RANGE_OPCODES and not sharding.is_one_shard(operation[1:3]):
             self._dispatch_range(call, routes)
         else:
-            key = next(spans_of(operation)).keys[0] if operation[0] == TRANSACTION else operation[1]
+            is_keyed = operation[0] in _KEYED_OPCODES
+            key = operation[1] if is_keyed else next(spans_of(operation)).keys[0]
             self._send(call, routes.of_key(key))
 
     def _refuse(self, call: RoutedCall, routes: Routes, code: ErrorCode) -> None:
@@ -367,8 +368,7 @@ class ShardRouter:
 
 
 def _uses_other_spaces(call: RoutedCall) -> bool:
-    spans = spans_of(call.operation)
-    return any(span.space != call.space and not span.is_compaction for span in spans)
+    return any(span.space != call.space for span in spans_of(call.operation))
 
 
 def _with_range(operation: Operation, keys: KeyRange) -> Operation:

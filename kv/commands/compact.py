@@ -2,7 +2,7 @@
 
 from typing import NamedTuple
 
-from .command import Txn
+from .command import SpaceName, Txn
 
 REVISION_MAX = 2**62
 """The highest revision that RaiseRevision accepts, so that later writes cannot overflow int64."""
@@ -17,9 +17,12 @@ class Compact(NamedTuple):
     """
 
     revision: int
+    space: SpaceName = None  # selects the region; all unsharded spaces are compacted together
 
     def apply(self, txn: Txn) -> bool:
-        txn.admin().compact(self.revision)
+        admin = txn.admin()
+        txn.keys(self.space)  # fails unless this region holds the space
+        admin.compact(self.revision)
         return True
 
 

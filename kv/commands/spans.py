@@ -18,9 +18,10 @@ from .watch import Changes
 
 RANGE_OPCODES = frozenset(OPCODES[command] for command in (DeleteRange, Scan, Count, Changes))
 SINGLE_KEY_OPCODES = frozenset(opcode for opcode, spec in COMMANDS.items() if spec.single_key)
+COMPACT = OPCODES[Compact]
 
 _KEYLESS_OPCODES = OPCODES[Noop], OPCODES[Clock]
-_PUT_WITH_OPTIONS, _COMPACT = OPCODES[PutWithOptions], OPCODES[Compact]
+_PUT_WITH_OPTIONS = OPCODES[PutWithOptions]
 _LEASE_FIELD = 1 + PutWithOptions._fields.index("lease")
 
 
@@ -30,7 +31,6 @@ class Span(NamedTuple):
     space: bytes | None  # None for a command about the cluster, such as granting a lease
     keys: KeyRange
     has_lease: bool = False  # it attaches the key to a lease
-    is_compaction: bool = False  # it applies to whichever Raft group executes it
 
 
 def spans_of(operation: Operation) -> Iterator[Span]:
@@ -44,6 +44,8 @@ def spans_of(operation: Operation) -> Iterator[Span]:
         yield Span(operation[-1] or b"", (operation[1], operation[1] + b"\0"), has_lease)
     elif opcode in RANGE_OPCODES:
         yield Span(operation[-1] or b"", (operation[1], operation[2]))
+    elif opcode == COMPACT:
+        yield Span(operation[-1] or b"", (b"", b""))
     elif opcode == TRANSACTION:
         _, compares, then, otherwise = operation
         for _, _, start, end, _, space in compares:
@@ -51,7 +53,7 @@ def spans_of(operation: Operation) -> Iterator[Span]:
         for nested in (*then, *otherwise):
             yield from spans_of(nested)
     elif opcode not in _KEYLESS_OPCODES:
-        yield Span(None, (b"", b""), is_compaction=opcode == _COMPACT)
+        yield Span(None, (b"", b""))
 
 
 def sharding_error(operation: Operation, space: bytes, sharding: Sharding) -> ErrorCode | None:
@@ -61,13 +63,12 @@ def sharding_error(operation: Operation, space: bytes, sharding: Sharding) -> Er
     Being in the same region is not enough, because a later split could separate them.
     """
     shard: KeyRange | None = None
+    needs_one_shard = operation[0] in (TRANSACTION, COMPACT)
     for span in spans_of(operation):
         if span.has_lease:
             return ErrorCode.LEASE_UNSUPPORTED
-        if span.is_compaction and not sharding.splittable:
-            continue
         shard = shard or sharding.shard_range(span.keys[0])
-        if span.space != space or (operation[0] == TRANSACTION and not contains(shard, span.keys)):
+        if span.space != space or (needs_one_shard and not contains(shard, span.keys)):
             return ErrorCode.CROSS_SHARD
     return None
 
