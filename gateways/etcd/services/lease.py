@@ -3,7 +3,7 @@
 import asyncio
 from collections.abc import AsyncGenerator, AsyncIterator
 
-from ....client import KvorumError, WithRevision, op
+from ....client import AsyncClerk, KvorumError, PermissionDenied, op
 from ..calls import CallFailed, Context, StatusCode
 from ..protobuf import etcdserverpb_pb2 as pb
 from .callers import Callers
@@ -16,8 +16,48 @@ TTL_S_MIN = 2
 RENEWALS_IN_FLIGHT_MAX = 1_024
 """A keep-alive stream stops reading requests while this many are unanswered."""
 
-Renewal = tuple[int, asyncio.Future[WithRevision[list[float]]]]
-"""A lease ID and the pending result of its renewal."""
+LEASES_PER_REQUEST_MAX = 1_000
+
+Renewal = tuple[int, asyncio.Future[tuple[int, float]]]
+"""A lease ID, and the pending result of its renewal: the store's revision and the lease's TTL."""
+
+
+class RenewalBatcher:
+    """Combines the lease renewals of one event loop iteration into one request per user."""
+
+    def __init__(self) -> None:
+        self._loop = asyncio.get_running_loop()
+        self._queued: dict[AsyncClerk, list[Renewal]] = {}
+        self._tasks: set[asyncio.Task[None]] = set()  # the event loop keeps only weak references
+
+    def renew(self, clerk: AsyncClerk, lease: int) -> Renewal:
+        """Queue the renewal of a lease by the user that `clerk` is logged in as."""
+        batch = self._queued.get(clerk)
+        if batch is None or len(batch) >= LEASES_PER_REQUEST_MAX:
+            batch = self._queued[clerk] = []
+            task = self._loop.create_task(self._send(clerk, batch))
+            self._tasks.add(task)
+            task.add_done_callback(self._tasks.remove)
+        batch.append(renewal := (lease, self._loop.create_future()))
+        return renewal
+
+    async def _send(self, clerk: AsyncClerk, batch: list[Renewal]) -> None:
+        if self._queued.get(clerk) is batch:
+            del self._queued[clerk]
+        request = op.renew(*[max(0, lease) for lease, _ in batch])
+        try:
+            revision, ttls = await clerk.call(op.with_revision(request))
+        except KvorumError as error:
+            if isinstance(error, PermissionDenied) and len(batch) > 1:  # find out for which lease
+                await asyncio.gather(*(self._send(clerk, [renewal]) for renewal in batch))
+                return
+            for _, result in batch:
+                if not result.done():
+                    result.set_exception(to_etcd_error(error))
+        else:
+            for (_, result), ttl in zip(batch, ttls, strict=True):
+                if not result.done():
+                    result.set_result((revision, ttl))
 
 
 class LeaseService:
@@ -26,6 +66,7 @@ class LeaseService:
     def __init__(self, callers: Callers, view: ClusterView) -> None:
         self._callers = callers
         self._view = view
+        self._batcher = RenewalBatcher()
 
     async def grant(self, request: pb.LeaseGrantRequest, _: Context) -> pb.LeaseGrantResponse:
         """Grant a lease. An ID of 0 allocates a new one."""
@@ -62,7 +103,7 @@ class LeaseService:
                 if isinstance(renewal, CallFailed):
                     raise renewal
                 lease, result = renewal
-                revision, (ttl,) = await result
+                revision, ttl = await result
                 header = self._view.header(revision)
                 yield pb.LeaseKeepAliveResponse(header=header, ID=lease, TTL=int(ttl))
         finally:
@@ -107,16 +148,13 @@ class LeaseService:
         """
         try:
             async for request in requests:
-                renewal = op.renew(max(0, request.ID))
-                result = self._callers.clerk.submit(op.with_revision(renewal))
+                renewal = self._batcher.renew(self._callers.clerk, request.ID)
                 try:
-                    await renewals.put((request.ID, result))
+                    await renewals.put(renewal)
                 except asyncio.CancelledError:
-                    result.cancel()
+                    renewal[1].cancel()
                     raise
         except CallFailed as failure:
             await renewals.put(failure)
-        except KvorumError as error:
-            await renewals.put(to_etcd_error(error))
         else:
             await renewals.put(None)

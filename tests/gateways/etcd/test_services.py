@@ -8,6 +8,7 @@ from typing import Any
 import pytest
 
 from kvorum import AsyncClerk, op
+from kvorum.client import Credentials
 from kvorum.gateways.etcd import spool
 from kvorum.gateways.etcd.calls import CallFailed, StatusCode
 from kvorum.gateways.etcd.kv import ranges, service
@@ -15,6 +16,7 @@ from kvorum.gateways.etcd.protobuf import etcdserverpb_pb2 as pb
 from kvorum.gateways.etcd.protobuf.healthpb_pb2 import HealthCheckRequest, HealthCheckResponse
 from kvorum.gateways.etcd.protobuf.mvccpb_pb2 import KeyValue
 from kvorum.gateways.etcd.services.callers import Callers
+from kvorum.gateways.etcd.services.lease import RenewalBatcher
 from kvorum.gateways.etcd.transport.json_api import JsonApi
 from kvorum.gateways.http import HttpRequest
 from kvorum.messages.client import STALE
@@ -139,23 +141,40 @@ def test_request_size_limit_follows_the_clusters_setting(tmp_path):
     run(scenario, config=config)
 
 
-def test_renewals_of_one_stream_overlap_and_are_answered_in_order(monkeypatch):
-    submit, submitted = AsyncClerk.submit, []
+def test_renewals_share_a_request_and_are_answered_in_order(monkeypatch):
+    renew, requests = op.renew, []
 
-    def record(clerk, request):
-        submitted.append(request)
-        return submit(clerk, request)
+    def record(*leases):
+        requests.append(leases)
+        return renew(*leases)
 
     async def scenario(gateway: Gateway) -> None:
         await gateway.clerk.batch([op.grant(100, lease=1), op.grant(300, lease=3)])
-        monkeypatch.setattr(AsyncClerk, "submit", record)
+        monkeypatch.setattr(op, "renew", record)
         async with gateway.stream(pb.LeaseKeepAliveRequest) as (send, responses):
             for lease in (3, 2, 1):
                 send(pb.LeaseKeepAliveRequest(ID=lease))
-            received = [await anext(responses)]
-            assert len(submitted) == 3
-            received += [await anext(responses), await anext(responses)]
+            received = [await anext(responses) for _ in range(3)]
+        assert requests == [(3, 2, 1)]
         assert [(each.ID, each.TTL) for each in received] == [(3, 300), (2, 0), (1, 100)]
+
+    run(scenario)
+
+
+def test_a_denied_renewal_does_not_fail_the_others_in_its_request():
+    async def scenario(gateway: Gateway) -> None:
+        await gateway.clerk.admin.grant_permission("admins", "admin")
+        await gateway.clerk.admin.add_user("root", roles=["admins"])
+        login = Credentials("ann", secret=await gateway.clerk.admin.add_user("ann"))
+        await gateway.clerk.admin.enable_auth()
+        async with gateway.clerk.as_user(login) as ann:
+            foreign, own = await gateway.clerk.call(op.grant(100)), await ann.call(op.grant(200))
+            batcher = RenewalBatcher()
+            (_, denied), (_, allowed) = batcher.renew(ann, foreign), batcher.renew(ann, own)
+
+            with pytest.raises(CallFailed, match="permission denied"):
+                await denied
+            assert (await allowed)[1] == 200
 
     run(scenario)
 
