@@ -224,9 +224,11 @@ def _read_batch(value: object) -> BatchResult:
 
 
 def _read_result(value: object) -> Result:
-    revision, code, result = _read_array(value, 3)
-    _check_code(code, result)
-    return Result(_read_integer(revision), code, result)
+    revision, code, result = fields = _read_array(value, 3)
+    if type(code) is not int or code:
+        _check_code(code, result)
+    _read_integer(revision)
+    return tuple.__new__(Result, fields)
 
 
 def _check_code(code: object, *rest: object) -> None:

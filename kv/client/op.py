@@ -13,7 +13,7 @@ from datetime import timedelta
 from enum import Enum
 from functools import partial
 from itertools import repeat
-from operator import eq, gt, index, lt, ne
+from operator import attrgetter, eq, gt, index, lt, ne
 from typing import TYPE_CHECKING, Any, Generic, Literal, NamedTuple, SupportsIndex, overload
 
 from ...messages.client import LEASE as LEASE_READ
@@ -94,6 +94,8 @@ TTL_S_MAX = 10**9
 """The longest allowed TTL in seconds, about thirty years."""
 
 _EQUAL, _NOT_EQUAL = RELATIONS.index(eq), RELATIONS.index(ne)
+_COMMAND = attrgetter("command")
+_new: Any = tuple.__new__  # twice as fast as calling a NamedTuple class
 
 
 class Unset(Enum):
@@ -663,7 +665,7 @@ def _item(key: bytes, record: tuple[Any, ...] | None, codec: Codec[Any]) -> Item
 
 def _items(rows: Iterable[tuple[Any, ...]], codec: Codec[Any], *, keys_only: bool) -> list[Item]:
     items = [
-        Item(key, value, version, created, modified, expiry, 0)
+        _new(Item, (key, value, version, created, modified, expiry, 0))
         if expiry >= 0
         else Item(key, value, version, created, modified, 0, -expiry)
         for key, created, modified, version, value, expiry in rows
@@ -697,13 +699,12 @@ def _changes_page(raw: tuple[Any, ...], codec: Codec[Any]) -> ChangesPage[Any]:
 
 def make_events(rows: Iterable[Row], previous: Sequence[Row | None]) -> list[Event]:
     """Build watch events from each key's row after the change and, if known, its previous row."""
-    new: Any = tuple.__new__  # twice as fast as calling the class
     befores = [row and _item(row[0], row[1:], BYTES) for row in previous] or repeat(None)
     return [
-        new(Event, (key, value if version else None, modified, version, before, created, expiry, 0))
+        _new(Event, (key, value if version else None, modified, version, old, created, expiry, 0))
         if expiry >= 0
-        else Event(key, value, modified, version, before, created, 0, -expiry)
-        for (key, created, modified, version, value, expiry), before in zip(
+        else Event(key, value, modified, version, old, created, 0, -expiry)
+        for (key, created, modified, version, value, expiry), old in zip(
             rows, befores, strict=False
         )
     ]
@@ -877,11 +878,14 @@ def txn(
         return TxnResult(succeeded, parsed)
 
     def recode(codec: "Codec[Any]") -> Command:
-        first, second = (tuple([_command(part, codec) for part in parts]) for parts in branches)
-        return Transaction(tuple([_recode_compare(c, codec) for c in compares]), first, second)
+        return Transaction(
+            tuple(map(_recode_compare, compares, repeat(codec))),
+            tuple(map(_command, branches[0], repeat(codec))),
+            tuple(map(_command, branches[1], repeat(codec))),
+        )
 
-    first, second = (tuple([request.command for request in parts]) for parts in branches)
-    return Request(Transaction(compares, first, second), timeout, None, parse, recode)
+    commands = tuple(map(_COMMAND, branches[0])), tuple(map(_COMMAND, branches[1]))
+    return Request(Transaction(compares, *commands), timeout, None, parse, recode)
 
 
 def compare_and_set(
@@ -1229,11 +1233,13 @@ class Comparable:
         end: Text = b"",
     ) -> None:
         self._target = target
-        self._range = key_range(prefix, start, end)
-        if key is not None:
-            if prefix is not None or start or end:
-                raise ValueError("a compare takes either a key or a range, not both")
-            self._range = encode_key(key), encode_key(key) + b"\0"
+        if key is None:
+            self._range = key_range(prefix, start, end)
+        elif prefix is not None or start or end:
+            raise ValueError("a compare takes either a key or a range, not both")
+        else:
+            encoded = encode_key(key)
+            self._range = encoded, encoded + b"\0"
 
     def __eq__(self, operand: object) -> Compare:  # type: ignore[override]
         return self._compare(eq, operand)
@@ -1251,7 +1257,7 @@ class Comparable:
         fields = (self._target, RELATIONS.index(relation), *self._range)
         if self._target == VALUE:
             return _ValueCompare.of(Compare(*fields, _encode_now(operand)), operand)
-        if not isinstance(operand, SupportsIndex):
+        if type(operand) is not int and not isinstance(operand, SupportsIndex):  # that one is slow
             raise TypeError(f"compare revisions, versions and leases with an int, not {operand!r}")
         return Compare(*fields, index(operand))
 

@@ -12,7 +12,7 @@ A call for a range of several shard keys is divided among the regions:
 
 from collections.abc import Iterable
 from dataclasses import dataclass, field, replace
-from operator import attrgetter
+from operator import attrgetter, itemgetter
 from typing import Any, Protocol
 
 from ...messages.client import LINEARIZABLE, STALE, Operation
@@ -55,6 +55,7 @@ LINEARIZABLE_LIST_S = 1.0
 _REROUTED = {ErrorCode.SHARDED, ErrorCode.REGION_SEALED, ErrorCode.REGION_GONE}
 _TRANSIENT = {ErrorCode.UNAVAILABLE, ErrorCode.OVERLOADED, ErrorCode.QUEUE_FULL}
 _KEYED_OPCODES = RANGE_OPCODES | SINGLE_KEY_OPCODES
+_SPACE = itemgetter(-1)
 _REVISION_SORTS = SORT_OPTIONS["create_revision"] | SORT_OPTIONS["mod_revision"]
 
 
@@ -67,7 +68,9 @@ def named_space(operation: Operation) -> bytes | None:
         space: bytes | None = operation[-1]
         return space
     if operation[0] == TRANSACTION:
-        return next((span.space for span in spans_of(operation) if span.space), None)
+        _, compares, then, otherwise = operation
+        spaces = [*map(_SPACE, compares), *map(named_space, (*then, *otherwise))]
+        return next(filter(None, spaces), None)
     return None
 
 

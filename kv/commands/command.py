@@ -91,8 +91,13 @@ class KeyReader(Protocol):
     def get(self, key: bytes) -> bytes | None:
         """Return the key's current value, or None if the key does not exist."""
 
-    def record(self, key: bytes, revision: int = 0, offset: int = 0) -> Record | None:
-        """Return the key's value and metadata, or None if the key does not exist."""
+    def record(
+        self, key: bytes, revision: int = 0, offset: int = 0, *, value: bool = True
+    ) -> Record | None:
+        """Return the key's value and metadata, or None if the key does not exist.
+
+        With `value=False`, the value is not read, and is returned as b"".
+        """
 
     def scan(
         self,
@@ -358,8 +363,10 @@ def approximate_size(value: Any) -> int:  # noqa: ANN401 - any operation or resu
     for part in value:  # recursing into every field would dominate the cost of a scan
         if type(part) is bytes:
             size += len(part)
+        elif isinstance(part, tuple):
+            size += approximate_size(part) if part else 16
         else:
-            size += approximate_size(part) if isinstance(part, tuple) else 8
+            size += 8
     return size
 
 

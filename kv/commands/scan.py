@@ -4,7 +4,7 @@ from collections.abc import Callable, Iterable
 from operator import itemgetter
 from typing import Literal, NamedTuple
 
-from ...messages.history import KeyRange, Row
+from ...messages.history import KeyRange, Row, rows_bytes
 from .command import STEP_BYTES, Bound, KeyReader, Sliced, SpaceName, View
 
 PAGE_KEYS = 1_000
@@ -70,7 +70,7 @@ class Scan(NamedTuple):
         keys = view.keys(self.space)
         read = self._sorted_page if self.options & SORT_BITS else self._page
         next_key, rows = yield from read(view, keys)
-        view.steps += _size(rows) // STEP_BYTES
+        view.steps += rows_bytes(rows) // STEP_BYTES
         if next_key:
             keys.retain(self.revision or keys.revision)
         if self.revision:
@@ -99,6 +99,10 @@ class Scan(NamedTuple):
                 values=not (is_full or self.options & KEYS_ONLY),
                 limit=1 if is_full else 0 if matches else limit - len(page),
             )
+            chunk_size = rows_bytes(rows)
+            if not matches and len(page) + len(rows) <= limit and size + chunk_size < PAGE_BYTES:
+                view.steps += len(rows)
+                page, size, rows = page + rows, size + chunk_size, []
             for row in rows:
                 if len(page) == limit or size >= PAGE_BYTES:
                     return row[0], page
@@ -147,7 +151,7 @@ class Scan(NamedTuple):
                     size += len(row[0]) + len(row[4])
                 if len(selected) > self.limit + PAGE_KEYS or size > SORTED_BYTES_MAX:
                     selected = self.first_in_order(selected)
-                    size = _size(selected)
+                    size = rows_bytes(selected)
                     if size > SORTED_BYTES_MAX // 2:
                         return None
                 if len(selected) > SORTED_KEYS_MAX:
@@ -192,7 +196,3 @@ def without_values(rows: Iterable[Row]) -> list[Row]:
         (key, created, modified, version, b"", expiry)
         for key, created, modified, version, _, expiry in rows
     ]
-
-
-def _size(rows: Iterable[Row]) -> int:
-    return sum([len(row[0]) + len(row[4]) for row in rows])

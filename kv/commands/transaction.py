@@ -5,7 +5,7 @@ from operator import eq, gt, itemgetter, lt, ne
 from typing import Any, NamedTuple
 
 from ...messages.errors import ErrorCode
-from ...messages.history import KeyRange, Row, split_position
+from ...messages.history import KeyRange, Record, Row, split_position
 from .command import STEP_BYTES, Command, Keys, Rejected, Sliced, Txn, approximate_size, execute
 from .get import Get, Lookup
 from .put import Append, Put, PutWithOptions
@@ -25,6 +25,8 @@ REVISIONS_PER_STEP = 10
 
 VALUE, VERSION, CREATE_REVISION, MOD_REVISION, LEASE, UNCHANGED = range(6)
 """Compare targets. UNCHANGED holds if no key in the range changed after revision `operand`."""
+
+METADATA_TARGETS = frozenset({VERSION, CREATE_REVISION, MOD_REVISION, LEASE})
 
 RELATIONS: tuple[Callable[[Any, Any], bool], ...] = (eq, ne, lt, gt)
 """The comparison operators. `Compare.relation` is an index into this tuple."""
@@ -72,12 +74,17 @@ class Compare(NamedTuple):
             return (yield from _is_unchanged(keys, (start, end), operand))
         if end != start + b"\0":
             return (yield from self._holds_for_range(txn, keys))
-        record = keys.record(start)
-        if record is None:
-            return self._holds_for_missing()
-        if len(record.value) >= STEP_BYTES:
+        record = keys.record(start, value=target == VALUE)
+        if record is not None and len(record.value) >= STEP_BYTES:
             yield len(record.value) // STEP_BYTES
-        return RELATIONS[self.relation](_OPERANDS[target]((start, *record)), operand)
+        return self.holds_for(record)
+
+    def holds_for(self, record: Record | None) -> bool:
+        """Evaluate the condition for one key, given its record, or None if it is missing."""
+        if record is None and self.target == VALUE:
+            return False
+        row = _MISSING if record is None else (self.start, *record)
+        return RELATIONS[self.relation](_OPERANDS[self.target](row), self.operand)
 
     def _holds_for_range(self, txn: Txn, keys: Keys) -> Sliced[bool]:
         relation, operand_of = RELATIONS[self.relation], _OPERANDS[self.target]
@@ -91,11 +98,7 @@ class Compare(NamedTuple):
                     return False
                 is_empty = False
             yield work
-        return not is_empty or self._holds_for_missing()
-
-    def _holds_for_missing(self) -> bool:
-        operand = _OPERANDS[self.target](_MISSING)
-        return self.target != VALUE and RELATIONS[self.relation](operand, self.operand)
+        return not is_empty or self.holds_for(None)
 
 
 def _is_unchanged(keys: Keys, key_range: KeyRange, since: int) -> Sliced[bool]:

@@ -189,7 +189,9 @@ class Validator:
         for nested in (*then, *otherwise):
             if type(nested) is not tuple or not nested or type(nested[0]) is not int:
                 raise CodecError("an operation is not an array that starts with an opcode")
-            if not self._fits(nested, self._nested, index, depth + 1):
+            if not (
+                self._is_plain_put(nested) or self._fits(nested, self._nested, index, depth + 1)
+            ):
                 return False
         return depth > 1 or approximate_size(operation) <= self._txn_bytes_max
 

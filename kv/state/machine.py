@@ -46,8 +46,9 @@ from ...messages.payload import (
 from ...messages.peer import COMMAND, MEMBERSHIP, NOOP, Entry, Membership, Snapshot
 from ...messages.regions import Shard
 from ..auth import Authorizer
-from ..commands import FEATURE_LEVEL, PUT, Cost, cost_of, decode
+from ..commands import FEATURE_LEVEL, PUT, TRANSACTION, Cost, cost_of, decode
 from ..commands.command import NAME_BYTES_MAX, Rejected, Sliced, complete, execute
+from ..commands.transaction import METADATA_TARGETS, Compare
 from . import index
 from .hash import SCRUB_INTERVAL_MS, HashChain
 from .leases import LeaseTable, encode_lease
@@ -76,6 +77,9 @@ proposes another entry.
 
 EXPIRY_STEPS = 10
 """Expiring one key or lease costs as much as visiting this many keys."""
+
+CONDITIONAL_PUT_STEPS = 2
+"""The steps of a transaction with one compare and one put. Its fast path must count the same."""
 
 USERS_HISTORY = 1_000
 """How many past revisions of the users space stay readable."""
@@ -545,32 +549,58 @@ class StateMachine:
             return
         values: list[Any] = [None] * count
         revisions = list(range(revision_before + 1, self.revision + 1))
-        space_bytes_max = self.settings.quotas.bytes_per_space
         for operation in operations[count:]:
-            txn = WriteTxn(self, self.auth.guard(user), self.sessions.clock_ms, user)
-            try:
-                value = decode(operation).apply(txn)
-                if type(value) is GeneratorType:
-                    value = yield from value
-                if space_bytes_max:
-                    txn.check_space_quota(space_bytes_max)
-            except Rejected as rejected:
-                yield from txn.rollback()
-                value = rejected
+            put = self._conditional_put(operation, user) if operation[0] == TRANSACTION else None
+            if put is not None and self._apply_plain_puts((put,), user):
+                value, steps = (True, (self.revision,)), CONDITIONAL_PUT_STEPS
             else:
-                txn.commit()
-                if value is None and _USERS in txn.written.values():
-                    value = self.users_revision
+                value, steps = yield from self._execute_in_txn(operation, user)
             values.append(value)
             revisions.append(self.revision)
-            if txn.steps:
-                budget.spend(session.id, txn.steps)
-                yield min(txn.steps, SESSION_STEPS_MAX)
+            if steps:
+                budget.spend(session.id, steps)
+                if steps > CONDITIONAL_PUT_STEPS:  # the applier already counts each operation
+                    yield min(steps, SESSION_STEPS_MAX)
                 if budget.is_exhausted(session.id, operation):
                     break
         count = len(values)
         is_plain = self.revision == revision_before + count and values.count(None) == count
         self._record(session, count, () if is_plain else tuple(map(_result, revisions, values)))
+
+    def _execute_in_txn(self, operation: Operation, user: bytes | None) -> Sliced[tuple[Any, int]]:
+        """Execute one write, and return its result or `Rejected`, and the steps that it took."""
+        txn = WriteTxn(self, self.auth.guard(user), self.sessions.clock_ms, user)
+        try:
+            value = decode(operation).apply(txn)
+            if type(value) is GeneratorType:
+                value = yield from value
+            if space_bytes_max := self.settings.quotas.bytes_per_space:
+                txn.check_space_quota(space_bytes_max)
+        except Rejected as rejected:
+            yield from txn.rollback()
+            return rejected, txn.steps
+        txn.commit()
+        if value is None and _USERS in txn.written.values():
+            value = self.users_revision
+        return value, txn.steps
+
+    def _conditional_put(self, transaction: Operation, user: bytes | None) -> Operation | None:
+        """Return the put that a transaction amounts to, or None if it needs the general path.
+
+        A transaction amounts to a put if its only compare is of one key's metadata and holds, and
+        its `then` branch is that put. Kubernetes writes this way.
+        """
+        _, compares, then, _ = transaction
+        if len(compares) != 1 or len(then) != 1 or then[0][0] != PUT:
+            return None
+        if self.auth.guard(user) is not None:  # the user needs permission for both branches
+            return None
+        target, _, key, end, _, name = compare = Compare._make(compares[0])
+        space = self.catalog.spaces.get(name or b"")
+        if space is None or target not in METADATA_TARGETS or end != key + b"\0":
+            return None
+        record = self.keyspaces[space.database].record(key, value=False)
+        return then[0] if compare.holds_for(record) else None
 
     def _record(self, session: Session, count: int, results: tuple[Result, ...]) -> None:
         """Cache the results of `count` writes in their session, to deduplicate retries.

@@ -160,6 +160,10 @@ class Sessions:
 
     def acknowledge(self, session: Session, below: int) -> None:
         """Discard the results of all writes with a sequence number less than `below`."""
+        if below > session.last_sequence:  # the usual case, in which no size needs computing
+            self.result_bytes -= session.result_bytes
+            session.result_bytes, session.results = 0, []
+            return
         count = 0
         for batch in session.results:
             if batch.last_sequence >= below:

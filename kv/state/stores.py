@@ -33,8 +33,8 @@ class Keyspace(Protocol):
     def get(self, key: bytes, before: Position = LATEST) -> bytes | None:
         """Return the key's value, or None if the key does not exist."""
 
-    def record(self, key: bytes, before: Position = LATEST) -> Record | None:
-        """Return the key's value and metadata, or None if the key does not exist."""
+    def record(self, key: bytes, before: Position = LATEST, *, value: bool = True) -> Record | None:
+        """Return the key's metadata and, if `value` is set, its value. None means it is missing."""
 
     def size(self, key: bytes) -> int:
         """Return the length of the key's latest value, or 0 if the key does not exist."""

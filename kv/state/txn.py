@@ -306,10 +306,12 @@ class SpaceReader:
             self._view.steps += len(value) // STEP_BYTES
         return value
 
-    def record(self, key: bytes, revision: int = 0, offset: int = 0) -> Record | None:
+    def record(
+        self, key: bytes, revision: int = 0, offset: int = 0, *, value: bool = True
+    ) -> Record | None:
         if self._guard is not None:
             self._guard.check_key(READ, self._space.name, key)
-        record = self._keyspace.record(key, self._position(revision, offset))
+        record = self._keyspace.record(key, self._position(revision, offset), value=value)
         if revision:
             self._view.steps += HISTORY_STEPS
         if record:

@@ -404,8 +404,11 @@ class ModelKeys:
     def size(self, key: bytes) -> int:
         return len(self._state[key].value) if key in self._state else 0
 
-    def record(self, key: bytes, revision: int = 0, offset: int = 0) -> Record | None:
-        return self._state_at(revision, offset).get(key)
+    def record(
+        self, key: bytes, revision: int = 0, offset: int = 0, *, value: bool = True
+    ) -> Record | None:
+        record = self._state_at(revision, offset).get(key)
+        return record if value or record is None else record._replace(value=b"")
 
     def scan(
         self,

@@ -173,6 +173,8 @@ class CommandGenerator:
         )
         types = random.choice((TRANSACTION_COMMANDS, SINGLE_KEY_COMMANDS))
         branches = [self._branch(types) for _ in range(2)]
+        if random.random() < 0.25:  # nodes have a fast path for this shape
+            return Transaction((random.choice(compares),), (self._simple(Put, key),), branches[1])
         return Transaction(tuple(random.sample(compares, random.randint(0, 2))), *branches)
 
     def _branch(self, types: list[type[Command]]) -> tuple[Command, ...]:

@@ -83,6 +83,7 @@ class Keyspace:
         self._gaps = Gaps()
         self.live_bytes = self._live_bytes_before = self._disk.status.live_bytes
         self._revision = self._index = 0  # of the latest change
+        self._last_read: Version | None = None  # from disk; a write often follows a read of its key
         self._loads = 0  # the versions that the current read has followed
 
     @property
@@ -129,7 +130,7 @@ class Keyspace:
     def release(self, database: Database) -> None:
         """Drop the flushed memtable, and read from `database`, which now contains its changes."""
         self._disk = Tables(database, self._layout, self._disk.verified)
-        self.frozen, self._gaps = None, Gaps()
+        self.frozen, self._gaps, self._last_read = None, Gaps(), None
 
     # Writes
 
@@ -233,12 +234,13 @@ class Keyspace:
     def _head_for_write(self, key: bytes) -> Version | None:
         """Return a key's latest version, which may be a tombstone, or None if it has no version."""
         head = self.memtable.newest.get(key) or (self.frozen and self.frozen.newest.get(key))
+        if head:
+            return head
+        if self._last_read is not None and self._last_read[KEY] == key:
+            return self._last_read
         disk = self._disk
-        return (
-            head
-            or disk.head(disk.live, key, verify_absence=False)
-            or disk.head(disk.deleted, key, verify_absence=False)
-        )
+        head = disk.head(disk.live, key, verify_absence=False)
+        return head or disk.head(disk.deleted, key, verify_absence=False)
 
     def _write(
         self, revision: int, key: bytes, head: Version | None, value: object, size: int, expiry: int
@@ -312,14 +314,18 @@ class Keyspace:
         value = version[VALUE]
         return value if type(value) is bytes else self._row(version)[4]
 
-    def record(self, key: bytes, before: Position = LATEST) -> Record | None:
+    def record(self, key: bytes, before: Position = LATEST, *, value: bool = True) -> Record | None:
         """Return a key's value and metadata, or None if it does not exist.
 
         By default this reads the latest version. Pass `before` to read at an earlier point in the
-        history.
+        history. With `value=False`, the value is not read, and is returned as b"".
         """
         head = self._head(key, before)
-        return None if head is None else _new(Record, self._row(head)[1:])
+        if head is None:
+            return None
+        fields = self._row(head)[1:] if value else (*head[1:VALUE], b"", head[EXPIRY])
+        record: Record = _new(Record, fields)
+        return record
 
     def size(self, key: bytes) -> int:
         """Return the length of a key's latest value, or 0 if it does not exist."""
@@ -331,7 +337,7 @@ class Keyspace:
         head = self.memtable.newest.get(key) or (self.frozen and self.frozen.newest.get(key))
         if not head:
             disk = self._disk
-            head = disk.head(disk.live, key)
+            head = self._last_read = disk.head(disk.live, key)
             if head is None and before <= disk.status.last:
                 head = disk.head(disk.deleted, key)
             if head is None:
