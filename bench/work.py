@@ -1,0 +1,308 @@
+"""Counts the work per operation: Python function calls, and bytes written to disk.
+
+    python -m kvorum.bench.work [ROW ...] [--functions N]
+
+Clients and three nodes run in one thread, without sockets or timers, so unlike a timing, the counts
+do not depend on the machine's speed. tests/test_budgets.py fails if one of them grows.
+"""
+
+import argparse
+import sys
+import tempfile
+from collections import Counter
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import contextmanager
+from pathlib import Path
+from random import Random
+from types import CodeType, FrameType
+from typing import Any, NamedTuple
+
+from ..client import Request, op
+from ..kv.client.outcomes import NEVER, Completion, Ok
+from ..kv.client.reads import ReadCall
+from ..kv.client.router import Router
+from ..kv.commands import encode
+from ..kv.region.host import Limits
+from ..kv.region.region import RegionSetup
+from ..kv.server.admin import NodeInfo
+from ..kv.server.flush import FlushLimits
+from ..kv.server.server import Server
+from ..messages import client_codec, envelope, local_codec
+from ..messages.local import LogWritten, StateFlushed
+from ..messages.peer import SYSTEM_REGION, HardState, Membership, PeerMessage, Snapshot
+from ..raft import core
+from ..raft.state.record import PersistentState, RaftConfig
+from ..raftstore.store import Store
+from ..storage.identity import Identity
+from ..storage.lmdb_env import open_environment
+from ..storage.state import StateStore
+from .report import markdown
+
+NODES = {1: "node1:1", 2: "node2:2", 3: "node3:3"}
+KEYS, VALUE = 5_000, bytes(256)
+LIMITS = Limits(1_024, 1_024, 2**26, 4_096, 65_536, history_ms=600_000, history_bytes=2**28)
+
+
+class Work(NamedTuple):
+    """The cost of one operation, summed over its client and all three nodes."""
+
+    calls: float  # of Python functions, including each resumption of a generator
+    written_bytes: float  # Raft log entries, and the growth of the stored state
+
+
+class Node:
+    """The sans-IO cores of one node. Its log is not stored, and its state is stored in LMDB."""
+
+    def __init__(self, node: int, directory: Path) -> None:
+        base = Snapshot(0, 0, Membership(tuple(NODES)))
+        saved = PersistentState(HardState(0, 0, 0), base, (), 0)
+        raft = core.start(SYSTEM_REGION, node, RaftConfig(), Random(node), saved)
+        self.store = Store([raft], 10, int)
+        self.state = StateStore(open_environment(directory / str(node), Identity("work", node)), 0)
+        info = NodeInfo("work", node, str(node), 0, NODES, server_id=node)
+        region = RegionSetup(SYSTEM_REGION, node, self.state, base, 0)
+        self.server = Server(info, LIMITS, FlushLimits(2**40, 2**40, NEVER), [region], now_s=0)
+        self.log_bytes = 0
+
+
+class LockstepCluster:
+    """Three nodes and their clients. All messages are encoded, and arrive without delay."""
+
+    def __init__(self, directory: Path, clients: int) -> None:
+        self.nodes = {node: Node(node, directory) for node in NODES}
+        self.clients = [Router(NODES.values(), Random(each), 0) for each in range(clients)]
+        self._now_ms = 0
+        self._results: list[Completion] = []
+        self._busy_clients: set[int] = set()
+        self._busy_rafts, self._busy_servers = set(NODES), set(NODES)
+
+    @property
+    def written_bytes(self) -> int:
+        """The size of all log entries and of the stored state, on all nodes."""
+        return sum(node.log_bytes + node.state.data_bytes for node in self.nodes.values())
+
+    def run(self, requests: Iterable[Request[Any]]) -> list[Any]:
+        """Send requests at once, spread over the clients, and return their results in order."""
+        count = 0
+        for count, request in enumerate(requests, 1):
+            self._busy_clients.add(number := count % len(self.clients))
+            operation, token = encode(request.command), (count, request)
+            if request.consistency is None:
+                self.clients[number].write(token, operation, NEVER)
+            else:
+                self.clients[number].read(request.consistency, ReadCall(token, operation, NEVER))
+        while len(self._results) < count:
+            if not self._step():
+                self._tick()
+        completed, self._results = sorted(self._results, key=lambda each: each[0][0]), []
+        assert all(type(outcome) is Ok for _, outcome in completed)
+        return [request.returns(*outcome) for (_, request), outcome in completed]
+
+    def flush(self) -> None:
+        """Let every node apply all entries, and then write its state to disk."""
+        nodes = self.nodes.values()
+        while len({node.server.system.machine.applied_index for node in nodes}) > 1:
+            if not self._step():
+                self._tick()
+        for node in nodes:
+            node.server.system.flush()
+        self._busy_servers.update(NODES)
+        while self._step():
+            pass
+
+    def close(self) -> None:
+        """Close the nodes' databases."""
+        for node in self.nodes.values():
+            node.state.close()
+            node.state.disk.environment.close()
+
+    def _tick(self) -> None:
+        self._now_ms += 10
+        for node in self.nodes.values():
+            node.store.tick()
+        self._busy_rafts.update(NODES)
+        self._busy_servers.update(NODES)
+        self._busy_clients.update(n for n, client in enumerate(self.clients) if client.has_work)
+
+    def _step(self) -> bool:
+        """Give a turn to each actor that has input. Return False if none had any."""
+        has_run = False
+        for busy, turn in (
+            (self._busy_clients, self._turn_client),
+            (self._busy_servers, self._turn_server),
+            (self._busy_rafts, self._turn_raft),
+        ):
+            for number in sorted(busy):
+                busy.remove(number)
+                turn(number)
+                has_run = True
+        return has_run
+
+    def _turn_client(self, number: int) -> None:
+        messages, completed = self.clients[number].turn(self._now_ms / 1000)
+        self._results += completed
+        for endpoint, message in messages:
+            self._busy_servers.add(node := int(endpoint[-1]))
+            self.nodes[node].server.on_frame(b"%d" % number, client_codec.encode(message))
+
+    def _turn_server(self, number: int) -> None:
+        node = self.nodes[number]
+        to_raft, to_state_writer, replies = node.server.turn(self._now_ms)
+        for client, reply in replies:
+            self._busy_clients.add(int(client))
+            received = client_codec.decode_reply(client_codec.encode(reply))
+            self.clients[int(client)].on_reply(NODES[number], received, self._now_ms / 1000)
+        if to_raft:
+            self._busy_rafts.add(number)
+            node.store.on_local(local_codec.decode(local_codec.encode(to_raft)))
+        if to_state_writer:
+            node.state.flush()
+            node.server.on_state_writer(StateFlushed(SYSTEM_REGION))
+        if node.server.needs_turn and not node.server.system.proposals.is_delayed:
+            self._busy_servers.add(number)
+
+    def _turn_raft(self, number: int) -> None:
+        node = self.nodes[number]
+        to_peers, to_server, to_writer, *_ = node.store.turn()
+        node.store.end_turn()
+        for target in sorted({message.target for message in to_peers}):
+            self._send(number, target, [each for each in to_peers if each.target == target])
+        for write in local_codec.decode(local_codec.encode(to_writer)) if to_writer else ():
+            self._busy_rafts.add(number)
+            node.log_bytes += sum([len(entry.payload) for entry in write.entries])
+            node.store.on_local([LogWritten(write.region, write.number)])
+        for message in local_codec.decode(local_codec.encode(to_server)) if to_server else ():
+            self._busy_servers.add(number)
+            node.server.on_raft(message)
+
+    def _send(self, source: int, target: int, messages: list[PeerMessage]) -> None:
+        self._busy_rafts.add(target)
+        for frame in envelope.pack_messages("work", source, target, (1, 1), messages):
+            received = envelope.unpack_messages(envelope.unpack_envelope(frame))
+            self.nodes[target].store.on_remote(received)
+
+
+def _key(number: int) -> bytes:
+    return b"key/%09d" % (number * 7_919 % KEYS)  # consecutive numbers are far apart
+
+
+def _put(number: int) -> Request[Any]:
+    return op.put(_key(number), VALUE)
+
+
+def _get(number: int) -> Request[Any]:
+    return op.get(_key(number))
+
+
+def _txn(number: int) -> Request[Any]:
+    return op.txn([op.mod_revision(_key(number)) > 0], [_put(number)])
+
+
+def _requests(build: Callable[[int], Request[Any]], size: int) -> Callable[[LockstepCluster], int]:
+    """Return a workload that sends requests in batches of `size`."""
+    total = max(100, 2 * size)
+
+    def run(cluster: LockstepCluster) -> int:
+        for first in range(0, total, size):
+            cluster.run(map(build, range(first, first + size)))
+        return total
+
+    return run
+
+
+def _scan(limit: int) -> Callable[[LockstepCluster], int]:
+    def run(cluster: LockstepCluster) -> int:
+        starts = (b"key/%09d" % (number * limit % KEYS) for number in range(20))
+        return sum(len(cluster.run([op.page(start, limit=limit)])[0].items) for start in starts)
+
+    return run
+
+
+def _watch(size: int) -> Callable[[LockstepCluster], int]:
+    """Return a workload in which one put is delivered to each of `size` watches on one prefix."""
+
+    def run(cluster: LockstepCluster) -> int:
+        events = 0
+        for number in range(20):
+            after = max(client.revision for client in cluster.clients)
+            polls = [op.changes(b"key/", b"key0", after, consistency="wait")] * size
+            *responses, _ = cluster.run([*polls, _put(number)])
+            events += sum(len(response.events) for response in responses)
+        return events
+
+    return run
+
+
+ROWS: dict[str, tuple[int, Callable[[LockstepCluster], int]]] = {
+    "put-1": (1, _requests(_put, 1)),
+    "put-1000": (100, _requests(_put, 1_000)),
+    "txn-1": (1, _requests(_txn, 1)),
+    "txn-1000": (100, _requests(_txn, 1_000)),
+    "get-1": (1, _requests(_get, 1)),
+    "get-1000": (100, _requests(_get, 1_000)),
+    "scan-1": (1, _scan(1)),
+    "scan-1000": (1, _scan(1_000)),
+    "watch-1": (1, _watch(1)),
+    "watch-100": (100, _watch(100)),
+}
+"""Maps each row to its number of clients, and to a workload that returns its number of operations.
+
+The number in a row's name is its batch size. An operation is a request, a scanned key or an event.
+"""
+
+
+@contextmanager
+def filled_cluster(clients: int) -> Iterator[LockstepCluster]:
+    """Start a cluster that has `KEYS` keys on disk, and whose clients have open sessions."""
+    with tempfile.TemporaryDirectory(prefix="bench-work-") as directory:
+        cluster = LockstepCluster(Path(directory), clients)
+        try:
+            cluster.run(map(_put, range(KEYS)))
+            cluster.flush()
+            yield cluster
+        finally:
+            cluster.close()
+
+
+def measure(row: str) -> tuple[Work, Counter[CodeType]]:
+    """Run one of `ROWS`. Return the work per operation, and the total calls of each function."""
+    clients, workload = ROWS[row]
+    calls = Counter[CodeType]()
+
+    def on_event(frame: FrameType, event: str, _: object) -> None:
+        if event == "call" and frame.f_code.co_filename != __file__:
+            calls[frame.f_code] += 1
+
+    with filled_cluster(clients) as cluster:
+        bytes_before = cluster.written_bytes
+        sys.setprofile(on_event)
+        try:
+            operations = workload(cluster)
+            cluster.flush()
+        finally:
+            sys.setprofile(None)
+        written_bytes = cluster.written_bytes - bytes_before
+    return Work(calls.total() / operations, written_bytes / operations), calls
+
+
+def main(arguments: Sequence[str] | None = None) -> int:
+    """Print the work per operation of the selected rows, and return the exit code."""
+    parser = argparse.ArgumentParser(prog="python -m kvorum.bench.work", description=__doc__)
+    parser.add_argument("rows", nargs="*", metavar="ROW", help=f"any of {', '.join(ROWS)}")
+    parser.add_argument("--functions", type=int, default=0, help="list the N most called functions")
+    options = parser.parse_args(arguments)
+    if unknown := set(options.rows) - ROWS.keys():
+        parser.error(f"unknown row {min(unknown)}")
+    table = [["row", "calls", "bytes written"]]
+    for row in options.rows or ROWS:
+        work, calls = measure(row)
+        table.append([row, f"{work.calls:,.1f}", f"{work.written_bytes:,.0f}"])
+        for code, count in calls.most_common(options.functions):
+            name = f"  {Path(code.co_filename).name}: {code.co_qualname}"
+            table.append([name, f"{work.calls * count / calls.total():,.2f}", ""])
+    print(markdown(table))
+    return 0
+
+
+if __name__ == "__main__":
+    sys.exit(main())
