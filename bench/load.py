@@ -3,8 +3,9 @@
     python -m kvorum.bench.load --op put --clients 1000 --conns 100 --seconds 10
 
 Each client has one operation in flight. Clients share connections. Each connection is an AsyncClerk
-that is warmed up before the clock starts. With `--op watch`, all clients watch one prefix; an
-operation is one event delivered to one client, timed from the start of the put.
+that is warmed up before the clock starts. With `--op watch`, all clients watch one prefix, and with
+`--op prefixes` each watches its own. An operation is then one event delivered to one client, timed
+from the start of the put. `--op txn` puts a key if it exists, in a transaction.
 
 Without --endpoints, the script starts a three-node cluster. Ctrl-C ends the run early.
 """
@@ -37,7 +38,8 @@ from ..client import Consistency, op
 from ..client.target import resolve_target
 from .measurements import LoadResult, Measurement, Recorder, merge, summarize
 
-OPS = ("put", "get", "append", "mixed", "keepalive", "watch")
+WATCH_OPS = ("watch", "prefixes")
+OPS = ("put", "txn", "get", "append", "mixed", "keepalive", *WATCH_OPS)
 CONSISTENCY_LEVELS = ("linearizable", "lease", "stale")
 PROGRESS_S = 0.25
 MINUTE_S = 60.0
@@ -54,6 +56,9 @@ ROUND_PUTS_MAX, ROUND_EVENTS = 16, 10_000
 A batch has up to ROUND_PUTS_MAX puts, and fewer if the watchers would otherwise receive more than
 ROUND_EVENTS events in total.
 """
+
+ROUND_PREFIXES = 100
+"""With `--op prefixes`, each batch has one put for each of this many clients."""
 
 STAMP = Struct(">Id")
 """The header of a watched value: the writer's PID and the time of the put."""
@@ -100,7 +105,7 @@ def main() -> int:
 
 def _arguments() -> argparse.Namespace:
     parser = argparse.ArgumentParser(prog="python -m kvorum.bench.load", description=__doc__)
-    help_text = "`mixed` alternates puts and gets; `watch` requires --seconds"
+    help_text = "`mixed` alternates puts and gets; `watch` and `prefixes` require --seconds"
     parser.add_argument("--op", choices=OPS, default="put", help=help_text)
     parser.add_argument("--clients", type=int, default=64, help="concurrent operations")
     parser.add_argument("--conns", type=int, default=0, help="default: one per client, up to 100")
@@ -129,8 +134,8 @@ def _arguments() -> argparse.Namespace:
     arguments.seconds = arguments.seconds or (0.0 if arguments.total else 10.0)
     if not 1 <= arguments.processes <= arguments.conns <= arguments.clients:
         parser.error("expected 1 <= processes <= conns <= clients")
-    if arguments.op == "watch" and arguments.total:
-        parser.error("--op watch does not support --total; use --seconds")
+    if arguments.op in WATCH_OPS and arguments.total:
+        parser.error(f"--op {arguments.op} does not support --total; use --seconds")
     return arguments
 
 
@@ -164,6 +169,7 @@ def _plan(arguments: argparse.Namespace, index: int) -> LoadPlan:
     def share(total: int) -> int:
         return len(range(index, total, arguments.processes))
 
+    shared_puts = max(1, min(ROUND_PUTS_MAX, ROUND_EVENTS // arguments.clients))
     return LoadPlan(
         op=arguments.op,
         clients=share(arguments.clients),
@@ -177,7 +183,7 @@ def _plan(arguments: argparse.Namespace, index: int) -> LoadPlan:
         endpoints=arguments.endpoints,
         public_key=arguments.public_key,
         login=arguments.login,
-        round_puts=share(max(1, min(ROUND_PUTS_MAX, ROUND_EVENTS // arguments.clients))),
+        round_puts=share(ROUND_PREFIXES if arguments.op == "prefixes" else shared_puts),
     )
 
 
@@ -250,7 +256,7 @@ async def _load(
     try:
         # Warm up each connection twice, because `mixed` alternates between two operations.
         await asyncio.gather(*(call(keys[0]) for call in calls for _ in range(2)))
-        if plan.op == "watch":
+        if plan.op in WATCH_OPS:
             await watches.warm_up()
     except KvorumError as error:
         sys.exit(f"kvorum.bench.load: {', '.join(plan.endpoints)}: {error}")
@@ -262,7 +268,7 @@ async def _load(
     cpu_before = time.process_time()
     remaining = _until_deadline(recorder, islice(cycle(keys), plan.total or None))
     progress = asyncio.create_task(_report_progress(recorder, on_progress))
-    if plan.op == "watch":
+    if plan.op in WATCH_OPS:
         await watches.run()
     else:
         await asyncio.gather(
@@ -285,6 +291,7 @@ async def _load(
 def _operation(plan: LoadPlan, clerk: AsyncClerk) -> Call:
     calls: dict[str, Call] = {
         "put": partial(clerk.put, value=plan.value),
+        "txn": lambda key: clerk.txn([op.mod_revision(key) > 0], [op.put(key, plan.value)]),
         "get": partial(clerk.get, consistency=plan.consistency),
         "append": partial(clerk.append, value=plan.value),
     }
@@ -311,6 +318,8 @@ class WatchRounds:
         self._plan = plan
         self._clerks = clerks
         self._recorder = recorder
+        self._is_shared = plan.op == "watch"  # all clients watch the same prefix
+        self._puts = 0
         self._missing = 0  # events not yet delivered to this process's clients
         self._all_delivered = asyncio.Event()
         self._clients: list[asyncio.Task[None]] = []
@@ -320,8 +329,8 @@ class WatchRounds:
         after = await self._clerks[0].put("watch", b"")
         for number in range(self._plan.clients):
             clerk = self._clerks[number % self._plan.conns]
-            self._clients.append(asyncio.create_task(self._listen(clerk, after)))
-        await self._round(1)
+            self._clients.append(asyncio.create_task(self._listen(clerk, number, after)))
+        await self._round(1 if self._is_shared else self._plan.clients)
 
     async def run(self) -> None:
         """Run the watch benchmark until the deadline."""
@@ -334,7 +343,7 @@ class WatchRounds:
             client.cancel()
 
     async def _round(self, puts: int) -> None:
-        self._missing = puts * self._plan.clients
+        self._missing = puts * (self._plan.clients if self._is_shared else 1)
         self._all_delivered.clear()
         await asyncio.gather(*map(self._put, range(puts)))
         await self._all_delivered.wait()
@@ -342,11 +351,16 @@ class WatchRounds:
     async def _put(self, number: int) -> None:
         clerk = self._clerks[number % self._plan.conns]
         stamp = STAMP.pack(os.getpid(), time.perf_counter())
-        await clerk.put(b"%s%d/%d" % (WATCHED, os.getpid(), number), stamp + self._plan.value)
+        self._puts += 1
+        key = b"%s%d/%d" % (self._prefix(self._puts % self._plan.clients), os.getpid(), number)
+        await clerk.put(key, stamp + self._plan.value)
 
-    async def _listen(self, clerk: AsyncClerk, after: int) -> None:
+    def _prefix(self, client: int) -> bytes:
+        return WATCHED if self._is_shared else b"%s%d/%d/" % (WATCHED, os.getpid(), client)
+
+    async def _listen(self, clerk: AsyncClerk, client: int, after: int) -> None:
         own_pid = os.getpid()
-        async for event in clerk.watch(WATCHED, after=after):
+        async for event in clerk.watch(self._prefix(client), after=after):
             assert event.value, "unexpected delete event"
             process, started = STAMP.unpack_from(event.value)
             if started >= self._recorder.started > 0:  # skip the warm-up round

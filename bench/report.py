@@ -48,39 +48,30 @@ class Goal(NamedTuple):
 
 
 GOALS = (
-    Goal("put-1000", "per_s", "puts/s, 1000 clients", 3.0, 5.0),
-    Goal("put-64", "per_s", "puts/s, 64 clients", 2.0, 3.0),
-    Goal("put-1", "p50_ms", "put p50, 1 client", 1.0, 0.8),
-    Goal("put-64", "p99_ms", "put p99, 64 clients", 1.0, 0.5),
-    Goal("get-1000", "per_s", "linearizable gets/s, 1000 clients", 3.0, 5.0),
-    Goal("get-1", "p50_ms", "linearizable get p50, 1 client", 1.0, 0.8),
-    Goal("put-1000", "cpu_s_per_10k", "server CPU per put, 1000 clients", 0.5, 1 / 3),
-    Goal("watch-1", "per_s", "events/s, 1 watcher", 1.0, 3.0),
-    Goal("watch-100", "per_s", "events/s, 100 watchers", 1.0, 3.0),
-    Goal("watch-10000", "per_s", "events/s, 10,000 watchers", 1.0, 1.0),
-    Goal("watch-10000", "p99_ms", "event p99, 10,000 watchers", 1.0, 1.0),
-    Goal("keepalive-1000", "per_s", "keep-alives/s, 1000 clients", 1.0, 3.0),
-    Goal("keys", "memory_mb", "memory per node, many keys", 1.0, 0.5),
-    Goal("gap", "gap_ms", "downtime after leader kill", 1 / 3, 0.0, stretch_ms=400.0),
-    Goal("keys", "restart_ms", "downtime after killing all nodes", 1.0, 0.0, stretch_ms=1000.0),
-    Goal("put-1000", "per_s", "puts/s, 1000 clients, etcd API", 3.0, 5.0, system="gateway"),
-    Goal(
-        "get-1000",
-        "per_s",
-        "linearizable gets/s, 1000 clients, etcd API",
-        3.0,
-        5.0,
-        system="gateway",
-    ),
-    Goal("put-64", "per_s", "puts/s, 64 clients, etcd API", 1.5, 3.0, system="gateway"),
-    Goal("put-1", "p50_ms", "put p50, 1 client, etcd API", 1.5, 1.0, system="gateway"),
-    Goal(
-        "put-1000",
-        "cpu_s_per_10k",
-        "server CPU per put, 1000 clients, etcd API",
-        0.5,
-        1 / 3,
-        system="gateway",
+    Goal("put-1000", "per_s", "puts/s, 1,000 clients", 3, 6),
+    Goal("put-64", "per_s", "puts/s, 64 clients", 1.6, 3),
+    Goal("put-16", "per_s", "puts/s, 16 clients", 1.3, 2),
+    Goal("get-1000", "per_s", "linearizable gets/s, 1,000 clients", 9, 15),
+    Goal("put-64", "p99_ms", "put p99, 64 clients", 1, 0.5),
+    Goal("put-1", "p50_ms", "put p50, 1 client", 1.6, 1),
+    Goal("get-1", "p50_ms", "linearizable get p50, 1 client", 1.4, 1),
+    Goal("watch-100", "per_s", "events/s, 100 watchers", 1.2, 3),
+    Goal("prefixes-1000", "per_s", "events/s, 1,000 prefixes", 1, 2),
+    Goal("keepalive-1000", "per_s", "keep-alives/s", 1.2, 3),
+    Goal("keys", "memory_mb", "memory per node, many keys", 1, 0.5),
+    Goal("gap", "gap_ms", "downtime after leader kill", 1 / 3, 0, stretch_ms=400),
+    Goal("keys", "restart_ms", "downtime after killing all nodes", 1, 0, stretch_ms=1000),
+    *(
+        Goal(row, "per_s", f"etcd API: {title}", required, stretch, system="gateway")
+        for row, title, required, stretch in (
+            ("put-1000", "puts/s, 1,000 clients", 1.5, 3),
+            ("put-64", "puts/s, 64 clients", 1, 1.5),
+            ("get-1000", "linearizable gets/s, 1,000 clients", 2, 4),
+            ("watch-100", "events/s, 100 watchers", 1, 2),
+            ("watch-10000", "events/s, 10,000 watchers", 1, 2),
+            ("prefixes-1000", "events/s, 1,000 prefixes", 1, 2),
+            ("keepalive-1000", "keep-alives/s", 1, 2),
+        )
     ),
 )
 """All goals assume 256-byte values."""

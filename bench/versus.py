@@ -25,7 +25,17 @@ from .systems.gateway import EtcdGateway
 from .systems.kvorum import CHECKOUT, Kvorum, SecuredKvorum, git_commit
 from .systems.pysync import PySyncObj
 from .systems.redis import Redis
-from .workloads import FAULT_ROWS, FULL, LOADS, QUICK, VALUE_BYTES, Size, fill_load, row_load
+from .workloads import (
+    FAULT_ROWS,
+    FULL,
+    LOADS,
+    QUICK,
+    VALUE_BYTES,
+    WRITE_FACTOR,
+    Size,
+    fill_load,
+    row_load,
+)
 
 OTHER_SYSTEMS = (Etcd, EtcdGateway, Redis, PySyncObj)
 WITHOUT_FAULT_ROWS = (EtcdGateway.name, Redis.name, PySyncObj.name)
@@ -178,7 +188,8 @@ def _notes(size: Size) -> list[str]:
     """Return the report's footnotes: command line, workload sizes, machine and versions."""
     command = " ".join(["python -m kvorum.bench.versus", *sys.argv[1:]])
     versions = [system.version() for system in OTHER_SYSTEMS if not system.install_hint()]
-    sizes = f"{size.keys:,} keys, {size.many_keys:,} in the `keys` row; {size.seconds:g} s per load"
+    sizes = f"{size.keys:,} keys, {size.many_keys:,} in the `keys` row"
+    sizes += f"; {size.seconds:g} s per load, and {WRITE_FACTOR * size.seconds:g} s for writes"
     return [
         f"`{command}`",
         f"medians of {size.rounds} rounds; {sizes}; 256-byte values unless the row names a size",

@@ -19,12 +19,15 @@ RESTART_TIMEOUT_S = 1.0  # longer, because a node that is starting may respond s
 RECONNECT_S = 1.0  # time for every client to reconnect
 RECOVERY_S = 120.0
 
+WRITE_FACTOR = 2
+"""Put and transaction loads run this many times longer, to include two of Kvorum's flushes."""
+
 
 class Size(NamedTuple):
     """The length of a benchmark run and the size of its data set."""
 
     rounds: int
-    seconds: float  # for each load
+    seconds: float  # for each load; see WRITE_FACTOR
     keys: int  # in the steady loads
     many_keys: int  # in the `keys` row
     watch_s: float  # how long writes are measured after nodes were killed
@@ -44,6 +47,8 @@ LOADS = {
         for name, value_bytes in OTHER_VALUE_SIZES.items()
     },
     **{f"watch-{clients}": ("watch", clients, VALUE_BYTES) for clients in (1, 100, 10_000)},
+    "prefixes-1000": ("prefixes", 1_000, VALUE_BYTES),
+    "txn-1000": ("txn", 1_000, VALUE_BYTES),
     "keepalive-1000": ("keepalive", 1_000, VALUE_BYTES),
 }
 """Maps each steady workload's name to its operation, number of clients and value size.
@@ -57,7 +62,8 @@ def row_load(row: str, size: Size) -> Load:
     """Return the load generator's parameters for a named workload (a row of the results table)."""
     op, clients, value_bytes = LOADS[row]
     conns = min(clients, CONNS_MAX)
-    return Load(op, clients, conns, value_bytes, size.keys, seconds=size.seconds)
+    seconds = size.seconds * (WRITE_FACTOR if op in ("put", "txn") else 1)
+    return Load(op, clients, conns, value_bytes, size.keys, seconds=seconds)
 
 
 def fill_load(keys: int) -> Load:

@@ -28,7 +28,7 @@ END_WITH_PARENT = ["setpriv", "--pdeathsig", "KILL", "--"] if shutil.which("setp
 ENVIRONMENT = {name: os.environ[name] for name in os.environ if name != "PYTHONDONTWRITEBYTECODE"}
 """The environment of child processes. Bytecode caching is enabled, as it is for users."""
 
-ALL_OPS = ("put", "get", "watch", "keepalive")
+ALL_OPS = ("put", "txn", "get", "watch", "prefixes", "keepalive")
 """The operations that both Kvorum's and etcd's load generators support."""
 
 Command = list[str]

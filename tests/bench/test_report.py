@@ -35,17 +35,18 @@ def test_results_show_medians_and_ratios():
 def test_goal_verdicts():
     """Throughput has a minimum and other metrics a maximum. A stretch goal may be absolute."""
     results = {
-        "put-1000": {"kvorum": [load_result(59_000, cpu=0.4)], "etcd": [load_result(10_000)]},
-        "put-1": {"kvorum": [load_result(1, p50_ms=1.1)], "etcd": [load_result(1)]},
+        "put-1000": {"kvorum": [load_result(61_000)], "etcd": [load_result(10_000)]},
+        "put-16": {"kvorum": [load_result(14_000)], "etcd": [load_result(10_000)]},
+        "put-1": {"kvorum": [load_result(1, p50_ms=1.7)], "etcd": [load_result(1)]},
         "gap": {"kvorum": [{"gap_ms": 390.0}], "etcd": [{"gap_ms": 1300.0}]},
     }
 
     verdict = {row[0]: row[-1] for row in cells(goals_table(results))[2:]}
 
     assert verdict == {
-        "puts/s, 1000 clients": "stretch met",
+        "puts/s, 1,000 clients": "stretch met",
         "put p50, 1 client": "NOT MET",
-        "server CPU per put, 1000 clients": "met",
+        "puts/s, 16 clients": "met",
         "downtime after leader kill": "stretch met",
     }
 

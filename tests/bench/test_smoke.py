@@ -31,7 +31,7 @@ def test_versus_runs_etcd_and_the_gateway(run):
     code, output, errors = run("kvorum.bench.versus", *options, "--only", "gateway")
 
     assert (code, errors) == (0, "")
-    assert "| puts/s, 64 clients, etcd API" in output
+    assert "| etcd API: puts/s, 64 clients" in output
 
 
 @pytest.mark.skipif(bool(Etcd.install_hint()), reason=Etcd.install_hint())

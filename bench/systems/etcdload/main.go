@@ -28,7 +28,7 @@ import (
 const reconnectMax = 100 * time.Millisecond
 
 var (
-	op          = flag.String("op", "put", "put, get, mixed, keepalive or watch")
+	op          = flag.String("op", "put", "put, txn, get, mixed, keepalive, watch or prefixes")
 	clients     = flag.Int("clients", 1, "concurrent requests")
 	conns       = flag.Int("conns", 1, "connections that the clients share")
 	total       = flag.Int64("total", 0, "number of operations (alternative to -seconds)")
@@ -71,7 +71,7 @@ func main() {
 		<-interrupts
 		atomic.StoreInt64(&interrupted, 1)
 	}()
-	if *op == "watch" {
+	if *op == "watch" || *op == "prefixes" {
 		watch(connections, value)
 		return
 	}
@@ -148,7 +148,7 @@ func (worker *client) do(number int64, keys []string, value string) error {
 	if worker.renew != nil {
 		return worker.renew()
 	}
-	isPut := *op == "put" || (*op == "mixed" && number%2 == 0)
+	isPut := *op == "put" || *op == "txn" || (*op == "mixed" && number%2 == 0)
 	return call(worker.connection, isPut, keys[number%int64(len(keys))], value)
 }
 
@@ -157,6 +157,9 @@ func call(connection *clientv3.Client, isPut bool, key, value string) error {
 	defer cancel()
 	var err error
 	switch {
+	case *op == "txn":
+		exists := clientv3.Compare(clientv3.ModRevision(key), ">", 0)
+		_, err = connection.Txn(ctx).If(exists).Then(clientv3.OpPut(key, value)).Commit()
 	case isPut:
 		_, err = connection.Put(ctx, key, value)
 	case *consistency == "stale":

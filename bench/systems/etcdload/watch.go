@@ -12,11 +12,23 @@ import (
 
 // All clients watch this prefix. Each round puts a batch of keys, limited by the events it causes.
 // The next round starts when every client has received them.
+//
+// With -op prefixes, each client has its own prefix, and a round puts a key for each of the next
+// roundPrefixes clients.
 const (
-	watched      = "watched/"
-	roundPutsMax = 16
-	roundEvents  = 10000
+	roundPrefixes = 100
+	watched       = "watched/"
+	roundPutsMax  = 16
+	roundEvents   = 10000
 )
+
+// prefixOf returns the prefix that a client watches.
+func prefixOf(client int) string {
+	if *op == "prefixes" {
+		return fmt.Sprintf("%s%d/", watched, client)
+	}
+	return watched
+}
 
 // watch measures the delivery of events to all clients, timed from the start of each put.
 func watch(connections []*clientv3.Client, value string) {
@@ -32,7 +44,7 @@ func watch(connections []*clientv3.Client, value string) {
 		watcher := &client{connection: connections[number%len(connections)]}
 		watchers[number] = watcher
 		events := watcher.connection.Watch(
-			ctx, watched, clientv3.WithPrefix(), clientv3.WithRev(first.Header.Revision+1))
+			ctx, prefixOf(number), clientv3.WithPrefix(), clientv3.WithRev(first.Header.Revision+1))
 		go func() {
 			for response := range events {
 				for _, event := range response.Events {
@@ -49,11 +61,16 @@ func watch(connections []*clientv3.Client, value string) {
 	} else if roundPuts < 1 {
 		roundPuts = 1
 	}
+	eventsPerPut, puts := len(watchers), 0
+	if *op == "prefixes" {
+		roundPuts, eventsPerPut = roundPrefixes, 1
+	}
 	round := func() {
-		missing.Add(roundPuts * len(watchers))
+		missing.Add(roundPuts * eventsPerPut)
 		for number := 0; number < roundPuts; number++ {
 			connection := connections[number%len(connections)]
-			key := fmt.Sprintf("%s%d", watched, number)
+			key := fmt.Sprintf("%s%d", prefixOf(puts%len(watchers)), number)
+			puts++
 			go func() {
 				stamp := make([]byte, 8)
 				binary.BigEndian.PutUint64(stamp, uint64(time.Since(began)))
@@ -65,7 +82,9 @@ func watch(connections []*clientv3.Client, value string) {
 		missing.Wait()
 	}
 
-	round() // warm up, so that every watch is active before the clock starts
+	for puts*eventsPerPut < len(watchers) { // so that every watch is active before the clock starts
+		round()
+	}
 	for _, watcher := range watchers {
 		watcher.latencies = nil
 	}
