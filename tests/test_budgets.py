@@ -13,8 +13,8 @@ TOLERANCE = 1.1
 BUDGETS = {
     "put-1": Work(calls=831, written_bytes=2_045),
     "put-1000": Work(calls=67, written_bytes=2_077),
-    "txn-1": Work(calls=926, written_bytes=2_168),
-    "txn-1000": Work(calls=166, written_bytes=2_200),
+    "txn-1": Work(calls=939, written_bytes=2_168),
+    "txn-1000": Work(calls=178, written_bytes=2_200),
     "get-1": Work(calls=323, written_bytes=0),
     "get-1000": Work(calls=42, written_bytes=0),
     "scan-1": Work(calls=423, written_bytes=0),

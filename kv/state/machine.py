@@ -559,8 +559,7 @@ class StateMachine:
             revisions.append(self.revision)
             if steps:
                 budget.spend(session.id, steps)
-                if steps > CONDITIONAL_PUT_STEPS:  # the applier already counts each operation
-                    yield min(steps, SESSION_STEPS_MAX)
+                yield min(steps, SESSION_STEPS_MAX)
                 if budget.is_exhausted(session.id, operation):
                     break
         count = len(values)

@@ -144,7 +144,7 @@ def test_request_size_limit_follows_the_clusters_setting(tmp_path):
 def test_renewals_share_a_request_and_are_answered_in_order(monkeypatch):
     renew, requests = op.renew, []
 
-    def record(*leases):
+    def record(*leases: int):
         requests.append(leases)
         return renew(*leases)
 

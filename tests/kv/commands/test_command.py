@@ -24,7 +24,7 @@ GOLDEN = [
     (op.append("k", "v"), (2, b"k", b"v", None)),
     (op.delete("k"), (3, b"k", None)),
     (op.increment("k", -5, ttl=1), (4, b"k", -5, 1_000, None)),
-    (op.compact(7), (5, 7)),
+    (op.compact(7), (5, 7, None)),
     (op.create_space("s", history=7, value_bytes_max=8), (6, b"s", 7, 8)),
     (op.drop_space("s"), (7, b"s")),
     (op.grant(8, lease=7), (8, 7, 8_000)),

@@ -130,7 +130,7 @@ def a_light_write(compacted: int) -> st.SearchStrategy[Operation]:
         | an_array(4, a_key, one_of(-3, 0, 1, 2**62), a_ttl, a_space)
         | an_array(29, a_key, a_time, a_space)
         | an_array(19, one_of(1, 2, 2), st.just(0), one_of(0, 0, 1))
-        | an_array(5, st.integers(0, compacted + 3))
+        | an_array(5, st.integers(0, compacted + 3), st.none())
         | an_array(6, a_name, st.integers(0, 5), one_of(1, 9))
         | an_array(6, a_name, st.integers(0, 5), one_of(1, 9))
         | an_array(7, a_name)
