@@ -402,7 +402,10 @@ class Admin:
         self._change_region(Request(command), deadline)
         while (info := self._region(region)) and info.leader != command.node:
             if info.preferred_leader != command.node:
-                raise OutcomeUnknown(f"node {node} cannot lead region {region}; it may be down")
+                raise OutcomeUnknown(
+                    f"the cluster has chosen another leader for region {region} instead of node"
+                    f" {node}; check that the node is running, and retry"
+                )
             self._pause(deadline, "the transfer")
 
     def recover_region(

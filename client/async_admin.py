@@ -408,7 +408,10 @@ class AsyncAdmin:
         await self._change_region(Request(command), deadline)
         while (info := await self._region(region)) and info.leader != command.node:
             if info.preferred_leader != command.node:
-                raise OutcomeUnknown(f"node {node} cannot lead region {region}; it may be down")
+                raise OutcomeUnknown(
+                    f"the cluster has chosen another leader for region {region} instead of node"
+                    f" {node}; check that the node is running, and retry"
+                )
             await self._pause(deadline, "the transfer")
 
     async def recover_region(

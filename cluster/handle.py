@@ -50,7 +50,7 @@ class ClusterHandle(NamedTuple):
     Attributes:
         config: The cluster's settings. `config.nodes` lists the current members, including those
             added since the config file was written.
-        selector: Options with absolute paths that select this cluster from another process.
+        selector: The command-line options, such as `--data`, that select this cluster.
     """
 
     config: Config

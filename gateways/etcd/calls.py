@@ -96,7 +96,7 @@ async def _no_metrics() -> None:
 
 
 class Api(NamedTuple):
-    """What a port needs to serve the etcd API.
+    """The handlers and limits that the gateway's gRPC and JSON servers use to serve requests.
 
     Attributes:
         methods: The RPC methods.

@@ -41,12 +41,14 @@ VARINTS = _Varints()
 class Composite(Generic[M]):
     """A serialized protobuf message whose one large field is kept as a list of separate parts.
 
+    A large response can then be sent piece by piece, without joining it in memory.
+
     Args:
         message_type: The type of the message.
         head: All other fields, serialized.
         field: The name of the field.
-        parts: The field's contents. A part is either a nested message, or some serialized entries
-            of the field, including their tags.
+        parts: The field's contents. A part is either another `Composite`, which is one entry of the
+            field, or bytes that hold any number of serialized entries, including their tags.
 
     Attributes:
         size: The length of the serialized message.

@@ -172,8 +172,8 @@ async def _count(space: AsyncClerk, start: bytes, end: bytes) -> dict[str, Any]:
 async def _revisions(space: AsyncClerk, key: bytes, known: int) -> list[tuple[int, int | None]]:
     """Return a key's recent history as `(revision, value size)` pairs.
 
-    The size is None for a revision that deleted the key. `known` is a revision that wrote the key;
-    an empty page of changes before that revision does not end the search.
+    The size is None for a revision that deleted the key. The history is read in pages, oldest
+    first, and at least up to `known`, which is a revision that is known to have written the key.
     """
     revisions: list[tuple[int, int | None]] = []
     after = 1

@@ -139,8 +139,8 @@ class ShardRouter:
 
     Args:
         sessions: Sends calls to regions.
-        completed: Receives the outcomes. The caller passes those whose token is one of
-            `ROUTED_TOKENS` back to `on_completed`.
+        completed: The list to which each finished call is appended, with its outcome. It also gets
+            this object's own calls (`ROUTED_TOKENS`), which the caller passes to `on_completed`.
 
     Attributes:
         stalled: The routing tables that calls are waiting to have refreshed, by keyspace name.

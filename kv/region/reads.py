@@ -205,7 +205,7 @@ class Reads:
         return [read[:2] for reads in self._paused.values() for read in reads]
 
     def abandon_paused(self) -> None:
-        """Make clients retry their long reads, because a snapshot has replaced the state."""
+        """Abort the range reads that are partly done, because a snapshot has replaced the state."""
         paused, self._paused = self._paused, {}
         for reads in paused.values():
             for read in reads:

@@ -122,10 +122,10 @@ class LeaseTable:
         self.commit(renewed, self.last_id)
 
     def take_unsaved(self, limit: int) -> dict[int, Lease]:
-        """Return up to `limit` leases with unsaved renewals, which the caller must now store.
+        """Return up to `limit` renewed leases for the caller to store, and mark them as stored.
 
-        Renewals are normally saved in bulk by a flush, so the result is empty unless more than
-        `UNSAVED_RENEWALS_MAX` have accumulated.
+        The result is empty unless more than `UNSAVED_RENEWALS_MAX` leases have unsaved renewals.
+        Smaller numbers are written to disk with the state machine's metadata instead.
         """
         if len(self._unsaved) <= UNSAVED_RENEWALS_MAX:
             return {}

@@ -280,8 +280,8 @@ class StateMachine:
     def oldest_readable(self, space: Space, offset: int = 0) -> int:
         """Return the oldest revision at which clients can read a keyspace.
 
-        `offset` is how many changes of the following revision the read also sees. If it is nonzero,
-        the read may start one revision before the keyspace was created.
+        A nonzero `offset` means that the client repeats a read from the middle of a transaction. It
+        names the revision before that transaction, even if the transaction created the keyspace.
         """
         compacted = 0 if space.name == USERS else self.compacted
         return max(self._retention(space), compacted, space.create_revision - bool(offset))

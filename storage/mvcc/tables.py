@@ -1,5 +1,8 @@
 """The on-disk layout of one keyspace: five tables and a status row in one ordered database.
 
+Each table has a one-letter key prefix. A *position* is the revision of a change, followed by the
+change's index within that revision.
+
     v position       every version that is current or has not been compacted, in the order written
     b position       a blob: the value of that version, if it is large or was appended to
     k key            the head of a key that exists: its metadata and the position of its version

@@ -70,7 +70,7 @@ class ClusterEvents:
             self._add(at, node, "follower", f"{node} stepped down", details)
 
     def on_started(self, at: float, node: str) -> None:
-        """Add a "started" event for a node that was already running when the page was opened."""
+        """Add a "started" event for a node that is first seen at time `at`."""
         self._add(at, node, "started", f"{node} was started")
 
     def on_state(self, at: float, node: str, state: str, behind: int) -> None:
