@@ -76,6 +76,12 @@ class NodeCluster:
         self.timeline.stats["nodes upgraded"] += self._feature_levels[number] != UPGRADED_LEVEL
         self._feature_levels[number] = UPGRADED_LEVEL
 
+    def upgrade_now(self, number: int) -> None:
+        """Upgrade a node's software, and restart the node if it is running the old version."""
+        if self._feature_levels[number] != UPGRADED_LEVEL and number in self.servers:
+            self.servers[number].crash()
+        self.upgrade(number)
+
     def keep_down(self, number: int) -> None:
         """Crash node `number`, and prevent it from restarting until the next call.
 

@@ -80,6 +80,7 @@ class Operator:
         elif is_leaving and self._has_left(number):  # it was wiped before it was removed
             self._roster.set_leaving(number, is_leaving=False)
         elif not (is_desired or is_leaving):
+            self._cluster.upgrade_now(number)  # the others may have upgraded without it
             command = SetLearner if self._timeline.random.random() < LEARNER_CHANCE else SetMember
             self._submit(command(*member_fields(number)))
         elif (address := desired.get(number)) and not address.votes:
