@@ -178,7 +178,7 @@ class Placement:
         share = URGENT_SHARE if is_urgent else CHANGING_SHARE if self._is_changing else 1
         if now_ms - self._reported_ms >= self._interval_ms // share:
             self._report()
-        share = URGENT_SHARE if self._is_decision_due else 2
+        share = URGENT_SHARE if self._is_decision_due else 1
         if self._controller and now_ms - self._decided_ms >= self._interval_ms // share:
             self._decide(self._controller)
         return changed
