@@ -213,6 +213,29 @@ def test_leadership_returns_to_the_preferred_leader_only_once_it_is_back(idle):
     assert idle.leaders() == [1]
 
 
+def test_leadership_is_not_transferred_to_a_preferred_leader_that_is_down(cluster):
+    cluster.down.add(2)
+    cluster.run(2 * TIMEOUT)
+
+    cluster.tell(DesiredPeers(REGION, (A, B, C), (), 2))
+    cluster.run(2 * CONFIG.heartbeat_ticks)
+
+    assert cluster.leaders() == [1] and not cluster.raft(1).transferee
+
+
+def test_the_heartbeats_of_all_regions_leave_at_the_same_tick(cluster):
+    store = cluster.stores[1]
+    cluster.raft(1).heartbeat_elapsed = (cluster.raft(1).heartbeat_elapsed + 2) % 5
+    cluster.run(CONFIG.heartbeat_ticks)
+
+    sent = []
+    for _ in range(CONFIG.heartbeat_ticks):
+        store.tick()
+        sent.append({type(message) for message in store.turn().to_peers})
+
+    assert list(filter(None, sent)) == [{Heartbeat, StoreHeartbeat}]
+
+
 def test_a_survivor_that_is_told_to_recover_commits_alone(cluster):
     cluster.down |= {1, 3}
 
