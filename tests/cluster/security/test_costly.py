@@ -49,7 +49,7 @@ def greedy(cluster):
         op.increment("long"),
         op.attach("long", 0),
         op.keep_alive(*[1] * 1_000),
-        op.txn(when=[op.exists("long")]),
+        op.txn(when=[op.value("long") != b""]),
         op.txn(then=[op.append("long", "1"), op.put("key", "", lease=99)]),
     ],
     ids=["increments", "copies", "renewals", "compares", "rolled-back appends"],
@@ -65,7 +65,7 @@ def test_an_expensive_request_is_applied_in_parts(greedy, costly):
 
 def test_a_clerk_completes_expensive_writes_exactly_once(cluster):
     """It resends whatever part of its requests was not applied."""
-    light = op.txn(when=[op.exists("long")] * 7, then=[op.increment("done")])
+    light = op.txn(when=[op.value("long") != b""] * 7, then=[op.increment("done")])
     heavy = op.txn(then=[op.increment("done"), COUNT])
 
     with cluster.clerk(TIMEOUT_S) as clerk:
