@@ -142,6 +142,7 @@ class Peer:
         self._tick_ms = tick_ms
         self._transfer_reason = ""
         self._has_ticked = False
+        self._missed_ticks = 0  # those beyond the election timeout, which delay the election
         self._desired = DesiredMembers(raft.group, (), ())
         self._placement: DesiredPeers | None = None
         self._campaigns_until = 0  # in ticks, like the next two
@@ -159,6 +160,21 @@ class Peer:
         """Whether the next tick would start an election."""
         raft = self.raft
         return raft.role is not LEADER and raft.election_elapsed + 1 >= raft.election_timeout
+
+    def postpones_tick(self, *, has_read_messages: bool) -> bool:
+        """Count a tick that is due, and return whether to skip it because it starts an election.
+
+        `has_read_messages` is whether the node has handled its waiting messages since the election
+        became due. Ticks that pile up before that reveal a process pause. The election then waits
+        for as many further ticks, up to a heartbeat interval.
+        """
+        if not self.would_campaign:
+            self._missed_ticks = 0
+        elif has_read_messages:
+            self._missed_ticks = max(0, self._missed_ticks - 1)
+        else:
+            self._missed_ticks = min(self._missed_ticks + 1, self.raft.config.heartbeat_ticks)
+        return self._missed_ticks > 0
 
     def tick(self) -> None:
         """Advance time by one tick."""

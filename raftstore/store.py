@@ -137,15 +137,15 @@ class Store:
         """Advance the clock of every Raft group on this node by one tick.
 
         A tick that would start an election is postponed to the next event loop iteration. After a
-        process pause, the leader's heartbeat may already be queued, which makes the election
-        unnecessary.
+        process pause, it is postponed by up to a heartbeat interval: the leader's heartbeats may be
+        waiting in the socket, and ZeroMQ's I/O thread needs time to deliver them.
         """
         due = self._idle.due(self._ticks)
         is_heartbeat = len(self.peers) > 1 and self._ticks % self._config.heartbeat_ticks == 0
         for region, peer in due.items():
             if is_heartbeat:  # the heartbeats of all regions then share one frame per store
                 core.expedite_heartbeat(peer.raft)
-            if region in self._elections_due or not peer.would_campaign:
+            if not peer.postpones_tick(has_read_messages=region in self._elections_due):
                 peer.tick()
         self._active.update(due)
         if is_heartbeat:

@@ -162,6 +162,8 @@ def test_a_heartbeat_that_waited_during_a_pause_prevents_an_election():
     store.turn()
     assert [peer.raft.leader_id for peer in store.peers.values()] == [2, 2]
 
+    advance(store, CONFIG.heartbeat_ticks - 1)  # a waiting heartbeat may be delivered late
+    assert [peer.raft.leader_id for peer in store.peers.values()] == [2, 2]
     advance(store, 1)
     assert [peer.raft.leader_id for peer in store.peers.values()] == [2, 0]
 
