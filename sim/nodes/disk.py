@@ -84,7 +84,10 @@ class NodeDisk:
         The log is behind if its term or its last index is lower than before the restore.
         """
         (term, last_index), log = self._before_restore, self.logs[SYSTEM_REGION]
-        return log.hard_state.current_term < term or log.last_index < last_index
+        if log.hard_state.current_term < term or log.last_index < last_index:
+            return True
+        self._before_restore = 0, 0  # a leader may shorten the log later, which loses no data
+        return False
 
     def restore(self, backup: "NodeDisk") -> None:
         """Replace the logs and states with those of an older copy."""
