@@ -531,12 +531,17 @@ class AsyncAdmin:
     async def raise_revision(self, revision: int, *, timeout: float | None = None) -> bool:
         """Advance the store's revision to `revision`, and discard all older key versions.
 
+        This applies to all unsharded spaces, which share their revisions. The revisions of a
+        sharded space cannot be raised.
+
         Returns False, and changes nothing, if the store has already reached that revision.
 
         Raises:
+            ValueError: This clerk uses a named space. Use `clerk.space("").admin` instead.
             FutureRevision: `revision` is greater than 2**62.
         """
-        return await self._call(op.raise_revision(revision, timeout=timeout))
+        request = op.raise_revision(revision, timeout=timeout)
+        return await self._call(op.bind(request, self._space, op.BYTES))
 
     async def alarms(self, *, timeout: float | None = None) -> list[Alarm]:
         """List the active alarms."""

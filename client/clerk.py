@@ -1205,7 +1205,11 @@ class Clerk(hints.ClerkHints, Generic[V]):
 
     @property
     def revision(self) -> int:
-        """The highest revision that this clerk has seen in a response, or 0 if it has seen none."""
+        """The highest revision that this clerk has seen in a response, or 0 if it has seen none.
+
+        This is the revision of the unsharded spaces, even if the clerk uses a sharded one. There,
+        use the revision that a write returns, or `op.with_revision`.
+        """
         router = self._transport.router
         return router.revision if router else 0
 

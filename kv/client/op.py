@@ -844,7 +844,11 @@ def ttl(
 def clock(
     *, consistency: Consistency = "linearizable", timeout: float | None = None
 ) -> Request[int]:
-    """Read the cluster's replicated clock in milliseconds. It is unrelated to the wall clock."""
+    """Read the cluster's replicated clock in milliseconds. It is unrelated to the wall clock.
+
+    Each region of a sharded space has a clock of its own. To read that one, put this request in a
+    transaction that also reads one of the region's keys.
+    """
     return Request(Clock(), timeout, consistency_code(consistency))
 
 
@@ -1067,9 +1071,10 @@ def compact(revision: int, *, timeout: float | None = None) -> Request[bool]:
 
 
 def raise_revision(revision: int, *, timeout: float | None = None) -> Request[bool]:
-    """Increase the store's revision to `revision`, and compact all history.
+    """Increase the revision of all unsharded spaces to `revision`, and compact their history.
 
-    The result is False if the store's revision was already at least `revision`.
+    The result is False if their revision was already at least `revision`. Sending this request in
+    a named space raises ValueError.
     """
     return Request(RaiseRevision(revision), timeout)
 
@@ -1189,6 +1194,12 @@ def _set_space(command: Any, space: bytes) -> Any:  # noqa: ANN401 - any command
         return Transaction(*(tuple([_set_space(one, space) for one in part]) for part in command))
     if command._fields[-1:] == ("space",) and command.space is None:
         return type(command)(*command[:-1], space)
+    if space and type(command) is RaiseRevision:
+        raise ValueError(
+            f"raise_revision cannot be limited to the space {space.decode(errors='replace')!r}: it"
+            " applies to all unsharded spaces, and never to a sharded one. To raise their revision,"
+            ' use the default space, as in clerk.space("").admin.raise_revision(...)'
+        )
     return command
 
 

@@ -119,3 +119,19 @@ def test_a_parent_is_not_recovered_while_its_children_are_running(clerk):
 
     with pytest.raises(NotApplied, match="replaced by regions that are running"):
         clerk.admin.recover_region(parent.id, 1)
+
+
+def test_raise_revision_in_a_named_space_leaves_the_other_spaces_alone(clerk):
+    space, revision = clerk.space("sharded"), clerk.put("k", "")
+    request = op.raise_revision(revision + 1_000)
+
+    for attempt in (
+        lambda: space.admin.raise_revision(revision + 1_000),
+        lambda: space.call(request),
+        lambda: space.txn(then=[request]),
+    ):
+        with pytest.raises(ValueError, match="default space"):
+            attempt()
+
+    assert clerk.put("k", "") == revision + 1
+    assert space.space("").admin.raise_revision(revision + 1_000)
