@@ -846,8 +846,8 @@ class Clerk(hints.ClerkHints, Generic[V]):
                 `op.changes_page`.
 
         Raises:
-            ValueError: More than one of a prefix, a key and a range was given, or `progress` is not
-                positive.
+            ValueError: More than one of a prefix, a key and a range was given, `progress` is not
+                positive, or `cursor` belongs to a watch on other keys or in another space.
         """
         loop = WatchLoop(
             prefix,

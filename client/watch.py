@@ -51,7 +51,7 @@ class BaseWatch(Generic[V]):
         if cursor is not None:
             if loop.has_started:
                 raise ValueError("pass either `after` or `cursor`, not both")
-            self._loop = ShardedWatchLoop(loop, decode_cursor(cursor, loop.range))
+            self._loop = ShardedWatchLoop(loop, decode_cursor(cursor, space, loop.range))
         self._events = loop.events
         self._space = space
         self._codec = codec
@@ -73,10 +73,11 @@ class BaseWatch(Generic[V]):
     def cursor(self) -> str:
         """An opaque marker of the point up to which all events have been delivered to the caller.
 
-        To resume from this point, pass it as `cursor` to a new watch on the same keys. Unlike
-        `revision`, it works in every space.
+        To resume from this point, pass it as `cursor` to a new watch on the same keys of the same
+        space. Unlike `revision`, it is available in sharded spaces too. Do not use it after the
+        space has been dropped and created again.
         """
-        return encode_cursor(self._loop.positions)
+        return encode_cursor(self._space, self._loop.positions)
 
     def request_progress(self, revision: int = 0) -> None:
         """Request a progress notification, as in etcd.

@@ -15,27 +15,38 @@ import msgpack
 from ...messages.history import KeyRange
 from ..commands.scan import PINNED
 from ..commands.watch import NOW, Changes
-from .op import Event, ScopedWatchResponse, WatchResponse
+from .op import Event, ScopedWatchResponse, WatchResponse, to_bytes
 from .watch import Position, WatchLoop, WatchRequest
 
 
-def encode_cursor(positions: Iterable[Position]) -> str:
+def encode_cursor(space: bytes, positions: Iterable[Position]) -> str:
     """Encode a watch's resume points, `(start, end, revision)` for each range, as a cursor."""
-    return urlsafe_b64encode(msgpack.packb(list(positions))).decode()
+    return urlsafe_b64encode(msgpack.packb((space, list(positions)))).decode()
 
 
-def decode_cursor(cursor: str, keys: KeyRange) -> list[Position]:
-    """Decode the cursor of a watch on `keys`, or raise ValueError."""
+def decode_cursor(cursor: str, space: bytes, keys: KeyRange) -> list[Position]:
+    """Decode the cursor of a watch on `keys` in `space`, or raise ValueError."""
     try:
-        rows = msgpack.unpackb(urlsafe_b64decode(cursor))
+        origin, rows = msgpack.unpackb(urlsafe_b64decode(cursor))
+        origin = to_bytes(origin)
         positions = [(start, end, after) for start, end, after in rows]
     except (ValueError, TypeError) as error:
         raise ValueError(f"{cursor!r} is not the cursor of a watch") from error
+    # With another space's revisions, the watch would skip events or wait forever.
+    if origin != space:
+        raise ValueError(
+            f"the cursor belongs to a watch in {_describe(origin)}, not in {_describe(space)};"
+            " resume it there, or start a new watch without a cursor"
+        )
     starts, ends = [each[0] for each in positions], [each[1] for each in positions]
     is_valid = all(list(map(type, each)) == [bytes, bytes, int] for each in positions)
     if not (positions and is_valid) or [*starts, keys[1]] != [keys[0], *ends]:
         raise ValueError("the cursor belongs to a watch on other keys")
     return positions
+
+
+def _describe(space: bytes) -> str:
+    return f"the space {space.decode(errors='replace')!r}" if space else "the default space"
 
 
 class ShardedWatchLoop:

@@ -10,6 +10,7 @@ from ...kv.client.watch import Position, WatchLoop, WatchRequest
 from ...kv.commands.watch import Changes
 from ...messages.client import WAIT
 from ...messages.errors import ErrorCode
+from ..invariants.keys import SPACE
 from ..invariants.shards import CatalogInvariants
 from ..swarm import units_until
 from .clerks import ShardClerk, Workload
@@ -75,7 +76,8 @@ class ShardWatcher:
             return
         random = self._timeline.random
         if self._loop.has_started and not self._is_finishing and random.random() < RESUME_CHANCE:
-            self._open(decode_cursor(encode_cursor(self._loop.positions), self._keys))
+            cursor = encode_cursor(SPACE, self._loop.positions)
+            self._open(decode_cursor(cursor, SPACE, self._keys))
         if self._progress_time is None and (
             self._is_finishing or random.random() < PROGRESS_CHANCE
         ):

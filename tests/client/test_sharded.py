@@ -1,5 +1,7 @@
 """What a clerk does when its idea of a space is wrong, or a request cannot be sharded."""
 
+from itertools import permutations
+
 import pytest
 
 from kvorum import Cluster, CrossShard, NoSuchSpace, NotApplied, op
@@ -135,3 +137,19 @@ def test_raise_revision_in_a_named_space_leaves_the_other_spaces_alone(clerk):
 
     assert clerk.put("k", "") == revision + 1
     assert space.space("").admin.raise_revision(revision + 1_000)
+
+
+def test_a_cursor_resumes_a_watch_only_in_its_own_space(clerk):
+    clerk.create_space("plain")
+    cursors = {}
+    for name in ("", "sharded", "plain"):
+        with clerk.space(name).watch() as watch:
+            cursors[name] = watch.cursor
+
+    for origin, name in (*permutations(cursors, 2), ("sharded", "another")):
+        with pytest.raises(ValueError, match="cursor belongs to a watch in"):
+            clerk.space(name).watch(cursor=cursors[origin])
+    for name, cursor in cursors.items():
+        clerk.space(name).put("resumed", "")
+        with clerk.space(name).watch(cursor=cursor) as watch:
+            assert next(watch).key == b"resumed"
