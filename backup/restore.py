@@ -103,7 +103,7 @@ class Restore:
         Raises:
             BackupError: Another client wrote to the cluster during the restore.
         """
-        self._clerk.call(op.raise_revision(self._base))
+        self._clerk.space("").admin.raise_revision(self._base)
         blocks = islice(self._numbered_blocks(), self.blocks_done, None)
         writes = ((block, _write_block(block, force=self._force)) for block in blocks)
         revisions = self._send(writes, on_progress)
@@ -118,7 +118,7 @@ class Restore:
             creates = ((block, _create_keys(block)) for block in self._second_pass_blocks())
             for _ in self._send(creates, on_progress):
                 pass
-            self._clerk.call(op.raise_revision(self._final_revision))
+            self._clerk.space("").admin.raise_revision(self._final_revision)
 
     def _check_sharded_spaces(self) -> None:
         """Raise `BackupError` if the cluster's sharded spaces conflict with the backup.
