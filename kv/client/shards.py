@@ -93,6 +93,7 @@ class RoutedCall:
     read: ReadCall | None = None  # the read in flight
     scope: KeyRange | None = None  # for a scan or watch: the part of its range that was sent
     compacted: Failed | None = None  # the result if no ancestor has the history either
+    whole_range: KeyRange | None = None  # for one region's part of a call: the range of that call
 
 
 @dataclass(slots=True, eq=False)
@@ -263,9 +264,10 @@ class ShardRouter:
             gathering = _Gathering(call, len(covering))
             if _is_sort(command) and command.options & SORT_OPTIONS["value"]:
                 command = command._replace(options=command.options & ~KEYS_ONLY)
+            whole = call.whole_range or keys
             for route in covering:
                 part = _with_range(encode(command), intersection(keys, route.keys) or keys)
-                self._send(replace(call, token=gathering, operation=part), route)
+                self._send(replace(call, token=gathering, operation=part, whole_range=whole), route)
 
     def _send(self, call: RoutedCall, route: Route) -> None:
         call.route = route
@@ -276,7 +278,7 @@ class ShardRouter:
             route.writes += 1
             call.region = route.region
             self._sessions.send_write(
-                call, call.operation, call.deadline, route.region, call.idle_timeout_s
+                call, _write_for(call, route), call.deadline, route.region, call.idle_timeout_s
             )
         else:
             self._read(call, route.region)
@@ -376,6 +378,19 @@ def _uses_other_spaces(call: RoutedCall) -> bool:
 
 def _with_range(operation: Operation, keys: KeyRange) -> Operation:
     return operation[0], *keys, *operation[3:]
+
+
+def _write_for(call: RoutedCall, route: Route) -> Operation:
+    """Return the operation to send to a route's region.
+
+    Each part of a range deletion names the whole range, so that all regions refuse it if the user
+    may not delete some of the keys. The exception is a region that holds more of the range than
+    this part, as after the space was recreated: it would delete another part's keys a second time.
+    """
+    whole = call.whole_range
+    if whole and intersection(whole, route.keys) == call.operation[1:3]:
+        return _with_range(call.operation, whole)
+    return call.operation
 
 
 def _is_sort(command: Any) -> bool:  # noqa: ANN401 - any command for a range

@@ -6,7 +6,7 @@ from typing import NamedTuple
 from ...messages.client import Operation
 from ...messages.errors import ErrorCode
 from ...messages.history import KeyRange
-from ...messages.regions import Shard, Sharding, contains
+from ...messages.regions import Shard, Sharding, contains, intersection
 from . import COMMANDS, OPCODES, TRANSACTION
 from .command import Noop
 from .compact import Compact
@@ -21,7 +21,7 @@ SINGLE_KEY_OPCODES = frozenset(opcode for opcode, spec in COMMANDS.items() if sp
 COMPACT = OPCODES[Compact]
 
 _KEYLESS_OPCODES = OPCODES[Noop], OPCODES[Clock]
-_PUT_WITH_OPTIONS = OPCODES[PutWithOptions]
+_PUT_WITH_OPTIONS, _DELETE_RANGE = OPCODES[PutWithOptions], OPCODES[DeleteRange]
 _LEASE_FIELD = 1 + PutWithOptions._fields.index("lease")
 
 
@@ -74,13 +74,19 @@ def sharding_error(operation: Operation, space: bytes, sharding: Sharding) -> Er
 
 
 def region_error(operation: Operation, shard: Shard) -> ErrorCode | None:
-    """Return why a region must refuse a validated operation, or None if it may run there."""
+    """Return why a region must refuse a validated operation, or None if it may run there.
+
+    A DeleteRange may extend beyond the region, which then deletes the keys that it holds. This lets
+    each region check the user's permission for the whole range.
+    """
     space, start, end, sharding, _ = shard
     if operation[0] in SINGLE_KEY_OPCODES and operation[0] != _PUT_WITH_OPTIONS:  # the common case
         key = operation[1]
         is_inside = operation[-1] == space and start <= key and (not end or key < end)
         return None if is_inside else ErrorCode.WRONG_REGION
     is_inside = all(contains((start, end), span.keys) for span in spans_of(operation))
+    if operation[0] == _DELETE_RANGE and intersection((start, end), operation[1:3]):
+        is_inside = True
     return sharding_error(operation, space, sharding) or (
         None if is_inside else ErrorCode.WRONG_REGION
     )

@@ -12,6 +12,7 @@ from zlib import crc32
 
 from ...kv.commands import decode
 from ...kv.commands.command import Sliced, complete
+from ...kv.commands.delete import DeleteRange
 from ...kv.region.region import MachineFactory
 from ...kv.state.machine import EntryBudget, Response, StateMachine
 from ...kv.state.sessions import Session
@@ -135,7 +136,8 @@ class ShardInvariants(GroupInvariants):
         """Check a write against the reference model, when the first replica executes it."""
         assert self.model is not None
         assert not self.is_sealed, f"one owner: region {self.record.id} wrote after its seal"
-        self._system.calls.on_executed(session, sequence, Execution(operation, result, self.model))
+        execution = Execution(self._own_part(operation), result, self.model)
+        self._system.calls.on_executed(session, sequence, execution)
         expected = self.model.do(operation)
         assert result == expected, f"result: expected {expected}, got {result}: {operation}"
 
@@ -153,6 +155,13 @@ class ShardInvariants(GroupInvariants):
             events = {key: record for key, record in changes.items() if record or key in before}
             self._system.history.add(revision, events)
         self._published = model.revision
+
+    def _own_part(self, operation: Operation) -> Operation:
+        """Limit a range deletion, which may extend beyond this region, to the region's keys."""
+        if type(decode(operation)) is not DeleteRange:
+            return operation
+        keys = intersection(operation[1:3], (self.record.start, self.record.end))
+        return (operation[0], *keys, *operation[3:]) if keys else operation
 
     def _first_model(self, space: Space) -> Model:
         model, revision = Model(), self.record.revision_offset

@@ -17,6 +17,7 @@ from kvorum.kv.commands import encode
 from kvorum.kv.commands.command import Key, Name
 from kvorum.kv.commands.regions import AdvanceRegion, MovePeer, SetRegionLeader, SplitRegion
 from kvorum.kv.server.flush import FlushPolicy
+from kvorum.messages import access
 from kvorum.messages.client import LoginResponse
 from kvorum.messages.errors import ErrorCode
 from kvorum.messages.peer import SYSTEM_REGION, AppendEntries
@@ -27,6 +28,7 @@ from kvorum.sim import runner
 from kvorum.sim.invariants.keys import SPACE, ShardCall
 from kvorum.sim.nodes.network import RegionFault
 from kvorum.sim.regions import simulation as simulation_module
+from kvorum.sim.regions.operator import ROLE
 from kvorum.sim.regions.simulation import RegionSimulation
 from kvorum.sim.regions.swarm import UNLIMITED, RegionPlan, draw_regions
 from kvorum.sim.swarm import without_faults
@@ -294,6 +296,25 @@ def test_a_node_that_was_paused_does_not_honor_a_permission_revoked_meanwhile(mo
     node.resume()
 
     assert scenario.outcome(call) == Failed(ErrorCode.PERMISSION_DENIED)
+
+
+@pytest.mark.parametrize("knows_regions", [True, False])
+def test_a_range_deletion_that_is_partly_denied_deletes_nothing(monkeypatch, knows_regions):
+    scenario = Scenario(monkeypatch, has_auth=True)
+    scenario.split(b"b/")
+    scenario.succeed(scenario.user.write(op.put("c/log", "old")))
+    if not knows_regions:
+        scenario.split(b"c/")
+    role = access.encode_role((access.Permission(access.READ | access.WRITE, SPACE, b"", b"c/"),))
+    put = op.in_space(access.USERS, op.put(access.ROLE_PREFIX + ROLE, role))
+    scenario.succeed(scenario.other.call(put.command))
+    scenario.healing.settle()
+
+    denied = scenario.user.write(op.delete_range("a/", "d/"))
+
+    assert scenario.outcome(denied) == Failed(ErrorCode.PERMISSION_DENIED)
+    assert scenario.outcome(scenario.user.write(op.delete_range("a/", "c/"))).value == 1
+    assert scenario.outcome(scenario.other.get(b"c/log")).value == b"old"
 
 
 def test_a_clerk_repeats_a_login_whose_response_was_lost(monkeypatch):

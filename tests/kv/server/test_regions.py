@@ -5,7 +5,7 @@ import pytest
 from kvorum.kv.commands import encode as encode_operation
 from kvorum.kv.commands.alarms import SetAlarm
 from kvorum.kv.commands.command import Bound, Command, Key, Name, Signed, Value
-from kvorum.kv.commands.delete import Delete
+from kvorum.kv.commands.delete import Delete, DeleteRange
 from kvorum.kv.commands.get import Get
 from kvorum.kv.commands.leases import Grant
 from kvorum.kv.commands.put import Append, Put, PutWithOptions
@@ -158,6 +158,7 @@ def test_requests_for_a_region_that_is_not_hosted_are_refused(server, region, co
     ("command", "code"),
     [
         (Put(Key(b"y"), Value(b""), SPACE), ErrorCode.WRONG_REGION),
+        (DeleteRange(Bound(b"x"), Bound(b""), SPACE), ErrorCode.WRONG_REGION),
         (PutWithOptions(KEY, Value(b""), 5, 0, 0, SPACE), ErrorCode.LEASE_UNSUPPORTED),
         (
             Transaction((), (Delete(Key(b"a/"), SPACE), Delete(Key(b"b/"), SPACE)), ()),
@@ -165,7 +166,7 @@ def test_requests_for_a_region_that_is_not_hosted_are_refused(server, region, co
         ),
         (Seal(), ErrorCode.CROSS_SHARD),
     ],
-    ids=["other key", "lease", "two shard keys", "seal"],
+    ids=["other key", "other range", "lease", "two shard keys", "seal"],
 )
 def test_a_region_does_not_rely_on_clients_to_route_writes(server, command, code):
     server.on_frame(b"clerk", encode(WriteRequest(5, 1, 1, (encode_operation(command),), 7)))
