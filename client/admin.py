@@ -374,7 +374,8 @@ class Admin:
             True, or False if the peer was already on `target` instead of `source`.
 
         Raises:
-            NotApplied: The region does not exist, `source` has no peer, or `target` has one.
+            NotApplied: The region does not exist, `source` has no peer, or `target` has one. Or the
+                move was cancelled, because `target` failed and no other node could take the peer.
             OutcomeUnknown: The move has not finished after `timeout` seconds. It continues.
         """
         deadline = time.monotonic() + timeout
@@ -383,6 +384,11 @@ class Admin:
         while (info := self._region(region)) and any(
             peer.node == command.source for peer in info.peers
         ):
+            if len(info.peers) == 1:
+                raise NotApplied(
+                    f"the move was cancelled because node {target} is down or being removed;"
+                    f" region {region} stays on node {source}"
+                )
             self._pause(deadline, "the move")
         return is_new
 

@@ -380,7 +380,8 @@ class AsyncAdmin:
             True, or False if the peer was already on `target` instead of `source`.
 
         Raises:
-            NotApplied: The region does not exist, `source` has no peer, or `target` has one.
+            NotApplied: The region does not exist, `source` has no peer, or `target` has one. Or the
+                move was cancelled, because `target` failed and no other node could take the peer.
             OutcomeUnknown: The move has not finished after `timeout` seconds. It continues.
         """
         deadline = time.monotonic() + timeout
@@ -389,6 +390,11 @@ class AsyncAdmin:
         while (info := await self._region(region)) and any(
             peer.node == command.source for peer in info.peers
         ):
+            if len(info.peers) == 1:
+                raise NotApplied(
+                    f"the move was cancelled because node {target} is down or being removed;"
+                    f" region {region} stays on node {source}"
+                )
             await self._pause(deadline, "the move")
         return is_new
 

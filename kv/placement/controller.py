@@ -295,7 +295,7 @@ class _Decision:
         source = failed[0].node if failed else 0
         others = [peer.node for peer in desired if peer.node != source]
         if len(others) >= replicas or (failed and self._blocks_move(record, failed[0], occupied)):
-            if failed and others:
+            if failed and (others or self._can_cancel_move(record)):
                 yield MovePeer(region, generation, source, 0)
                 return
         elif target := self._take_store(record, others, occupied):
@@ -317,6 +317,15 @@ class _Decision:
         is_leaving = any(peer.is_leaving and peer.node in self._stores for peer in record.peers)
         is_down = failed.store not in self._free_bytes or self._is_gone(failed)
         return is_leaving and is_down and self._stores.keys() <= occupied
+
+    def _can_cancel_move(self, record: RegionRecord) -> bool:
+        """Return whether a region's only replica is being moved, so that its target may be removed.
+
+        Both peers are then marked as leaving. Only one of them is a voter, and Raft never removes
+        its last voter, so the catalog keeps whichever peer remains.
+        """
+        replicas = self._cluster.catalog.spaces[record.space].replicas
+        return replicas == 1 and [peer.is_leaving for peer in record.peers] == [True, False]
 
     def _after_preparing(self, record: RegionRecord) -> RegionState | None:
         """Return the next state of a region whose replicas are copying their data for a split.

@@ -204,6 +204,7 @@ class CatalogEditor:
         """Start moving a region's peer from node `source` to node `target`.
 
         With a `source` of 0, this only adds a peer, and with a `target` of 0, it only removes one.
+        Removing the target of a move of the only replica cancels that move; see `drop_peer`.
         Returns False if the peer has already been moved.
         """
         record = self._record(region, generation, ACTIVE)
@@ -212,6 +213,8 @@ class CatalogEditor:
             return False
         remaining = nodes - {source}
         is_taken = target in (remaining if generation else nodes)  # only a repair may reuse a node
+        if generation and not remaining:  # the controller may fall back on a leaving peer
+            remaining = {peer.node for peer in record.peers if peer.is_leaving}
         if (source and source not in nodes) or is_taken or not (remaining or target):
             raise Rejected(ErrorCode.INVALID_MOVE)
         if not generation and record.peers != tuple(record.desired_peers):
@@ -227,12 +230,18 @@ class CatalogEditor:
     def drop_peer(self, region: int, peer: int) -> None:
         """Remove one of a region's replicas (peers) from the catalog.
 
-        The replica must be marked as leaving, unless the region was sealed by a split or a drop.
+        The replica must be marked as leaving, unless the region was sealed by a split or a drop. If
+        this leaves one replica, that replica stays even if it was leaving, as in a cancelled move.
         """
         record = self._record(region, 0, *RegionState)
         kept = tuple(each for each in record.peers if each.id != peer)
         if record.state is not SEALED and any(each.id == peer for each in record.desired_peers):
             raise Rejected(ErrorCode.REGION_BUSY)
+        if record.state is not SEALED and len(kept) == 1 and kept[0].is_leaving:
+            # Until Raft had removed the other peer, a leader with an outdated catalog could still
+            # finish the move, so the mark could not be cleared any earlier.
+            kept = (kept[0]._replace(is_leaving=False),)
+            record = record._replace(leader=kept[0].node)
         self._update(record, peers=kept)
 
     def set_leader(self, region: int, generation: int, node: int) -> None:

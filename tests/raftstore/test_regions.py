@@ -41,6 +41,7 @@ from kvorum.raft import core, reads
 from kvorum.raft.state.progress import ProgressState
 from kvorum.raft.state.record import CANDIDATE, LEADER, PersistentState, RaftConfig
 from kvorum.raftstore.idle import IDLE_TIMEOUTS, SLOWDOWN_MAX
+from kvorum.raftstore.reconcile import change_peers
 from kvorum.raftstore.store import Store
 from kvorum.raftstore.trace import WATCHED_TICKS
 
@@ -245,6 +246,26 @@ def test_a_survivor_that_is_told_to_recover_commits_alone(cluster):
     raft = cluster.raft(2)
     assert raft.role is LEADER and raft.commit_index == raft.log.last_index
     assert raft.membership == Membership((B,), removed=(A, C))
+
+
+def test_the_source_of_a_move_recovers_with_every_entry_if_the_target_dies_at_the_handover():
+    cluster, alone = Stores(), Snapshot(1, 1, Membership((A,)))
+    cluster.tell(StartPeer(REGION, A, alone, campaigns=True), nodes=[1])
+    cluster.tell(StartPeer(REGION, B, EMPTY, campaigns=False), nodes=[2])
+    cluster.run(TIMEOUT)
+    raft = cluster.raft(1)
+    core.propose_membership(raft, [core.Change(core.Action.ADD_LEARNER, B)])
+    cluster.run(TIMEOUT)
+    committed = raft.commit_index
+
+    cluster.down.add(2)
+    change_peers(raft, DesiredPeers(REGION, (B,), (A,), 2))
+    cluster.run(3 * TIMEOUT)
+    assert raft.membership.outgoing and not cluster.leaders()
+
+    cluster.tell(DesiredPeers(REGION, (A,), (), 1, is_recovering=True), nodes=[1])
+    cluster.run(SLOWDOWN_MAX * 2 * TIMEOUT)
+    assert cluster.leaders() == [1] and raft.commit_index == raft.log.last_index > committed
 
 
 def test_an_idle_region_sends_nothing_and_keeps_its_leader_but_not_its_lease(idle):

@@ -20,9 +20,11 @@ from kvorum.kv.server.flush import FlushPolicy
 from kvorum.messages import access
 from kvorum.messages.client import LoginResponse
 from kvorum.messages.errors import ErrorCode
+from kvorum.messages.local import DesiredPeers
 from kvorum.messages.peer import SYSTEM_REGION, AppendEntries
 from kvorum.messages.regions import RegionState
 from kvorum.raft.state.record import RaftConfig
+from kvorum.raftstore import peer as peer_module
 from kvorum.raftstore.store import Store
 from kvorum.sim import runner
 from kvorum.sim.invariants.keys import SPACE, ShardCall
@@ -203,6 +205,36 @@ def test_a_node_whose_joining_peer_is_damaged_can_be_removed(monkeypatch):
     node.report_damage(FIRST_REGION, node.server.regions[FIRST_REGION].server_id)
 
     scenario.healing.wait("removal", lambda: target in scenario.invariants.membership.removed)
+
+
+@pytest.mark.parametrize("may_finish", [False, True], ids=["dead", "returns"])
+def test_a_move_of_the_only_peer_is_cancelled_if_no_other_node_can_take_it(monkeypatch, may_finish):
+    """If the move finishes despite its cancellation, the target must keep the region instead."""
+    scenario = Scenario(monkeypatch, nodes=2, replicas=1)
+    source, target = scenario.leader(SYSTEM_REGION), scenario.follower()
+    network, record = scenario.cluster.network, lambda: scenario.invariants.records[FIRST_REGION]
+    scenario.succeed(scenario.other.call(MovePeer(FIRST_REGION, 0, target.number, source.number)))
+    scenario.healing.settle()
+    # The target keeps voting in the system region, which would otherwise have no quorum.
+    network.start_region_fault(RegionFault(SYSTEM_REGION, None, only_reports=True))
+    network.start_region_fault(RegionFault(FIRST_REGION, None))
+    scenario.succeed(scenario.other.call(MovePeer(FIRST_REGION, 0, source.number, target.number)))
+    scenario.timeline.run(10 * TICK)
+    if may_finish:  # the region's leader learns of the cancellation too late
+        monkeypatch.setitem(peer_module._HANDLERS, DesiredPeers, lambda *_: None)
+    controller = source.server.placement._controller
+    controller.settings = controller.settings._replace(store_timeout_ms=200)
+
+    scenario.healing.wait("cancellation", lambda: not record().desired_peers)
+    if may_finish:
+        network.heal_all()
+    scenario.healing.wait("end of the move", lambda: not record().is_changing)
+
+    assert [peer.node for peer in record().peers] == [(target if may_finish else source).number]
+    network.heal_all()
+    scenario.healing.settle()
+    scenario.succeed(scenario.user.write(op.append("a/log", " new")))
+    assert scenario.outcome(scenario.user.get(b"a/log")).value == b"old new"
 
 
 def test_a_new_space_waits_for_a_majority_of_its_stores(monkeypatch):
