@@ -427,7 +427,8 @@ class AsyncAdmin:
 
         The new region is built from the replica on `node`. Writes that this replica has not
         received are lost, even if they were acknowledged. First make sure that the other replicas
-        can never return, by removing or wiping their nodes.
+        can never return, by removing or wiping their nodes. Removed nodes must also be stopped:
+        while they are only partitioned, they can accept writes that the new region never gets.
 
         Args:
             region: The ID of the region. If `node` was down when the region was split from its

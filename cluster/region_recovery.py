@@ -62,6 +62,18 @@ def recovery_obstacle(regions: RegionMap, region: RegionInfo, node: int, *, is_e
     return ""
 
 
+def describe_fencing(regions: RegionMap, region: RegionInfo) -> str:
+    """Return what to do about the nodes that may still be serving a region, or "" if none may."""
+    silent = sorted({peer.node for peer in region.peers} - regions.reporting)
+    if not silent:
+        return ""
+    return (
+        f"make sure that {' and '.join(map(regions.name, silent))} {'are' if silent[1:] else 'is'}"
+        " stopped, or unreachable for clients: a removed node that is only partitioned can accept"
+        f" writes for region {region.id} until it reaches the cluster again, and they are lost"
+    )
+
+
 def log_ends(admin: Admin, regions: RegionMap, region: RegionInfo) -> dict[int, LogEnd]:
     """Return the `(term, index)` of the last log entry on each surviving replica, by node ID."""
     ends = {peer.node: (0, peer.applied_index) for peer in region.peers if is_running(peer)}

@@ -15,6 +15,7 @@ from ...client.regions import PeerInfo, RegionInfo
 from ...cluster.handle import OperationError, Selector
 from ...cluster.members import GRACE_S
 from ...cluster.region_recovery import (
+    describe_fencing,
     describe_loss,
     log_ends,
     missed_parent,
@@ -231,6 +232,7 @@ def recover(
 
     The region is replaced by a new one, built from the replica on NODE. Writes that this replica
     had not received are lost. The nodes of the other replicas must have been removed or wiped.
+    Stop the removed nodes first: while partitioned, they can accept writes that are then lost.
     """
     deadline = time.monotonic() + GRACE_S
     while True:  # a node that has just started may not run its peers yet
@@ -249,6 +251,8 @@ def recover(
             break
         time.sleep(READ_INTERVAL_S)
     loss = describe_loss(regions, info, node, log_ends(cluster.clerk.admin, regions, info))
+    if fencing := describe_fencing(regions, info):
+        warn(fencing)
     if not yes:
         raise ConfigError(f"{loss}. Add --yes to recover it on {name}")
     warn(loss)

@@ -10,7 +10,7 @@ from kvorum.cli.kvorum import region_status
 from kvorum.cli.kvorum.main import main
 from kvorum.client.regions import PeerInfo, PeerState, RegionInfo, describe_region
 from kvorum.cluster import safety
-from kvorum.cluster.region_recovery import describe_loss, recovery_obstacle
+from kvorum.cluster.region_recovery import describe_fencing, describe_loss, recovery_obstacle
 from kvorum.cluster.regions import RegionMap, RegionProgress, wait_for_regions
 from kvorum.messages.regions import RegionRecord, RegionState, ShardedSpace, Sharding
 from tests.cli.kvorum.test_members import snapshot
@@ -113,6 +113,13 @@ NONE = region("damaged", "down", "down", leader=0)
 def test_recovery_is_the_last_resort(regions, node, is_empty, obstacle):
     found = recovery_obstacle(regions, regions.regions[0], node, is_empty=is_empty)
     assert obstacle in found and bool(found) is bool(obstacle)
+
+
+def test_recovery_names_the_nodes_that_may_still_be_running():
+    removed = cluster_with(LAST, down=(2, 3), draining=(2, 3))
+
+    assert "node2 and node3 are stopped" in describe_fencing(removed, LAST)
+    assert describe_fencing(cluster_with(LAST), LAST) == ""  # the others were wiped
 
 
 def test_survivor_with_a_more_recent_log_is_pointed_out():
