@@ -36,6 +36,7 @@ from .peer import (
     StateHashRequest,
     StateRequest,
     StoreHeartbeat,
+    StoreRemoved,
     StoreReport,
     SupportedLevel,
     TimeoutNow,
@@ -87,6 +88,7 @@ TAGS: dict[type, int] = {  # part of the wire format: append only, never renumbe
     StateChunk: 21,
     StoreReport: 22,
     StoreHeartbeat: 23,
+    StoreRemoved: 24,
 }
 
 

@@ -24,6 +24,7 @@ from .peer import (
     StateHashReply,
     StateHashRequest,
     StateRequest,
+    StoreRemoved,
     StoreReport,
     SupportedLevel,
 )
@@ -64,6 +65,7 @@ TYPES: tuple[type[Any], ...] = (
     RaftViewRequest,
     RaftView,
     StoreReport,
+    StoreRemoved,
     local.CreateState,
     local.CopyState,
     local.CopyPrepared,

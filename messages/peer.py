@@ -323,6 +323,14 @@ class StoreHeartbeat(NamedTuple):
     idle_regions: bytes  # each region's ID, term and commit index, as 64-bit integers
 
 
+class StoreRemoved(NamedTuple):
+    """Tells a store that has sent a `StoreHeartbeat` that its removal has been committed."""
+
+    group: int
+    source: int
+    target: int
+
+
 class PeerAddress(NamedTuple):
     """Tells another node at which address the sender can be reached.
 
@@ -356,9 +364,15 @@ Message = (
 """Any Raft message."""
 
 ServerMessage = (
-    StateHashRequest | StateHashReply | SupportedLevel | StateRequest | StateChunk | StoreReport
+    StateHashRequest
+    | StateHashReply
+    | SupportedLevel
+    | StateRequest
+    | StateChunk
+    | StoreReport
+    | StoreRemoved
 )
-"""Any message between KVServers."""
+"""Any message that another node sends to a KVServer."""
 
 PeerMessage = Message | ServerMessage | PeerAddress | StoreHeartbeat
 """Any message between the members of a running cluster."""

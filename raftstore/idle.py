@@ -83,9 +83,10 @@ class IdleRegions:
     def on_heartbeat_due(self, servers: Mapping[int, int]) -> list[StoreHeartbeat]:
         """Suspend the timers of idle leaders, and return the node-level heartbeats to send.
 
-        There is one heartbeat for each node that shares a region with this one. It lists the idle
-        regions, and replaces their Raft heartbeats. `servers` maps each node ID to the Raft server
-        ID to which that node's heartbeat is addressed.
+        There is one heartbeat for each node that shares a region with this one, or for every node
+        while the system region's leader is unknown. It lists the idle regions, and replaces their
+        Raft heartbeats. `servers` maps each node ID to the Raft server ID to which that node's
+        heartbeat is addressed.
         """
         now, config = self._system.clock, self._system.config
         for node, heard_at in list(self._heard_at.items()):
@@ -101,10 +102,12 @@ class IdleRegions:
                 self._lists = None
         if self._lists is None:
             self._lists = self._build_lists()
-        source = self._system.server_id
+        source, targets = self._system.server_id, self._neighbors()
+        if not self._system.leader_id:  # if this store has been removed, any member will say so
+            targets |= servers.keys() - {node_of(source)}
         return [
             StoreHeartbeat(SYSTEM_REGION, source, servers[node], self._lists.get(node, b""))
-            for node in sorted(self._neighbors())
+            for node in sorted(targets)
             if node in servers
         ]
 

@@ -40,6 +40,7 @@ from ..messages.peer import (
     PeerMessage,
     Snapshot,
     StoreHeartbeat,
+    StoreRemoved,
 )
 from ..raft import core
 from ..raft.membership import membership_at
@@ -182,8 +183,10 @@ class Store:
             elif type(message) is PeerAddress:
                 if system.senders.admit(message.source):
                     self._addresses.on_announcement(message)
+                elif self._is_removed(message.source):
+                    self._addresses.on_removed_announcement(message)
             elif type(message) is StoreHeartbeat:
-                self._idle.on_heartbeat(message)
+                self._on_store_heartbeat(message)
             else:
                 system.on_remote(message)
 
@@ -265,6 +268,17 @@ class Store:
         if peer.region not in self._traces:
             self._traces[peer.region] = MessageTrace(self._clock_us, peer.region)
         return self._traces[peer.region].view(request, peer.raft)
+
+    def _is_removed(self, server: int) -> bool:
+        committed = membership_at(self.system.raft, self.system.raft.commit_index)
+        return server in committed.removed and server not in committed.outgoing
+
+    def _on_store_heartbeat(self, message: StoreHeartbeat) -> None:
+        if self._is_removed(message.source):
+            # No leader replicates to it any more, so it would keep serving its outdated regions.
+            self._to_peers.append(StoreRemoved(SYSTEM_REGION, message.target, message.source))
+        else:
+            self._idle.on_heartbeat(message)
 
     def _on_region_message(self, message: PeerMessage) -> None:
         peer = self.peers.get(message.group)
@@ -405,10 +419,21 @@ class AddressBook:
         The announcement is ignored unless the sender has applied entries beyond this node's commit
         index. Otherwise a delayed announcement could restore an old address.
         """
+        if message.applied_index > self._raft.commit_index:
+            self._remember(message)
+
+    def on_removed_announcement(self, message: PeerAddress) -> None:
+        """Store the address of a removed server, so that it can be told of its removal.
+
+        The announcement is ignored if the node has been added again, perhaps at another address.
+        """
+        if node_of(message.source) in self._removed:
+            self._remember(message)
+
+    def _remember(self, message: PeerAddress) -> None:
         node, endpoint = node_of(message.source), message.endpoint.decode(errors="replace")
-        is_ahead = message.applied_index > self._raft.commit_index
         has_capacity = node in self._announced or len(self._announced) < MEMBERS_MAX
-        if is_ahead and has_capacity and ENDPOINT.fullmatch(endpoint):
+        if has_capacity and ENDPOINT.fullmatch(endpoint):
             self._announced[node] = endpoint, self._raft.clock + ANNOUNCEMENT_TTL_TICKS
 
     def announcements(self) -> list[PeerAddress]:

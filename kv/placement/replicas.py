@@ -7,6 +7,8 @@ A peer passes through these phases, and a region has at most one peer in the fir
     STOPPING   Raft is stopping it, and deleting its log unless it is damaged
     DELETING   the StateWriter is deleting its state, or setting it aside
     DAMAGED    it must never run again, and waits for the controller to replace it
+
+A store that learns that it has been removed from the cluster stops all peers, and keeps their data.
 """
 
 from collections.abc import Callable, Mapping
@@ -28,7 +30,7 @@ from ...messages.local import (
     StateDeleted,
     StopPeer,
 )
-from ...messages.peer import SYSTEM_REGION
+from ...messages.peer import SYSTEM_REGION, StoreRemoved
 from ...messages.regions import (
     DAMAGED,
     PREPARED,
@@ -131,6 +133,7 @@ class Replicas:
         self._splitting: dict[int, RegionRecord] = {}  # by peer; includes regions being dropped
         self._seen: RegionCatalog | None = None  # None if the peers must be compared again
         self._now_ms = 0
+        self._is_store_removed = False
 
     def __len__(self) -> int:
         return len(self._peers)
@@ -153,7 +156,7 @@ class Replicas:
         restart. With an older one, it could recreate a deleted peer, which has forgotten its votes.
         """
         self._now_ms = now_ms
-        if catalog is not self._seen:
+        if catalog is not self._seen and not self._is_store_removed:
             self._seen, self.has_news = catalog, True
             self._splitting.clear()
             for peer, local in list(self._peers.items()):
@@ -186,10 +189,16 @@ class Replicas:
             peer = self._regions[region].server_id
             self._stop(peer, self._peers[peer], is_kept=True)
 
-    def on_message(self, message: StateCreated | CopyPrepared | PeerStopped | StateDeleted) -> None:
-        """Handle a completed step in creating, copying, stopping or deleting a local replica."""
+    def on_message(
+        self, message: StateCreated | CopyPrepared | PeerStopped | StateDeleted | StoreRemoved
+    ) -> None:
+        """Handle the store's removal, or a completed step in the lifecycle of a local replica."""
+        if self._is_store_removed:
+            return
         self._seen = None
-        if isinstance(message, StateCreated):
+        if isinstance(message, StoreRemoved):
+            self._stop_all()
+        elif isinstance(message, StateCreated):
             self._start(*message)
         elif isinstance(message, CopyPrepared):
             if region := self._regions.get(message.region):
@@ -306,6 +315,14 @@ class Replicas:
             self._on_stopped(local.region)
         local.phase, local.is_kept = Phase.STOPPING, is_kept
         self._host.outbox.to_raft.append(StopPeer(local.region, peer, deletes_log=not is_kept))
+
+    def _stop_all(self) -> None:
+        # The data may have writes that a recovered region lacks, so it stays for the operator.
+        self._is_store_removed = True
+        self._setup.log_event("store_removed", "warning", regions=len(self.meters))
+        for peer, local in self._peers.items():
+            if local.phase is Phase.RUNNING:
+                self._stop(peer, local, is_kept=True)
 
     def _on_deleted(self, peer: int) -> None:
         local = self._peers[peer]

@@ -43,7 +43,7 @@ from ...messages.local import (
     ToServer,
     TransferLeadership,
 )
-from ...messages.peer import SYSTEM_REGION, StateChunk, StateRequest, StoreReport
+from ...messages.peer import SYSTEM_REGION, StateChunk, StateRequest, StoreRemoved, StoreReport
 from ..placement.placement import CONFIRMATION, Placement
 from ..placement.replicas import StoreSetup
 from ..region.host import DiskStatus, Host, Limits, Outbox, Outgoing, ResponseBudget, WriteBudget
@@ -223,7 +223,7 @@ class Server:
             self._admin.on_raft(message)
         elif isinstance(message, StoreReport):
             self.placement.on_report(message)
-        elif isinstance(message, PeerStopped):
+        elif isinstance(message, (PeerStopped, StoreRemoved)):
             self.placement.replicas.on_message(message)
         elif not isinstance(message, StateChunk):  # a chunk can arrive late, after a repair
             self.placement.replicas.has_news |= isinstance(message, RoleChanged)

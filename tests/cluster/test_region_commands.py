@@ -6,6 +6,7 @@ import subprocess
 import sys
 from collections.abc import Iterable, Iterator
 from contextlib import ExitStack, contextmanager, suppress
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -16,7 +17,6 @@ from kvorum.cli.kvorum import region as region_command
 from kvorum.cluster import members
 from kvorum.messages.client import LINEARIZABLE, STALE, ErrorResponse, ReadRequest, WriteRequest
 from kvorum.messages.errors import ErrorCode
-from kvorum.messages.regions import LEADS
 from tests.cluster.harness.cluster import until
 from tests.cluster.harness.raw_clerk import GET, PUT, RawClerk
 from tests.cluster.test_members import COMMAND_S, Deployment
@@ -170,32 +170,29 @@ def test_a_survivor_that_missed_a_split_is_recovered_and_removed_nodes_stay_out(
 
     # Together, the removed nodes are a majority of the child, and know nothing of the recovery.
     shutil.copy(sharded.directory / "data/cluster.key", old_data)
-    endpoints = [f"127.0.0.1:{sharded.base_port + node}" for node in (2, 3)]
-    with sharded.run_unsupervised(lost, old_data), Clerk(endpoints) as clerk:
-        until(lambda: leader_of(child, clerk), COMMAND_S)
-        get, put = (GET, b"z/lost", 0, 0, b"orders"), (PUT, b"z/1", b"", b"orders")
-        with RawClerk(leader_of(child, clerk), COMMAND_S) as raw:
-            for request in (
-                ReadRequest(1, LINEARIZABLE, (get,), child),
-                ReadRequest(2, STALE, (get,), child),
-                WriteRequest(1, 1, 1, (put,), child),
-            ):
-                reply = raw.call(request)
-                assert isinstance(reply, ErrorResponse)
-                assert reply.code == ErrorCode.OVERLOADED
+    with sharded.run_unsupervised(lost, old_data):
+        for node in (2, 3):
+            until(partial(has_stopped, child, f"127.0.0.1:{sharded.base_port + node}"), COMMAND_S)
 
     with sharded.clerk() as clerk:
         assert clerk.space("orders").put("z/new", "") > lost_revision
 
 
-def leader_of(region: int, clerk: Clerk) -> str:
-    """Return the endpoint that claims to lead a region, or "" if none of the clerk's does."""
-    for endpoint in clerk.target.endpoints:
-        with suppress(Unavailable):
-            reports = clerk.admin.peers(endpoint)
-            if any(each.region == region and each.flags & LEADS for each in reports):
-                return endpoint
-    return ""
+def has_stopped(region: int, endpoint: str) -> bool:
+    """Return whether a removed node has stopped its peer, which must serve nothing until then."""
+    with suppress(Unavailable), Clerk(endpoint) as clerk:
+        clerk.admin.peers(endpoint)  # fails until the node has started
+        get, put = (GET, b"z/lost", 0, 0, b"orders"), (PUT, b"z/1", b"", b"orders")
+        with RawClerk(endpoint, COMMAND_S) as raw:
+            for request in (
+                ReadRequest(1, LINEARIZABLE, (get,), region),
+                ReadRequest(2, STALE, (get,), region),
+                WriteRequest(1, 1, 1, (put,), region),
+            ):
+                reply = raw.call(request)
+                assert isinstance(reply, ErrorResponse)
+        return reply.code == ErrorCode.REGION_NOT_FOUND
+    return False
 
 
 def test_recovered_cluster_keeps_the_survivors_regions_and_names_the_others(sharded, monkeypatch):

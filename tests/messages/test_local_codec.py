@@ -19,6 +19,7 @@ from kvorum.messages.peer import (
     StateHashReply,
     StateHashRequest,
     StateRequest,
+    StoreRemoved,
     StoreReport,
     SupportedLevel,
 )
@@ -64,6 +65,7 @@ MESSAGES = [
     StateRequest(0, 1, 2, 3, 4),
     StateChunk(0, 1, 2, 3, 4, Membership((1,)), 5, b"a", True),
     StoreReport(0, 1, 2, b"status"),
+    StoreRemoved(0, 1, 2),
     local.CreateState(7, 9, None),
     local.CreateState(7, 9, INITIAL),
     local.CopyState(7, (local.ChildCopy(8, 9, b"a", b"b", INITIAL),)),

@@ -12,6 +12,7 @@ from kvorum.messages.local import (
     ChunkRead,
     ChunkStaged,
     Committed,
+    DesiredMembers,
     DesiredPeers,
     InstallState,
     LogStatusRequest,
@@ -31,10 +32,12 @@ from kvorum.messages.peer import (
     Heartbeat,
     HeartbeatReply,
     Membership,
+    PeerAddress,
     PreVote,
     PreVoteReply,
     Snapshot,
     StoreHeartbeat,
+    StoreRemoved,
 )
 from kvorum.messages.regions import peer_id
 from kvorum.raft import core, reads
@@ -42,7 +45,7 @@ from kvorum.raft.state.progress import ProgressState
 from kvorum.raft.state.record import CANDIDATE, LEADER, PersistentState, RaftConfig
 from kvorum.raftstore.idle import IDLE_TIMEOUTS, SLOWDOWN_MAX
 from kvorum.raftstore.reconcile import change_peers
-from kvorum.raftstore.store import Store
+from kvorum.raftstore.store import ANNOUNCE_TICKS, Store
 from kvorum.raftstore.trace import WATCHED_TICKS
 
 REGION, NODES = 7, (1, 2, 3, 4)
@@ -266,6 +269,32 @@ def test_the_source_of_a_move_recovers_with_every_entry_if_the_target_dies_at_th
     cluster.tell(DesiredPeers(REGION, (A,), (), 1, is_recovering=True), nodes=[1])
     cluster.run(SLOWDOWN_MAX * 2 * TIMEOUT)
     assert cluster.leaders() == [1] and raft.commit_index == raft.log.last_index > committed
+
+
+def test_a_removed_store_is_told_so_at_the_address_that_it_announces():
+    members = Membership((1, 2), removed=(3, 4))
+    saved = PersistentState(HardState(1, 0, 1), Snapshot(1, 1, members), (), 1)
+    store = Store([core.start(SYSTEM_REGION, 1, CONFIG, Random(1), saved)], 10, int)
+    store.on_local([DesiredMembers(SYSTEM_REGION, ((4, "added-again:1"),), (3,))])
+
+    for server in (2, 3, 4, 5):
+        store.on_remote([PeerAddress(SYSTEM_REGION, server, 1, 0, b"announced:1")])
+    store.on_remote([StoreHeartbeat(SYSTEM_REGION, server, 1, b"") for server in (2, 3)])
+    assert store.turn().to_peers == [StoreRemoved(SYSTEM_REGION, 1, 3)]
+    for _ in range(ANNOUNCE_TICKS):
+        store.tick()
+
+    assert store.turn().endpoints == {3: "announced:1", 4: "added-again:1"}
+
+
+def test_a_store_without_a_system_leader_sends_heartbeats_to_all_members():
+    store = Stores().stores[1]
+    store.on_local([StartPeer(REGION, A, Snapshot(1, 1, Membership((A,))), campaigns=False)])
+
+    store.tick()
+
+    heartbeats = [each for each in store.turn().to_peers if type(each) is StoreHeartbeat]
+    assert [each.target for each in heartbeats] == [2, 3, 4]
 
 
 def test_an_idle_region_sends_nothing_and_keeps_its_leader_but_not_its_lease(idle):

@@ -4,6 +4,7 @@ The simulation's invariants do most of the checking. tests/mutants/regions.py na
 """
 
 import re
+from itertools import permutations
 from typing import Any
 
 import pytest
@@ -15,6 +16,7 @@ from kvorum.kv.client.routes import Routes
 from kvorum.kv.client.sharded_watch import ShardedWatchLoop
 from kvorum.kv.commands import encode
 from kvorum.kv.commands.command import Key, Name
+from kvorum.kv.commands.members import RemoveMember
 from kvorum.kv.commands.regions import AdvanceRegion, MovePeer, SetRegionLeader, SplitRegion
 from kvorum.kv.server.flush import FlushPolicy
 from kvorum.messages import access
@@ -22,7 +24,7 @@ from kvorum.messages.client import LoginResponse
 from kvorum.messages.errors import ErrorCode
 from kvorum.messages.local import DesiredPeers
 from kvorum.messages.peer import SYSTEM_REGION, AppendEntries
-from kvorum.messages.regions import RegionState
+from kvorum.messages.regions import RegionCatalog, RegionState
 from kvorum.raft.state.record import RaftConfig
 from kvorum.raftstore import peer as peer_module
 from kvorum.raftstore.store import Store
@@ -235,6 +237,33 @@ def test_a_move_of_the_only_peer_is_cancelled_if_no_other_node_can_take_it(monke
     scenario.healing.settle()
     scenario.succeed(scenario.user.write(op.append("a/log", " new")))
     assert scenario.outcome(scenario.user.get(b"a/log")).value == b"old new"
+
+
+def test_a_node_that_was_removed_while_cut_off_stops_serving_once_it_reconnects(monkeypatch):
+    """Regression: nothing told it of the removal, so it accepted writes for a replaced region."""
+    scenario = Scenario(monkeypatch, replicas=1)
+    cluster, node = scenario.cluster, scenario.follower()
+    source = min(scenario.invariants.catalog.regions.nodes() - {node.number}, default=0)
+    scenario.succeed(scenario.other.call(MovePeer(FIRST_REGION, 0, source, node.number)))
+    scenario.healing.settle()
+    (peer,) = scenario.invariants.records[FIRST_REGION].peers
+    others = cluster.disks.keys() - {node.number}
+    cluster.network.partition(link for each in others for link in permutations((node.number, each)))
+    monkeypatch.setattr(scenario.simulation.operator, "_reconcile_node", lambda _: None)  # no wipe
+    # The checkers do not model a recovery, so skip the drain that it would complete.
+    monkeypatch.setattr(RegionCatalog, "nodes", lambda _: set())
+    scenario.propose(RemoveMember(node.number))
+    scenario.healing.wait("removal", lambda: node.number in scenario.invariants.membership.removed)
+    scenario.succeed(scenario.user.write(op.put("a/log", "while cut off")))
+
+    cluster.network.heal_all()
+
+    scenario.healing.wait("stop", lambda: FIRST_REGION not in node.raft_store.peers)
+    call = scenario.user.write(op.put("a/log", "too late"))
+    scenario.timeline.run(50 * TICK)
+    assert not call.executions
+    assert peer.id in node.disk.logs and peer.id in node.disk.states
+    assert peer.id not in node.disk.damaged
 
 
 def test_a_new_space_waits_for_a_majority_of_its_stores(monkeypatch):
