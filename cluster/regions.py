@@ -8,6 +8,7 @@ from typing import NamedTuple, Self
 from ..client import Clerk, Consistency, NotApplied, PermissionDenied, Target, op
 from ..client.regions import PeerInfo, RegionInfo, describe_region
 from ..config import ConfigError
+from ..messages.errors import ErrorCode
 from ..messages.regions import PeerReport, RegionRecord, ShardedSpace
 from .members import GRACE_S, STALL_TIMEOUT_S, MembersPoller, MembersSnapshot
 
@@ -170,8 +171,11 @@ class RegionReader:
             members = with_all_statuses(clerk, members)
             spaces, records, is_stale = _read_catalog(clerk, has_leader=bool(members.leader))
         except (NotApplied, ConfigError) as error:
-            reason = NO_ACCESS if isinstance(error, PermissionDenied) else str(error)
-            return RegionMap(members, error=reason)
+            needs_login = (
+                isinstance(error, PermissionDenied)
+                and error.code is not ErrorCode.INVALID_CREDENTIALS
+            )
+            return RegionMap(members, error=NO_ACCESS if needs_login else str(error))
         if not records and _has_regions_now(clerk, members):
             return RegionMap(members, error=NO_ACCESS)
         reports: dict[int, list[PeerReport]] = {}

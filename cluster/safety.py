@@ -3,6 +3,7 @@
 Each function returns a description of the risk, or "" if the operation is safe.
 """
 
+from ..client.regions import RegionInfo
 from ..config import NodeAddress
 from .members import MembersSnapshot
 from .regions import RegionMap, has_quorum, is_running, name_regions
@@ -83,7 +84,7 @@ def region_stop_risk(regions: RegionMap, node_id: int, name: str) -> str:
         return ""
     return (
         f"{name_regions(at_risk)} would have no quorum while {name} is down (see `kvorum region"
-        " list`): start the nodes of the other peers first, or use --force to accept the downtime"
+        f" list`): {_remedy(at_risk, name)}, or use --force to accept the downtime"
     )
 
 
@@ -102,9 +103,16 @@ def region_rebuild_risk(regions: RegionMap, node_id: int, name: str) -> str:
         return ""
     return (
         f"{name_regions(at_risk)} would have no quorum without the data of {name}, and could lose"
-        " acknowledged writes (see `kvorum region list`): start the nodes of the other peers, wait"
-        f" for their repair, move the peers off {name}, or use --force"
+        f" acknowledged writes (see `kvorum region list`): {_remedy(at_risk, name)}, or use --force"
     )
+
+
+def _remedy(at_risk: list[RegionInfo], name: str) -> str:
+    """Return how to make the regions independent of the node `name`."""
+    move = f"move the peers off {name} with `kvorum region move`"
+    if all(min(region.replicas, len(region.peers)) <= 2 for region in at_risk):
+        return f"a region with fewer than three replicas needs all of them, so {move}"
+    return f"start the nodes of the other peers and wait for their repair, {move}"
 
 
 def _unknown_regions(reason: str) -> str:

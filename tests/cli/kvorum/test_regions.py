@@ -61,6 +61,17 @@ def test_node_that_a_region_needs_is_protected(info, down, may_stop, may_wipe):
     assert safety.region_rebuild_risk(regions, 7, "node7") == ""
 
 
+@pytest.mark.parametrize("risk", [safety.region_stop_risk, safety.region_rebuild_risk])
+@pytest.mark.parametrize(
+    "states", [("voter",), ("voter", "voter"), ("voter", "voter", "down")], ids=len
+)
+def test_starting_other_nodes_is_advised_only_if_that_would_help(risk, states):
+    message = risk(cluster_with(region(*states), down=(3,)), 1, "node1")
+
+    assert ("other peers" in message) is ("down" in states)
+    assert "--force" in message
+
+
 def test_partitioned_peer_does_not_count():
     regions = cluster_with(region("voter", "voter", "voter"))
     statuses = dict(regions.members.statuses)
@@ -185,4 +196,6 @@ def test_regions_appear_with_the_first_sharded_space_and_only_to_users_with_acce
         clerk.admin.enable_auth()
         assert run("status")["regions"] is None
         assert "--user" in run("region", "list", code=1)["message"]
+        refusal = run("region", "list", "--user", "ann:wrong", code=1)["message"]
+        assert "invalid user name or password" in refusal and "--user" not in refusal
         assert run("status", "--user", "ann:secret")["regions"]["count"] == 2
