@@ -129,7 +129,7 @@ def describe_region(
         record.end,
         record.state.name.lower(),
         leader.leader if leader else 0,
-        record.leader,
+        record.preferred_leader,
         tuple(_describe_peer(peer, reports.get(peer.id)) for peer in record.peers),
         space.replicas,
         best.size,

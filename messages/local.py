@@ -216,9 +216,13 @@ class WriteLog(NamedTuple):
     """Ask the log writer to store Raft's new entries and hard state atomically.
 
     The response is `LogWritten`.
+
+    Unlike in other messages, `region` is not a region ID but a log ID (`Peer.log_id`): 0 for the
+    system region, and otherwise the peer's ID. A peer that replaces another of the same region on
+    this store therefore never inherits its log.
     """
 
-    region: int  # the log's ID: 0 for the system region, and otherwise the peer's ID
+    region: int
     number: int
     hard_state: HardState
     snapshot: Snapshot | None  # discard the whole log and restart it after this snapshot
@@ -230,7 +234,7 @@ class WriteLog(NamedTuple):
 class LogWritten(NamedTuple):
     """Confirms that the `WriteLog` request with the same number is durable on disk."""
 
-    region: int
+    region: int  # the log's ID, as in `WriteLog`
     number: int
     duration_ns: int = 0
 
@@ -368,7 +372,7 @@ class DesiredPeers(NamedTuple):
     region: int
     voters: tuple[int, ...]
     leaving: tuple[int, ...]
-    leader: int  # the ID of the node that should lead
+    preferred_leader: int  # the ID of the node that should lead
     is_recovering: bool = False  # this peer must become the only voter, without a quorum
 
 

@@ -122,7 +122,7 @@ class RegionRecord(NamedTuple):
     generation: int = 1  # increases with every change of this record
     peers: tuple[RegionPeer, ...] = ()
     initial_peers: tuple[int, ...] = ()  # the voters with which its Raft group starts
-    leader: int = 0  # the ID of the node that should lead it
+    preferred_leader: int = 0  # the ID of the node that should lead it; Raft may elect another
     parent: int = 0
     children: tuple[int, ...] = ()
     revision_offset: int = 0  # its first revision is the parent's last one plus this

@@ -362,7 +362,7 @@ class Peer:
         self._desired = message
 
     def _on_desired_peers(self, message: DesiredPeers) -> None:
-        if self._placement is None or self._placement.leader != message.leader:
+        if self._placement is None or self._placement.preferred_leader != message.preferred_leader:
             self._transfer_at = 0
             self._transfer_delay = RETURN_TIMEOUTS * self.raft.config.election_ticks_max
         self._placement = message

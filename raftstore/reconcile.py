@@ -119,6 +119,6 @@ def change_peers(raft: Raft, desired: DesiredPeers) -> None:
 def preferred_leader(raft: Raft, desired: DesiredPeers) -> int:
     """Return the voter to which this leader should transfer leadership, or `NOBODY`."""
     for server in desired.voters:
-        if node_of(server) == desired.leader and server in raft.membership.voters:
+        if node_of(server) == desired.preferred_leader and server in raft.membership.voters:
             return NOBODY if server == raft.server_id else server
     return NOBODY

@@ -97,7 +97,7 @@ class RoutedCall:
 
 
 @dataclass(slots=True, eq=False)
-class _Gathering:
+class _FanOut:
     """Collects the outcomes of a call that was sent to several regions, one part to each."""
 
     call: RoutedCall
@@ -114,7 +114,7 @@ class _Listing:
     records: dict[int, RegionRecord] = field(default_factory=dict)
 
 
-ROUTED_TOKENS = RoutedCall, _Gathering, _Listing
+ROUTED_TOKENS = RoutedCall, _FanOut, _Listing
 
 
 class Sessions(Protocol):
@@ -261,13 +261,13 @@ class ShardRouter:
         elif len(covering) == 1:
             self._send(call, covering[0])
         else:
-            gathering = _Gathering(call, len(covering))
+            fan_out = _FanOut(call, len(covering))
             if _is_sort(command) and command.options & SORT_OPTIONS["value"]:
                 command = command._replace(options=command.options & ~KEYS_ONLY)
             whole = call.whole_range or keys
             for route in covering:
                 part = _with_range(encode(command), intersection(keys, route.keys) or keys)
-                self._send(replace(call, token=gathering, operation=part, whole_range=whole), route)
+                self._send(replace(call, token=fan_out, operation=part, whole_range=whole), route)
 
     def _send(self, call: RoutedCall, route: Route) -> None:
         call.route = route

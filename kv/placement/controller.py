@@ -303,7 +303,8 @@ class _Decision:
             return
         node = node_of(leader.peer)
         is_up = any(
-            peer.node == record.leader and peer.store in self._free_bytes for peer in desired
+            peer.node == record.preferred_leader and peer.store in self._free_bytes
+            for peer in desired
         )
         if not is_up and node in others:
             yield SetRegionLeader(region, generation, node)
@@ -413,7 +414,9 @@ class _Decision:
 
     def _leader_counts(self) -> dict[int, int]:
         serving = (RegionState.ACTIVE, RegionState.SPLITTING, RegionState.SEALING)
-        counts = Counter(each.leader for each in self._records.values() if each.state in serving)
+        counts = Counter(
+            each.preferred_leader for each in self._records.values() if each.state in serving
+        )
         return {node: counts[node] for node in self._stores}
 
     def _is_held(self, record: RegionRecord) -> bool:
@@ -423,7 +426,10 @@ class _Decision:
     def _balance(self, settled: list[RegionRecord]) -> Iterator[Command]:
         regions = [
             balance.Placed(
-                each.id, self._weight(each), tuple(peer.node for peer in each.peers), each.leader
+                each.id,
+                self._weight(each),
+                tuple(peer.node for peer in each.peers),
+                each.preferred_leader,
             )
             for each in settled
             if each.id not in self._held

@@ -119,7 +119,7 @@ class ClusterReports:
         if isinstance(command, MovePeer):
             return self._describe_move(command, record)
         if isinstance(command, SetRegionLeader):
-            reason = self._failure(record, record.leader) or "that evens out the leaders"
+            reason = self._failure(record, record.preferred_leader) or "that evens out the leaders"
             return f"make node {command.node} its leader", reason
         if isinstance(command, AdvanceRegion):
             return self._describe_advance(command, record)

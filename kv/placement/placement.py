@@ -34,11 +34,11 @@ Both are in report intervals. FRESH_REPORTS bounds how long a node that is parti
 system region can honor a revoked permission.
 """
 
-URGENT_SHARE, CHANGING_SHARE = 50, 8
+URGENT_DIVISOR, CHANGING_DIVISOR = 50, 8
 """Divisors that shorten the interval between a store's reports.
 
-URGENT_SHARE applies after an event such as a leader change, and also makes the controller run
-sooner. CHANGING_SHARE applies while one of the store's regions is being split or moved.
+URGENT_DIVISOR applies after an event such as a leader change, and also makes the controller run
+sooner. CHANGING_DIVISOR applies while one of the store's regions is being split or moved.
 """
 
 
@@ -132,7 +132,7 @@ class Placement:
         self._read_index = message.read_index
         if message.read_index is None:
             self._requested_ms = None
-            self._confirm_at_ms = self._now_ms + self._interval_ms // CHANGING_SHARE
+            self._confirm_at_ms = self._now_ms + self._interval_ms // CHANGING_DIVISOR
 
     def on_report(self, message: StoreReport) -> None:
         """Pass another store's report to the controller, if it runs on this node."""
@@ -164,9 +164,9 @@ class Placement:
         self._confirm(now_ms)
         if self._confirmed_ms is None:
             # The peers already serve, so operators must see them even without a system quorum.
-            if self.replicas.has_news or now_ms - self._reported_ms >= self._interval_ms:
+            if self.replicas.is_report_due or now_ms - self._reported_ms >= self._interval_ms:
                 self._reports = self.replicas.reports(self.catalog)
-                self._reported_ms, self.replicas.has_news = now_ms, False
+                self._reported_ms, self.replicas.is_report_due = now_ms, False
             return []
         changed = self.replicas.turn(self.catalog, now_ms)
         if not self._system.is_caught_up_leader:
@@ -174,12 +174,12 @@ class Placement:
         elif self._controller is None:
             self._controller, self._reported_to = Controller(self._setup.settings), 0
             self._controller_since_ms = now_ms
-        is_urgent = self.replicas.has_news or self._reported_to != self._system.role.leader_id
-        share = URGENT_SHARE if is_urgent else CHANGING_SHARE if self._is_changing else 1
-        if now_ms - self._reported_ms >= self._interval_ms // share:
+        is_urgent = self.replicas.is_report_due or self._reported_to != self._system.role.leader_id
+        divisor = URGENT_DIVISOR if is_urgent else CHANGING_DIVISOR if self._is_changing else 1
+        if now_ms - self._reported_ms >= self._interval_ms // divisor:
             self._report()
-        share = URGENT_SHARE if self._is_decision_due else 1
-        if self._controller and now_ms - self._decided_ms >= self._interval_ms // share:
+        divisor = URGENT_DIVISOR if self._is_decision_due else 1
+        if self._controller and now_ms - self._decided_ms >= self._interval_ms // divisor:
             self._decide(self._controller)
         return changed
 
@@ -208,7 +208,7 @@ class Placement:
     def _report(self) -> None:
         catalog, system = self.catalog, self._system
         self._reports = self.replicas.reports(catalog)
-        self.replicas.has_news = False
+        self.replicas.is_report_due = False
         self._reported_ms, self._reported_to = self._now_ms, system.role.leader_id
         records = filter(None, (catalog.regions.get(report.region) for report in self._reports))
         self._is_changing = any(record.is_changing for record in records)
@@ -225,7 +225,7 @@ class Placement:
             self._is_decision_due |= self._controller.on_report(store, status, self._now_ms)
 
     def _decide(self, controller: Controller) -> None:
-        if self._system.has_own_operations:
+        if self._system.has_internal_operations:
             return
         self._decided_ms, self._is_decision_due = self._now_ms, False
         cluster = self._cluster()
@@ -235,7 +235,7 @@ class Placement:
         commands = [
             each._replace(stores=stores) if type(each) is PlaceRegion else each for each in commands
         ]
-        self._system.propose_own([encode(command) for command in commands])
+        self._system.propose_internal([encode(command) for command in commands])
 
     def _cluster(self) -> Cluster:
         system, host = self._system, self._host

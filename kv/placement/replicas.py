@@ -106,7 +106,7 @@ class Replicas:
 
     Attributes:
         meters: The measurements of each running region.
-        has_news: Whether a change should be reported to the controller immediately.
+        is_report_due: Whether a change should be reported to the controller immediately.
         created: The number of peers that have been created since the node started.
         deleted: The number of peers that have been deleted since then.
     """
@@ -120,7 +120,7 @@ class Replicas:
         on_stopped: Callable[[int], None],
     ) -> None:
         self.meters: dict[int, PeerMeter] = {}
-        self.has_news = False
+        self.is_report_due = False
         self.created = self.deleted = 0
         self._store = server_id
         self._regions = regions
@@ -157,7 +157,7 @@ class Replicas:
         """
         self._now_ms = now_ms
         if catalog is not self._seen and not self._is_store_removed:
-            self._seen, self.has_news = catalog, True
+            self._seen, self.is_report_due = catalog, True
             self._splitting.clear()
             for peer, local in list(self._peers.items()):
                 self._reconcile(catalog, peer, local)
@@ -262,12 +262,12 @@ class Replicas:
             self._copy(catalog, record, local, region.machine if is_seal_flushed else None)
         if is_seal_flushed or record.state is RegionState.ACTIVE:
             del self._splitting[peer]
-            self.has_news = True
+            self.is_report_due = True
         elif sealed_index or self._now_ms - local.flushed_at_ms >= SPLIT_FLUSH_MS:
             local.flushed_at_ms = self._now_ms
             region.flush()
         if record.state is RegionState.SEALING and shard and not sealed_index:
-            region.propose_own([_SEAL])
+            region.propose_internal([_SEAL])
         return region
 
     def _copy(
@@ -302,7 +302,7 @@ class Replicas:
         index = snapshot.last_included_index
         self.run(RegionSetup(region, peer, state, snapshot, index, factory, setup.hash_check_ms))
         record = self._host.system.machine.catalog.regions.regions.get(region)
-        campaigns = record is not None and record.leader == node_of(peer)
+        campaigns = record is not None and record.preferred_leader == node_of(peer)
         self._host.outbox.to_raft.append(StartPeer(region, peer, snapshot, campaigns))
         self.created += 1
         setup.log_event("peer_started", region=region)
@@ -340,7 +340,7 @@ def _desired_peers(record: RegionRecord) -> DesiredPeers:
         record.id,
         tuple(peer.id for peer in record.desired_peers),
         tuple(peer.id for peer in record.peers if peer.is_leaving),
-        record.leader,
+        record.preferred_leader,
         record.is_recovering,
     )
 

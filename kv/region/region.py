@@ -219,7 +219,7 @@ class _FlushStatus:
 
 
 @dataclass(slots=True)
-class _OwnOperations:
+class _InternalOperations:
     queued: tuple[Operation, ...] = ()
     proposal: int = 0  # the number of the last proposal that carried internal operations
 
@@ -243,7 +243,7 @@ class Region:
         self._feature_level = FeatureLevelNegotiation(setup.id, setup.server_id)
         self._compaction = AutoCompaction(host.limits.history_ms, host.limits.history_bytes)
         self._parked: list[_Parked] = []
-        self._own = _OwnOperations()
+        self._internal = _InternalOperations()
         self._times = _Times()
         self._clock = LeaderClock()
         self._lease_grace = LeaseGrace()
@@ -266,9 +266,9 @@ class Region:
         return self.machine.deadlines.earliest_ms is not None or bool(self.reads.watches)
 
     @property
-    def has_own_operations(self) -> bool:
-        """Whether internal operations from `propose_own` are queued or not yet applied."""
-        return bool(self._own.queued) or self.proposals.last_applied < self._own.proposal
+    def has_internal_operations(self) -> bool:
+        """Whether internal operations from `propose_internal` are queued or not yet applied."""
+        return bool(self._internal.queued) or self.proposals.last_applied < self._internal.proposal
 
     @property
     def is_leader(self) -> bool:
@@ -329,14 +329,14 @@ class Region:
         else:
             self.proposals.add(pending, request)
 
-    def propose_own(self, operations: Sequence[Operation]) -> None:
+    def propose_internal(self, operations: Sequence[Operation]) -> None:
         """Propose internal operations, such as Seal, that have no client session and no response.
 
         This does nothing on a follower, or while earlier ones are pending. Operations can be lost,
         so the caller repeats them until it sees their effect.
         """
-        if self.is_leader and not self.has_own_operations:
-            self._own.queued = tuple(operations)
+        if self.is_leader and not self.has_internal_operations:
+            self._internal.queued = tuple(operations)
 
     def read_view(self, user: bytes | None) -> ReadView:
         """Return a read-only view of the state, restricted to what `user` may read."""
@@ -384,7 +384,7 @@ class Region:
         is_timer_due = now_ms >= self._times.timers_due_ms
         if is_timer_due:
             self._run_timers(now_ms)
-        has_writes = not (self.proposals.is_idle and self.applier.is_idle) or self._own.queued
+        has_writes = not (self.proposals.is_idle and self.applier.is_idle) or self._internal.queued
         if is_timer_due or has_writes:
             self._advance_writes(now_ms, may_propose=may_propose)
         self.reads.turn(now_ms)
@@ -456,7 +456,7 @@ class Region:
         machine, disk = self.machine, self._host.disk
         if not (self.is_leader and self.proposals.is_idle) or machine.is_sealed:
             return False
-        if self._own.queued:
+        if self._internal.queued:
             return True
         if not disk.has_space:
             return machine.has_history and disk.has_space_for_deletions
@@ -495,10 +495,10 @@ class Region:
             lease_grace_ms=self._lease_grace.ms,
             quotas=limits.quotas,
             renewed=renewed,
-            operations=self._own.queued,
+            operations=self._internal.queued,
         )
-        if self._own.queued:
-            self._own = _OwnOperations(proposal=number)
+        if self._internal.queued:
+            self._internal = _InternalOperations(proposal=number)
         fits_reserve = not disk.has_space and all(map(disk.accepts, requests))
         proposal = Propose(self.id, number, encode_payload(payload), fits_reserve)
         self._host.outbox.to_raft.append(proposal)
@@ -524,8 +524,8 @@ class Region:
     def on_proposal_refused(self, message: ProposalRefused) -> None:
         self._clock.on_refused(message.number)
         self.renewals.on_refused(message.number)
-        if message.number == self._own.proposal:
-            self._own.proposal = 0
+        if message.number == self._internal.proposal:
+            self._internal.proposal = 0
         self._refuse_all(self.proposals.on_refused(message.number), message.code)
 
     def on_committed(self, message: Committed) -> None:
@@ -562,7 +562,7 @@ class Region:
         if self.is_leader and not was_leader:
             self._clock = LeaderClock()
         if was_leader and not self.is_leader:
-            self._own = _OwnOperations()
+            self._internal = _InternalOperations()
             self.renewals.on_deposed()
             self._refuse_all(self.proposals.drop_queued(), ErrorCode.NOT_LEADER)
             self._refuse_all(self.proposals.drop_in_flight(), ErrorCode.LEADERSHIP_LOST)

@@ -226,7 +226,7 @@ class Server:
         elif isinstance(message, (PeerStopped, StoreRemoved)):
             self.placement.replicas.on_message(message)
         elif not isinstance(message, StateChunk):  # a chunk can arrive late, after a repair
-            self.placement.replicas.has_news |= isinstance(message, RoleChanged)
+            self.placement.replicas.is_report_due |= isinstance(message, RoleChanged)
             self._deliver(message)
 
     def _deliver(self, message: Any) -> None:  # noqa: ANN401 - any message for a `Region`

@@ -136,7 +136,9 @@ class CatalogEditor:
             self._change(first_stores=tuple(stores))
         peers = self._new_peers(map(self._store_of, nodes))
         ids = tuple(sorted(peer.id for peer in peers))
-        self._update(record, state=ACTIVE, peers=peers, initial_peers=ids, leader=nodes[0])
+        self._update(
+            record, state=ACTIVE, peers=peers, initial_peers=ids, preferred_leader=nodes[0]
+        )
 
     def split(self, name: bytes, key: bytes, generation: int) -> bool:
         """Start splitting the region that contains `key` in the sharded space `name`.
@@ -158,7 +160,9 @@ class CatalogEditor:
             raise Rejected(ErrorCode.REGION_BUSY)
         stores = [peer.store for peer in record.peers]
         children = tuple(
-            self._add(name, start, end, stores, parent=record.id, leader=record.leader)
+            self._add(
+                name, start, end, stores, parent=record.id, preferred_leader=record.preferred_leader
+            )
             for start, end in ((record.start, key), (key, record.end))
         )
         self._update(record, state=SPLITTING, children=children)
@@ -223,8 +227,12 @@ class CatalogEditor:
             peer._replace(is_leaving=True) if peer.node == source else peer for peer in record.peers
         )
         peers += self._new_peers([self._store_of(target)] if target else [])
-        leader = (target or min(remaining)) if record.leader == source else record.leader
-        self._update(record, by_operator=not generation, peers=peers, leader=leader)
+        leader = (
+            (target or min(remaining))
+            if record.preferred_leader == source
+            else record.preferred_leader
+        )
+        self._update(record, by_operator=not generation, peers=peers, preferred_leader=leader)
         return True
 
     def drop_peer(self, region: int, peer: int) -> None:
@@ -241,7 +249,7 @@ class CatalogEditor:
             # Until Raft had removed the other peer, a leader with an outdated catalog could still
             # finish the move, so the mark could not be cleared any earlier.
             kept = (kept[0]._replace(is_leaving=False),)
-            record = record._replace(leader=kept[0].node)
+            record = record._replace(preferred_leader=kept[0].node)
         self._update(record, peers=kept)
 
     def set_leader(self, region: int, generation: int, node: int) -> None:
@@ -249,7 +257,7 @@ class CatalogEditor:
         record = self._record(region, generation, ACTIVE)
         if all(peer.node != node for peer in record.desired_peers):
             raise Rejected(ErrorCode.INVALID_MOVE)
-        self._update(record, by_operator=not generation, leader=node)
+        self._update(record, by_operator=not generation, preferred_leader=node)
 
     def recover(self, region: int, node: int, *, is_empty: bool, is_copy: bool = False) -> int:
         """Replace a region that has lost its quorum with a new one, and return the new ID.
@@ -274,16 +282,23 @@ class CatalogEditor:
         if is_empty:
             revision = self.catalog.next_revision
             self._change(next_revision=revision + SPACE_REVISIONS)
-            child = self._add(*keys, [store], leader=node, revision_offset=revision, state=ACTIVE)
+            child = self._add(
+                *keys, [store], preferred_leader=node, revision_offset=revision, state=ACTIVE
+            )
             self._update(record, state=SEALED, peers=(), children=(child,))
             return child
         # The oldest peer on the node is the one with data, if a replacement was being added.
         peers = (survivors[0]._replace(store=store),)
         child = self._add(
-            *keys, [store], parent=region, leader=node, revision_offset=RECOVERY_REVISIONS
+            *keys, [store], parent=region, preferred_leader=node, revision_offset=RECOVERY_REVISIONS
         )
         self._update(
-            record, state=SEALING, peers=peers, leader=node, children=(child,), is_recovering=True
+            record,
+            state=SEALING,
+            peers=peers,
+            preferred_leader=node,
+            children=(child,),
+            is_recovering=True,
         )
         return child
 

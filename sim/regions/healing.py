@@ -116,7 +116,7 @@ class RegionHealing:
         return any(record.expiry for record in records if record)
 
     def _is_led_as_preferred(self, record: RegionRecord) -> bool:
-        node = self._cluster.servers.get(record.leader)
+        node = self._cluster.servers.get(record.preferred_leader)
         region = node.server.regions.get(record.id) if node else None
         return record.state is RegionState.SEALED or (region is not None and region.is_leader)
 

@@ -92,9 +92,9 @@ class Scenario:
     def propose(self, command):
         """Propose a command as the controller does, and wait until it has been applied."""
         system = self.leader(SYSTEM_REGION).server.system
-        self.healing.wait("idle controller", lambda: not system.has_own_operations)
-        system.propose_own([encode(command)])
-        self.healing.wait("the command's entry", lambda: not system.has_own_operations)
+        self.healing.wait("idle controller", lambda: not system.has_internal_operations)
+        system.propose_internal([encode(command)])
+        self.healing.wait("the command's entry", lambda: not system.has_internal_operations)
 
     def leader(self, region):
         nodes = self.cluster.servers.values()
@@ -290,7 +290,7 @@ def test_a_decision_based_on_an_outdated_record_has_no_effect(monkeypatch):
 
     scenario.propose(SetRegionLeader(FIRST_REGION, outdated, 3))
 
-    assert scenario.invariants.records[FIRST_REGION].leader == 2
+    assert scenario.invariants.records[FIRST_REGION].preferred_leader == 2
 
 
 def test_a_wiped_node_that_replays_the_whole_log_gets_the_same_catalog(monkeypatch):

@@ -87,7 +87,7 @@ class Stores:
 
     def _report(self, record, peer):
         up = [each for each in record.peers if each.store in set(self.servers) - self.down]
-        leader = max(up, key=lambda each: (each.node == record.leader, -each.id))
+        leader = max(up, key=lambda each: (each.node == record.preferred_leader, -each.id))
         flags = LEADS * (peer == leader and 2 * len(up) > len(record.desired_peers))
         flags |= VOTES * (not self.is_frozen or peer.id in record.initial_peers)
         flags |= PREPARED * (record.state is RegionState.SPLITTING)
@@ -163,7 +163,10 @@ def test_peers_and_leaders_are_spread_evenly_and_then_stay(nodes, replicas):
     # TestReplicas13C, TestReplicas33C, TestReplicas53C, TestRegionCounts3C
     stores = Stores(nodes, replicas).split(20)
 
-    peers, leaders = stores.peer_counts(), Counter(each.leader for each in stores.serving())
+    peers, leaders = (
+        stores.peer_counts(),
+        Counter(each.preferred_leader for each in stores.serving()),
+    )
     assert len(peers) == len(leaders) == nodes and peers.total() == 20 * replicas
     assert max(peers.values()) - min(peers.values()) <= 1
     assert max(leaders.values()) - min(leaders.values()) <= 1
@@ -215,11 +218,11 @@ def test_a_space_gets_its_replicas_once_the_cluster_has_enough_nodes():
 def test_a_silent_store_loses_its_leaders_soon_and_its_peers_after_the_timeout():
     # TestRegionChangeLeader3C
     stores = Stores(4)
-    before, leader = stores.nodes(), stores.serving()[0].leader
+    before, leader = stores.nodes(), stores.serving()[0].preferred_leader
     stores.down.add(leader)
 
     stores.run(50)
-    assert stores.nodes() == before and stores.serving()[0].leader != leader
+    assert stores.nodes() == before and stores.serving()[0].preferred_leader != leader
     stores.run(20)
 
     assert stores.nodes() == sorted({1, 2, 3, 4} - {leader})
@@ -398,7 +401,7 @@ def test_balancing_leaves_an_operators_choice_alone_for_a_while():
     assert stores.run(80) == []
     stores.run(20)
 
-    assert {record.leader for record in stores.serving()} == {1, 2, 3}
+    assert {record.preferred_leader for record in stores.serving()} == {1, 2, 3}
 
 
 def test_leadership_passes_through_a_third_node_if_needed():

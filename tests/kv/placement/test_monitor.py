@@ -25,7 +25,7 @@ from kvorum.messages.regions import (
 SETTINGS = PlacementSettings(region_bytes_max=1_000, store_timeout_ms=10_000, balance=False)
 NODES = (1, 2, 3, 4)
 PEERS = tuple(RegionPeer(peer_id(node, node), node) for node in (1, 2, 3))
-RECORD = RegionRecord(7, b"orders", b"", b"", RegionState.ACTIVE, peers=PEERS, leader=1)
+RECORD = RegionRecord(7, b"orders", b"", b"", RegionState.ACTIVE, peers=PEERS, preferred_leader=1)
 SPACES = {b"orders": ShardedSpace(b"orders", 0, 0, Sharding(b"/"), 3)}
 
 
