@@ -183,6 +183,7 @@ def has_stopped(region: int, endpoint: str) -> bool:
     with suppress(Unavailable), Clerk(endpoint) as clerk:
         clerk.admin.peers(endpoint)  # fails until the node has started
         get, put = (GET, b"z/lost", 0, 0, b"orders"), (PUT, b"z/1", b"", b"orders")
+        codes = set()
         with RawClerk(endpoint, COMMAND_S) as raw:
             for request in (
                 ReadRequest(1, LINEARIZABLE, (get,), region),
@@ -191,7 +192,8 @@ def has_stopped(region: int, endpoint: str) -> bool:
             ):
                 reply = raw.call(request)
                 assert isinstance(reply, ErrorResponse)
-        return reply.code == ErrorCode.REGION_NOT_FOUND
+                codes.add(reply.code)
+        return codes == {ErrorCode.REGION_NOT_FOUND}
     return False
 
 

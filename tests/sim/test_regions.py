@@ -4,7 +4,6 @@ The simulation's invariants do most of the checking. tests/mutants/regions.py na
 """
 
 import re
-from itertools import permutations
 from typing import Any
 
 import pytest
@@ -248,7 +247,8 @@ def test_a_node_that_was_removed_while_cut_off_stops_serving_once_it_reconnects(
     scenario.healing.settle()
     (peer,) = scenario.invariants.records[FIRST_REGION].peers
     others = cluster.disks.keys() - {node.number}
-    cluster.network.partition(link for each in others for link in permutations((node.number, each)))
+    cluster.network.partition([(node.number, each) for each in others])
+    cluster.network.partition([(each, node.number) for each in others])
     monkeypatch.setattr(scenario.simulation.operator, "_reconcile_node", lambda _: None)  # no wipe
     # The checkers do not model a recovery, so skip the drain that it would complete.
     monkeypatch.setattr(RegionCatalog, "nodes", lambda _: set())
