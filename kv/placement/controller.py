@@ -373,8 +373,14 @@ class _Decision:
             is_stranded = (
                 is_leaderless and peer.id in self._reports and not self._has_flag(peer, SEALED)
             )
-            if self._is_gone(peer) or (not is_needed and (is_stranded or self._must_leave(peer))):
+            if self._is_gone(peer) or (not is_needed and self._must_leave(peer)):
                 yield DropPeer(record.id, peer.id)
+            elif is_stranded and not is_needed:
+                # The reports that show the children's data may be from stores that died with the
+                # leader. Wait until those expire, or this could delete the last copy of the keys.
+                stranded_ms = self._duration_ms("stranded", peer.id)
+                if stranded_ms >= DOWN_REPORTS * self._settings.report_ms:
+                    yield DropPeer(record.id, peer.id)
 
     def _is_short_of_room(self, record: RegionRecord, peer: RegionPeer) -> bool:
         store = self._stores.get(peer.node)

@@ -479,3 +479,28 @@ def test_a_split_that_does_not_fit_on_the_disks_is_abandoned():
     stores.run(70)
 
     assert list(stores.catalog.regions) == [1]
+
+
+def test_a_survivor_that_missed_a_split_keeps_its_copy_while_reports_of_the_dead_are_fresh():
+    stores = Stores()
+    (parent,) = stores.serving()
+    stores.apply(SplitRegion(SPACE, Key(b"m/")))
+    stores.run(10)
+    leader = parent.preferred_leader
+    follower, survivor = sorted({1, 2, 3} - {leader})
+    status = stores.status
+
+    def without_children(store):
+        reports = status(store).peers
+        unsealed = tuple(each._replace(flags=VOTES) for each in reports if each.region == parent.id)
+        return status(store)._replace(peers=unsealed if store == survivor else reports)
+
+    stores.status = without_children
+    stores.run(1)
+    stores.flags = {peer.id: VOTES | SEALED for peer in parent.peers if peer.node == follower}
+    stores.down.add(leader)
+    stores.run(1)  # the follower's last report is a second newer than the leader's
+    stores.down.add(follower)
+    stores.run(20)
+
+    assert survivor in [peer.node for peer in stores.catalog.regions[parent.id].peers]
