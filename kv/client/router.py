@@ -371,13 +371,15 @@ class Router:
     def _on_write_reply(
         self, endpoint: str, reply: WriteResponse | Sealed | ErrorResponse, now: float
     ) -> None:
-        for session in self._active.values():
+        # An idle session also needs the responses to writes that have timed out. Without them, it
+        # could not tell which attempt a later error refers to, and would report an unknown outcome.
+        for region, session in self._sessions.items():
             if session.id == reply.session:
+                self._active[region] = session
                 session.on_reply(endpoint, reply, now)
                 return
-        if (
-            0 in self._id_ranges
-        ):  # a response for an expired session still shows that the server is up
+        # A response for an expired session still shows that the server is up.
+        if 0 in self._id_ranges:
             self._id_ranges[0].on_reply(endpoint, reply, now)
 
     def _on_welcome(self, reply: Welcome) -> None:

@@ -794,3 +794,27 @@ def test_a_busy_server_restarts_only_the_timeouts_that_allow_it():
     assert sorted(str(token) for token, _ in client.completed) == ["read", "write"]
     client.turn(0.75)
     assert len(client.completed) == 4
+
+
+def test_an_idle_session_learns_the_result_of_a_write_that_timed_out():
+    client, region = Harness(), 7
+
+    def write(name):
+        operation = encode(Put(Key(name.encode()), Value(b"v")))
+        client.router.write(name, operation, client.now + 0.1, region)
+        return client.turn()
+
+    ((endpoint, hello),) = write("late")
+    client.receive(endpoint, welcome(hello.request_id, endpoint))
+    ((_, opening),) = client.turn()
+    client.session = opening.session
+    client.receive(endpoint, SessionOpened(opening.request_id, opening.session))
+    client.turn()
+    client.turn(0.2)
+    client.executed(endpoint, 1)
+
+    ((_, request),) = write("next")
+    client.refuse(endpoint, request.first_sequence, ErrorCode.REGION_GONE)
+    client.turn()
+
+    assert client.completed[-1] == ("next", Failed(ErrorCode.REGION_GONE))  # so it can be rerouted
