@@ -195,6 +195,7 @@ class Reads:
             self.watches.wake(self._region.machine, now_ms)
             if self.watches.has_due:
                 self._serve_watches()
+                self._views.clear()
 
     def waiting_clients(self) -> set[bytes]:
         """Return the connections with reads that wait for their Raft read index to be applied."""
@@ -248,10 +249,10 @@ class Reads:
         if request.consistency == RENEW:
             return self._region.renewals.serve(client, request, self._now_ms)
         region, user = self._region, self._host.user_of(client)
-        view = self._views.get(user)
+        view = self._view(user)
         if view is None:
-            view = self._views[user] = region.read_view(user)
-        view.reset_steps()
+            self._refuse(client, request.request_id, ErrorCode.UNAUTHENTICATED)
+            return 0
         values: list[Any] = []
         size, machine = 0, region.machine
         for operation in request.operations:
@@ -273,6 +274,17 @@ class Reads:
             self.operations_refused += sum(map(_is_error, values))
         self._respond(client, request.request_id, tuple(values), size)
         return view.steps
+
+    def _view(self, user: bytes | None) -> ReadView | None:
+        """Return the user's view for the next read, or None if the client must log in first."""
+        view = self._views.get(user)
+        if view is None:
+            # A node that is catching up admits reads before it learns that they need a login.
+            if user is None and self._host.system.machine.auth.is_enabled:
+                return None
+            view = self._views[user] = self._region.read_view(user)
+        view.reset_steps()
+        return view
 
     def _continue_paused(self) -> None:
         """Continue the paused reads, taking turns between users and between a user's reads."""
@@ -329,10 +341,13 @@ class Reads:
                 return
             if (watch := self.watches.pop_due(skipped=throttled)) is None:
                 return
-            user = self._host.user_of(watch.client)
-            cache_key = self._host.system.machine.auth.guard(user), watch.command
+            view = self._view(self._host.user_of(watch.client))
+            if view is None:
+                self.watches.remove(watch)
+                self._refuse(watch.client, watch.request_id, ErrorCode.UNAUTHENTICATED)
+                continue
+            cache_key = view.guard, watch.command
             if cache_key not in results:
-                view = self._region.read_view(user)
                 refusal = machine.shard and _refusal(encode(watch.command), machine)
                 value = refusal or _execute(watch.command, view)
                 results[cache_key] = value, approximate_size(value)

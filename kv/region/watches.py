@@ -14,7 +14,7 @@ from typing import TypeVar
 from ...messages.access import USERS
 from ...messages.client import ReadRequest, WatchedRange
 from ...messages.codec import CodecError
-from ...messages.history import position_of
+from ...messages.history import KeyRange, position_of
 from ...messages.meta import Space
 from ..commands import OPCODES, decode
 from ..commands.watch import Changes
@@ -34,6 +34,9 @@ POLL_MS_MAX = 60_000
 WATCHES_PER_TURN = 1_000
 """The most watch requests run in one event loop iteration, so that others are not starved."""
 
+STEMS_PER_RANGE = 5
+"""Checking one watched range costs about as much as looking up this many prefixes of a key."""
+
 SAMPLED_MAX, RANGES_MAX = 10_000, 100
 """`top_ranges` examines at most SAMPLED_MAX watches and returns at most RANGES_MAX ranges."""
 
@@ -47,6 +50,7 @@ class WaitingWatch:
     command: Changes  # its `after` advances past revisions that did not touch the range
     deadline_ms: int
     requested_after: int  # the revision that the client would resume from
+    stem: bytes  # a prefix of every key in its range
     account: bytes  # whose share of the node it uses
     user: bytes | None = None  # whose quota it counts against
 
@@ -114,14 +118,14 @@ class Watches:
         Raises:
             CodecError: The request does not consist of exactly one `Changes` command.
         """
-        if [operation[0] for operation in request.operations] != [OPCODES[Changes]]:
+        if len(request.operations) != 1 or request.operations[0][0] != OPCODES[Changes]:
             raise CodecError("a watch request must contain exactly one operation, of type Changes")
         command = decode(request.operations[0])
         assert isinstance(command, Changes)
         self.cancel(client, request.request_id)
-        deadline_ms = now_ms + POLL_MS_MAX
+        deadline_ms, stem = now_ms + POLL_MS_MAX, _stem(command.start, command.end)
         watch = WaitingWatch(
-            client, request.request_id, command, deadline_ms, command.after, account, user
+            client, request.request_id, command, deadline_ms, command.after, stem, account, user
         )
         self._by_request[client, request.request_id] = watch
         self._add_due(watch)
@@ -168,9 +172,9 @@ class Watches:
         `revision` is the store's current revision.
         """
         self._suspended[watch] = None
-        if watch.space not in self._indexes:
-            self._indexes[watch.space] = RangeIndex(revision)
-        self._indexes[watch.space].add(watch)
+        if (space := watch.space) not in self._indexes:
+            self._indexes[space] = RangeIndex(revision)
+        self._indexes[space].add(watch)
 
     def wake(self, machine: StateMachine, now_ms: int) -> None:
         """Wake the suspended long polls that may now need a response.
@@ -243,46 +247,59 @@ class Watches:
 class RangeIndex:
     """Finds the watch requests whose key ranges contain any of a set of changed keys.
 
+    Ranges are indexed by their *stem*, the prefix that their bounds have in common. Every key in a
+    range starts with its stem, so a change need not be compared with all ranges.
+
     Attributes:
         revision: The changes up to this revision have been examined.
     """
 
     def __init__(self, revision: int) -> None:
         self.revision = revision
-        self._by_key: dict[bytes, OrderedSet] = {}
-        self._by_range: dict[tuple[bytes, bytes], OrderedSet] = {}
+        self._by_stem: dict[bytes, dict[KeyRange, OrderedSet]] = {}
+        self._stem_lengths = Counter[int]()
 
     @property
     def is_empty(self) -> bool:
-        return not (self._by_key or self._by_range)
+        return not self._by_stem
 
     def add(self, watch: WaitingWatch) -> None:
-        start, end = watch.command[:2]
-        if end == start + b"\0":
-            self._by_key.setdefault(start, {})[watch] = None
-        else:
-            self._by_range.setdefault((start, end), {})[watch] = None
+        if watch.stem not in self._by_stem:
+            self._by_stem[watch.stem] = {}
+            self._stem_lengths[len(watch.stem)] += 1
+        self._by_stem[watch.stem].setdefault(watch.command[:2], {})[watch] = None
 
     def remove(self, watch: WaitingWatch) -> None:
-        start, end = watch.command[:2]
-        if end == start + b"\0":
-            _discard(self._by_key, start, watch)
-        else:
-            _discard(self._by_range, (start, end), watch)
+        ranges = self._by_stem[watch.stem]
+        _discard(ranges, watch.command[:2], watch)
+        if not ranges:
+            del self._by_stem[watch.stem]
+            self._stem_lengths[length := len(watch.stem)] -= 1
+            if not self._stem_lengths[length]:
+                del self._stem_lengths[length]
 
     def matching(self, keys: Iterable[bytes]) -> Iterator[WaitingWatch]:
         """Yield each watch request whose range contains at least one of the keys."""
-        changed = set(keys)
-        for key in sorted(changed & self._by_key.keys()):
-            yield from self._by_key[key]
-        ordered = sorted(changed) if self._by_range else []
-        for (start, end), watches in self._by_range.items():
-            index = bisect_left(ordered, start)
-            if index < len(ordered) and (not end or ordered[index] < end):
-                yield from watches
+        changed = sorted(set(keys))
+        stems: Iterable[bytes] = self._by_stem
+        if len(changed) * len(self._stem_lengths) < STEMS_PER_RANGE * len(self._by_stem):
+            prefixes = {key[:length] for length in self._stem_lengths for key in changed}
+            stems = sorted(prefixes & self._by_stem.keys())
+        for stem in stems:
+            for (start, end), watches in self._by_stem[stem].items():
+                index = bisect_left(changed, start)
+                if index < len(changed) and (not end or changed[index] < end):
+                    yield from watches
 
     def all(self) -> Iterator[WaitingWatch]:
-        return chain(*self._by_key.values(), *self._by_range.values())
+        return chain(*(each for ranges in self._by_stem.values() for each in ranges.values()))
+
+
+def _stem(start: bytes, end: bytes) -> bytes:
+    """Return a prefix of every key in `[start, end)`: the longest that the bounds share."""
+    length = min(len(start), len(end))
+    difference = int.from_bytes(start[:length]) ^ int.from_bytes(end[:length])
+    return start[: length - (difference.bit_length() + 7) // 8]
 
 
 def _discard(

@@ -1,6 +1,7 @@
 """The long polls behind watches."""
 
 from collections import Counter
+from random import Random
 from typing import Any
 
 import pytest
@@ -284,3 +285,29 @@ def test_a_client_with_many_watches_does_not_delay_another_clients_event():
     assert node.turn() == []  # the backlog rests
     node.now_ms += 5 * COOLDOWN_FACTOR
     assert node.turn()
+
+
+@pytest.mark.parametrize("key_count", [1, 200])
+def test_the_range_index_finds_exactly_the_ranges_that_contain_a_changed_key(key_count):
+    random, index = Random(key_count), watches.RangeIndex(0)
+
+    def key(length_min=0):
+        return bytes(random.choices(b"\0a\xff", k=random.randint(length_min, 4)))
+
+    table = watches.Watches()
+    for number in range(300):
+        operation = encode(changes(key(), key(), 0).command)
+        table.add(b"client", ReadRequest(number, WAIT, (operation,)), 0, b"", None)
+    polls = table.oldest(300)
+    for poll in polls:
+        index.add(poll)
+
+    for _ in range(50):
+        index.remove(polls.pop())
+        keys = [key(1) for _ in range(key_count)]
+        expected = [
+            poll.request_id
+            for poll in polls
+            if any(poll.command.start <= each < (poll.command.end or b"\xff" * 5) for each in keys)
+        ]
+        assert sorted(poll.request_id for poll in index.matching(keys)) == expected

@@ -20,6 +20,7 @@ from kvorum.messages.access import (
 )
 from kvorum.messages.client import (
     STALE,
+    WAIT,
     ClientsRequest,
     ErrorResponse,
     Login,
@@ -186,3 +187,17 @@ def test_a_forbidden_write_does_not_enter_the_log(node, write):
 
     assert isinstance(response, ErrorResponse)
     assert (response.code, response.number, node.log) == (ErrorCode.PERMISSION_DENIED, 6, [])
+
+
+def test_reads_admitted_before_authentication_was_enabled_are_asked_to_log_in(node):
+    node.send(OTHER, Login(1, "", OPERATOR_SECRET.hex()))
+    change(node, 1, 5, op.in_space(USERS, op.delete(AUTH_ENABLED)), OTHER)
+    poll = ReadRequest(2, WAIT, (encode(op.changes(after=1).command),))
+    assert node.send(ANN, get(1, b"k"), poll) == []
+
+    change(node, 1, 6, op.in_space(USERS, op.put(AUTH_ENABLED, b"")), OTHER)
+    responses = change(node, 1, 7, op.put("k", "v"), OTHER)
+    responses += node.confirm_reads(node.machine.applied_index)
+
+    errors = {(each.number, each.code) for client, each in responses if client == ANN}
+    assert errors == {(1, ErrorCode.UNAUTHENTICATED), (2, ErrorCode.UNAUTHENTICATED)}
