@@ -39,6 +39,9 @@ the revision came from the one region that holds the whole range.
 
 SORT_BITS = sum(SORT_OPTIONS.values())
 
+_Page = tuple[bytes, list[Row], int]
+"""The first key of the next page or b"", the rows of this page, and their size in bytes."""
+
 
 class Scan(NamedTuple):
     """Read one page of the keys in `[start, end)`.
@@ -69,8 +72,8 @@ class Scan(NamedTuple):
     def apply(self, view: View) -> Sliced[tuple[int, bytes, tuple[Row, ...], int]]:
         keys = view.keys(self.space)
         read = self._sorted_page if self.options & SORT_BITS else self._page
-        next_key, rows = yield from read(view, keys)
-        view.steps += rows_bytes(rows) // STEP_BYTES
+        next_key, rows, size = yield from read(view, keys)
+        view.steps += size // STEP_BYTES
         if next_key:
             keys.retain(self.revision or keys.revision)
         if self.revision:
@@ -83,8 +86,7 @@ class Scan(NamedTuple):
         rows.sort(key=itemgetter(*columns, 0), reverse=bool(self.options & REVERSE))
         return rows[: self.limit]
 
-    def _page(self, view: View, keys: KeyReader) -> Sliced[tuple[bytes, list[Row]]]:
-        """Return the first key of the next page, if there is one, and the rows of this page."""
+    def _page(self, view: View, keys: KeyReader) -> Sliced[_Page]:
         limit, matches = min(self.limit, PAGE_KEYS), self._filter()
         page: list[Row] = []
         size = 0
@@ -105,23 +107,24 @@ class Scan(NamedTuple):
                 page, size, rows = page + rows, size + chunk_size, []
             for row in rows:
                 if len(page) == limit or size >= PAGE_BYTES:
-                    return row[0], page
+                    return row[0], page, size
                 view.steps += 1
                 if matches is None or matches(row):
                     page.append(row)
                     size += len(row[0]) + len(row[4])
             yield work
-        return b"", page
+        return b"", page, size
 
-    def _sorted_page(self, view: View, keys: KeyReader) -> Sliced[tuple[bytes, list[Row]]]:
+    def _sorted_page(self, view: View, keys: KeyReader) -> Sliced[_Page]:
         if self.options & SORT_BITS == SORT_OPTIONS["key"]:
-            next_key, page = yield from self._page(view, keys)
-            return (next_key, []) if next_key and len(page) < self.limit else (b"", page)
+            next_key, page, size = yield from self._page(view, keys)
+            return (next_key, [], 0) if next_key and len(page) < self.limit else (b"", page, size)
         rows = yield from self._select(view, keys)
         if rows is None:
-            return b"\0", []
+            return b"\0", [], 0
         if self.options & KEYS_ONLY:
-            return b"", without_values(rows)
+            rows = without_values(rows)
+            return b"", rows, rows_bytes(rows)
         size = 0
         for index, (key, *_) in enumerate(rows):
             record = keys.record(key, self.revision, self.offset)
@@ -129,9 +132,9 @@ class Scan(NamedTuple):
             rows[index] = key, *record
             size += len(key) + len(record.value)
             if size > SORTED_BYTES_MAX:
-                return b"\0", []
+                return b"\0", [], 0
             yield 5 + len(record.value) // STEP_BYTES
-        return b"", rows
+        return b"", rows, size
 
     def _select(self, view: View, keys: KeyReader) -> Sliced[list[Row] | None]:
         """Scan the range and return its first `limit` rows in the requested sort order.

@@ -24,7 +24,12 @@ from ...storage.mvcc.version import POSITION, VALUE
 from ...storage.state import Frozen, is_superseded
 
 TINY_LAYOUT = Layout(
-    SegmentLimit(3, 600), inline_bytes=30, checkpoint_interval=3, batch=2, compacted_min=1
+    SegmentLimit(3, 600),
+    inline_bytes=30,
+    checkpoint_interval=3,
+    batch=2,
+    compacted_min=1,
+    head_value_bytes=3,
 )
 """Storage limits so small that a few keys exercise all code that splits or merges data."""
 

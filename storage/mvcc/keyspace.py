@@ -9,6 +9,7 @@ and can continue after a flush.
 
 from bisect import bisect_left
 from collections.abc import Sequence
+from itertools import accumulate
 from operator import itemgetter
 from typing import Any
 
@@ -68,7 +69,7 @@ NARROW_KEYS_MAX = 64
 A watch on a larger range reads all changes in the keyspace and filters them.
 """
 
-_ROW, _VALUE = itemgetter(ROW), itemgetter(VALUE)
+_ROW, _VALUE, _POSITION = itemgetter(ROW), itemgetter(VALUE), itemgetter(POSITION)
 _new: Any = tuple.__new__  # twice as fast as calling a NamedTuple class
 
 
@@ -360,7 +361,7 @@ class Keyspace:
 
         The search goes backwards from `head`, a later version of the key.
         """
-        version = self._version(head[POSITION]) if type(head[VALUE]) is int else head
+        version = head if len(head) > PREVIOUS else self._version(head[POSITION])
         may_skip = True
         while version[PREVIOUS] >= position:
             if may_skip and not version[DEPTH]:
@@ -396,10 +397,13 @@ class Keyspace:
 
     def _rows(self, versions: Sequence[Version]) -> list[Row]:
         """Convert versions to rows, loading their values from disk if necessary."""
-        if _has_inline_values(versions):
+        kinds = set(map(type, map(_VALUE, versions)))
+        if kinds == {int}:
+            return self._rows(self._disk.versions(list(map(_POSITION, versions))))
+        if kinds <= {bytes}:
             return list(map(_ROW, versions))
-        unloaded = [version[POSITION] for version in versions if type(version[VALUE]) is int]
-        if unloaded:
+        if int in kinds:
+            unloaded = [version[POSITION] for version in versions if type(version[VALUE]) is int]
             loaded = iter(self._disk.versions(unloaded))
             versions = [next(loaded) if type(each[VALUE]) is int else each for each in versions]
         blobs: dict[Position, bytes] = {}  # the appends to one key share a blob
@@ -407,6 +411,10 @@ class Keyspace:
             version[ROW] if type(version[VALUE]) is bytes else self._row_from_buffer(version, blobs)
             for version in versions
         ]
+
+    def _optional_rows(self, versions: Sequence[Version | None]) -> list[Row | None]:
+        rows = iter(self._rows([version for version in versions if version]))
+        return [next(rows) if version else None for version in versions]
 
     def _row_from_buffer(self, version: Version, blobs: dict[Position, bytes]) -> Row:
         key, created, modified, number, (source, length), expiry = version[ROW]
@@ -545,6 +553,8 @@ class Keyspace:
         to a key in one revision form a single event. With `previous`, the result also has each
         key's previous row.
         """
+        if since >= before:  # a watch that is up to date asks this after every response
+            return EventChunk([], [], None, 20)
         self._loads = 0
         versions, resume = self._versions_from(since)
         work = 20 + (len(versions) if since <= self._disk.status.last else len(versions) // 10)
@@ -567,10 +577,9 @@ class Keyspace:
                 break
         if count < len(events):
             events, resume = events[:count], events[count][POSITION]
-        old_rows = iter(self._rows([old for old in replaced if old]))
         return EventChunk(
             self._rows(events),
-            [next(old_rows) if old else None for old in replaced],
+            self._optional_rows(replaced) if replaced else [],
             resume if resume is not None and resume < before else None,
             work + count + 3 * self._loads + size // BYTES_PER_WORK,
         )
@@ -664,24 +673,16 @@ def _without_values(versions: list[Version]) -> list[Row]:
     return [(each[0], each[1], each[2], each[3], b"", each[EXPIRY]) for each in versions]
 
 
-def _has_inline_values(versions: Sequence[Version]) -> bool:
-    return set(map(type, map(_VALUE, versions))) == {bytes}
-
-
 def _within_chunk_bytes(versions: list[Version]) -> tuple[int, int]:
     """Return how many of `versions` one range read returns, and the total size of their values.
 
     Versions are counted in order, up to and including the one that brings the total to
     `CHUNK_BYTES`. If the total stays below that limit, all versions are counted.
     """
-    if (
-        _has_inline_values(versions)
-        and (size := sum(map(len, map(_VALUE, versions)))) < CHUNK_BYTES
-    ):
-        return len(versions), size
-    size = 0
-    for count, length in enumerate(map(value_length, versions), 1):
-        size += length
-        if size >= CHUNK_BYTES:
-            return count, size
-    return len(versions), size
+    lengths = [
+        value if type(value) is int else len(value) if type(value) is bytes else value[1]
+        for value in map(_VALUE, versions)
+    ]
+    sizes = list(accumulate(lengths, initial=0))
+    count = min(len(versions), bisect_left(sizes, CHUNK_BYTES))
+    return count, sizes[count]

@@ -10,12 +10,13 @@ change's index within that revision.
     c key position   a checkpoint, which lets a historical read skip many versions of a hot key
 
 Each value is written once, at the end of the database. Heads are small, so counting and listing
-keys never touches values. Each version points to the key's previous one.
+keys never touches large values. A short value is repeated in its head, which saves a scan one
+random lookup for each key. Each version points to the key's previous one.
 """
 
 from collections.abc import Generator, Iterator, Sequence
 from itertools import starmap
-from operator import add, itemgetter
+from operator import itemgetter
 from struct import Struct
 from typing import NamedTuple
 
@@ -48,6 +49,7 @@ Each batch has `Layout.batch` key versions.
 
 _STATUS_KEY = b"a"
 _HEAD = Struct(">QQQIq12sB")
+_HEAD_BYTES = _HEAD.size
 _POSITION = itemgetter(POSITION)
 _ARRAY_HEADER = Struct(">BI")
 _ARRAY_TAG = 0xDD
@@ -61,6 +63,7 @@ class Layout(NamedTuple):
     checkpoint_interval: int = 32  # versions of one key; from 2 to 256
     batch: int = 1_000  # versions or keys that are processed at once
     compacted_min: int = 50_000  # versions that a flush may compact, however small it is
+    head_value_bytes: int = 128  # a value up to this size is repeated in the key's head
 
 
 class Status(NamedTuple):
@@ -115,7 +118,10 @@ class Tables:
         `table` is `self.live` for existing keys, or `self.deleted` for deleted ones.
         """
         body = table.get(key, verify_absence=verify_absence)
-        return None if body is None else (key, *_HEAD.unpack(body))
+        if body is None:
+            return None
+        created, modified, number, length, expiry, at, depth = _HEAD.unpack_from(body)
+        return key, created, modified, number, body[_HEAD_BYTES:] or length, expiry, at, depth
 
     def version(self, position: Position) -> Version:
         """Return the key version at `position` in the history. Raise CorruptRecord if missing."""
@@ -293,10 +299,11 @@ class Tables:
         """
         live = [version for version in newest if version[VERSION]]
         deleted = [version for version in newest if not version[VERSION]]
-        self.live.put([version[KEY] for version in live], _encode_heads(live))
+        value_bytes_max = self._layout.head_value_bytes
+        self.live.put([version[KEY] for version in live], _encode_heads(live, value_bytes_max))
         self.live.delete([version[KEY] for version in deleted])
         deleted = [version for version in deleted if version[POSITION] not in garbage]
-        self.deleted.put([version[KEY] for version in deleted], _encode_heads(deleted))
+        self.deleted.put([version[KEY] for version in deleted], _encode_heads(deleted, 0))
         last_revision = split_position(self.status.last)[0] if self.status.last else 0
         self.deleted.delete([v[KEY] for v in live if v[CREATE_REVISION] > last_revision])
 
@@ -306,8 +313,13 @@ def _batches(versions: list[Version], size: int) -> Iterator[list[Version]]:
 
 
 def decode_heads(keys: list[bytes], bodies: list[bytes]) -> list[Version]:
-    """Decode rows that hold the metadata of each key's latest version, without its value."""
-    return list(map(add, zip(keys, strict=True), _HEAD.iter_unpack(b"".join(bodies))))
+    """Decode rows that hold the metadata of each key's latest version, and its value if short."""
+    return [
+        (key, created, modified, number, body[_HEAD_BYTES:] or length, expiry, at, depth)
+        for key, body, (created, modified, number, length, expiry, at, depth) in zip(
+            keys, bodies, map(_HEAD.unpack_from, bodies), strict=True
+        )
+    ]
 
 
 def _decode_versions(bodies: list[bytes]) -> list[Version]:
@@ -316,10 +328,11 @@ def _decode_versions(bodies: list[bytes]) -> list[Version]:
     return list(msgpack.unpackb(array, use_list=False))
 
 
-def _encode_heads(versions: list[Version]) -> list[bytes]:
+def _encode_heads(versions: list[Version], value_bytes_max: int) -> list[bytes]:
     pack = _HEAD.pack
     return [
         pack(created, modified, number, len(v) if type(v) is bytes else v[1], expiry, at, depth)
+        + (v if type(v) is bytes and len(v) <= value_bytes_max else b"")
         for _, created, modified, number, v, expiry, at, depth, _, _, _ in versions
     ]
 

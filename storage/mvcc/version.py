@@ -1,7 +1,8 @@
 """Defines the tuple that represents one MVCC version of a key, in memtables and on disk.
 
 It is a plain tuple because the garbage collector stops tracking those, whereas it would pause all
-threads to traverse a million instances of a class. Its first six fields are a `Row`.
+threads to traverse a million instances of a class. Its first six fields are a `Row`. A *head* is a
+key's latest version as the index on disk stores it, and ends at DEPTH.
 """
 
 from typing import Any
@@ -16,7 +17,7 @@ VALUE = 4
 - bytes: The value.
 - (bytearray, length): The start of a buffer that consecutive appends share in a memtable.
 - (position, length): The start of the blob that the version at that position stores on disk.
-- int: The length of a value that was not loaded. Such a version is a *head*, and ends at DEPTH.
+- int: The length of a value that was not loaded. Only a head has this.
 """
 
 EXPIRY, POSITION = 5, 6
