@@ -443,7 +443,8 @@ class AsyncWatch(BaseWatch[V]):
         return self
 
     async def __anext__(self) -> Event[V]:
-        if not await self._wait(math.inf):
+        is_buffered = self._events and not self._is_closed  # saves a coroutine for most events
+        if not (is_buffered or await self._wait(math.inf)):
             raise StopAsyncIteration
         return self._pop_event()
 
