@@ -140,9 +140,9 @@ def ttl(session: Session, key: bytes, consistency: Consistency) -> None:
         session.execute(op.txn(then=reads), render_in_transaction)
         return
     clerk = session.clerk  # a transaction would ignore --consistency
-    remaining = clerk.ttl(key, consistency=consistency)
+    revision, remaining = clerk.call(op.with_revision(op.ttl(key, consistency=consistency)))
     exists = remaining is not None or clerk.exists(key, consistency=consistency)
-    session.finish(render(remaining, clerk.revision, exists=exists))
+    session.finish(render(remaining, revision, exists=exists))
 
 
 def _print_count(session: Session, query: Query) -> None:
