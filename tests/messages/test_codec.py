@@ -466,9 +466,9 @@ def test_mutated_frames_decode_or_raise_codec_error(seed):
     random = Random(seed)
     frames = [encode(message) for message in MESSAGES]
 
-    valid = sum(is_message(mutated(random, random.choice(frames))) for _ in range(5_000))
+    valid = sum(is_message(mutated(random, random.choice(frames))) for _ in range(6_000))
 
-    assert 400 < valid < 4_500, "the mutations should fall on both sides of the checks"
+    assert 500 < valid < 4_500, "the mutations should fall on both sides of the checks"
 
 
 @pytest.mark.parametrize("seed", range(4))
