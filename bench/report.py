@@ -1,6 +1,6 @@
 """The tables of `bench.versus`, and Kvorum's performance goals relative to etcd."""
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from statistics import median
 from typing import NamedTuple
 
@@ -58,6 +58,7 @@ GOALS = (
     Goal("watch-100", "per_s", "events/s, 100 watchers", 1.2, 3),
     Goal("prefixes-1000", "per_s", "events/s, 1,000 prefixes", 1, 2),
     Goal("keepalive-1000", "per_s", "keep-alives/s", 1.2, 3),
+    Goal("txn-1000", "per_s", "transactions/s, 1,000 clients", 1, 4),
     Goal("keys", "memory_mb", "memory per node, many keys", 1, 0.5),
     Goal("gap", "gap_ms", "downtime after leader kill", 1 / 3, 0, stretch_ms=400),
     Goal("keys", "restart_ms", "downtime after killing all nodes", 1, 0, stretch_ms=1000),
@@ -71,6 +72,7 @@ GOALS = (
             ("watch-10000", "events/s, 10,000 watchers", 1, 2),
             ("prefixes-1000", "events/s, 1,000 prefixes", 1, 2),
             ("keepalive-1000", "keep-alives/s", 1, 2),
+            ("txn-1000", "transactions/s, 1,000 clients", 1, 2),
         )
     ),
 )
@@ -131,18 +133,34 @@ def results_table(results: Results) -> str:
     return "\n\n".join(markdown(table) for table in (loads, others) if len(table) > 1)
 
 
-def goals_table(results: Results) -> str:
-    """Format the verdict for each goal that was measured on both Kvorum and etcd."""
-    rows = [["goal", "required", "stretch", "kvorum", "etcd", "ratio", ""]]
+def measured_goals(results: Results) -> Iterator[tuple[Goal, float, float]]:
+    """Yield each goal that was measured on both systems, with Kvorum's and etcd's medians."""
     for goal in GOALS:
         systems = results.get(goal.row, {})
         actual, baseline = (medians(systems.get(name, [])) for name in (goal.system, "etcd"))
         if actual.get(goal.metric) and baseline.get(goal.metric):
-            cells = [_cell(metrics, goal.metric) for metrics in (actual, baseline)]
-            verdict = goal.verdict(actual[goal.metric], baseline[goal.metric])
-            ratio = f"{_ratio(actual, baseline, goal.metric)} x"
-            rows.append([goal.title, *goal.limits(), *cells, ratio, verdict])
+            yield goal, actual[goal.metric], baseline[goal.metric]
+
+
+def goals_table(results: Results) -> str:
+    """Format the verdict for each goal that was measured on both Kvorum and etcd."""
+    rows = [["goal", "required", "stretch", "kvorum", "etcd", "ratio", ""]]
+    for goal, actual, baseline in measured_goals(results):
+        cells = [METRICS[goal.metric][1].format(value) for value in (actual, baseline)]
+        ratio, verdict = f"{actual / baseline:.2f} x", goal.verdict(actual, baseline)
+        rows.append([goal.title, *goal.limits(), *cells, ratio, verdict])
     return markdown(rows) if len(rows) > 1 else "Goals cannot be checked without etcd results."
+
+
+def transaction_costs(results: Results) -> list[str]:
+    """Describe, for each system, how much more a conditional put costs than a plain one."""
+    lines = []
+    for system, rounds in results.get("txn-1000", {}).items():
+        txn, put = medians(rounds), medians(results.get("put-1000", {}).get(system, []))
+        if txn.get("per_s") and put:
+            cost = put["per_s"] / txn["per_s"]
+            lines.append(f"- {system}: a transaction takes {cost:.2f} times as long as a put")
+    return lines
 
 
 def markdown(rows: Iterable[Sequence[str]]) -> str:

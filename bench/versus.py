@@ -18,7 +18,7 @@ from pathlib import Path
 
 from .machine import describe_machine
 from .measurements import LoadResult
-from .report import Results, goals_table, medians, results_table
+from .report import GOALS, Results, goals_table, medians, results_table, transaction_costs
 from .systems.base import Load, System, SystemFailed
 from .systems.etcd import Etcd
 from .systems.gateway import EtcdGateway
@@ -55,9 +55,11 @@ def main() -> int:
     signal.signal(signal.SIGTERM, signal.default_int_handler)  # so that all systems are stopped
     systems = _systems(arguments)
     results: Results = {}
+    if arguments.goals:
+        arguments.rows = [row for row in arguments.rows if _has_goal(row, "etcd")]
     try:
         for rows in _by_value_size([row for row in arguments.rows if row in LOADS]):
-            _run_loads(rows, systems, size, results)
+            _run_loads(rows, systems, size, results, only_goals=arguments.goals)
         _run_fault_rows(
             [row for row in arguments.rows if row in FAULT_ROWS], systems, size, results
         )
@@ -67,21 +69,34 @@ def main() -> int:
         print(f"{error}; partial results:")
     notes = _notes(size)
     tables = [results_table(results), goals_table(results)] if results else ["No results."]
+    if costs := transaction_costs(results):
+        tables.append("\n".join(costs))
     report = "\n\n".join(["\n".join(f"- {note}" for note in notes), *tables])
     print(f"\n{report}")
     if arguments.save and results:
-        OUTPUT_DIRECTORY.mkdir(parents=True, exist_ok=True)
-        (OUTPUT_DIRECTORY / "versus.md").write_text(f"# Kvorum compared with etcd\n\n{report}\n")
-        saved = json.dumps({"notes": notes, "rows": results}, indent=1)
-        (OUTPUT_DIRECTORY / "versus.json").write_text(f"{saved}\n")
-        print(f"saved in {OUTPUT_DIRECTORY}")
+        _save(report, notes, results)
     return 0 if set(results) == set(arguments.rows) else 1
+
+
+def _save(report: str, notes: list[str], results: Results) -> None:
+    OUTPUT_DIRECTORY.mkdir(parents=True, exist_ok=True)
+    (OUTPUT_DIRECTORY / "versus.md").write_text(f"# Kvorum compared with etcd\n\n{report}\n")
+    saved = json.dumps({"notes": notes, "rows": results}, indent=1)
+    (OUTPUT_DIRECTORY / "versus.json").write_text(f"{saved}\n")
+    try:
+        from .figures.goal_plot import draw  # noqa: PLC0415 - matplotlib is optional
+    except ModuleNotFoundError:
+        print("the chart needs matplotlib: pip install 'kvorum[bench]'")
+    else:
+        draw(results, "; ".join(notes[2:]), OUTPUT_DIRECTORY / "versus.svg")
+    print(f"saved in {OUTPUT_DIRECTORY}")
 
 
 def _arguments() -> argparse.Namespace:
     parser = argparse.ArgumentParser(prog="python -m kvorum.bench.versus", description=__doc__)
     parser.add_argument("--quick", action="store_true", help="one short round, fewer keys")
     parser.add_argument("--rows", type=_rows, default=ROWS, help=f"any of: {','.join(ROWS)}")
+    parser.add_argument("--goals", action="store_true", help="run only loads that have a goal")
     parser.add_argument("--only", action="append", help="run only this system; can be repeated")
     parser.add_argument(
         "--tree",
@@ -139,13 +154,21 @@ def _by_value_size(rows: list[str]) -> list[list[str]]:
     return [[row for row in rows if LOADS[row][2] == size] for size in sizes]
 
 
-def _run_loads(rows: list[str], systems: Systems, size: Size, results: Results) -> None:
+def _has_goal(row: str, system: str) -> bool:
+    return row in LOADS and any(
+        goal.row == row and system in (goal.system, "etcd") for goal in GOALS
+    )
+
+
+def _run_loads(
+    rows: list[str], systems: Systems, size: Size, results: Results, *, only_goals: bool
+) -> None:
     with ExitStack() as stack:
         running = {name: stack.enter_context(factory()) for name, factory in systems.items()}
         for name in running:
             _print_result(0, "fill", name, _run_alone(name, running, fill_load(size.keys)))
         for number, row, name in _schedule(rows, list(running), size.rounds):
-            if LOADS[row][0] in running[name].ops:
+            if LOADS[row][0] in running[name].ops and (not only_goals or _has_goal(row, name)):
                 result = _run_alone(name, running, row_load(row, size))
                 _record(results, number, row, name, result)
 

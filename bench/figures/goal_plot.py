@@ -1,0 +1,43 @@
+"""Plots Kvorum's speed relative to etcd, with one bar for each performance goal."""
+
+from pathlib import Path
+
+import matplotlib as mpl
+from matplotlib.figure import Figure
+from matplotlib.patches import Patch
+
+from ..report import Results, measured_goals
+
+INCHES_WIDE, INCHES_PER_BAR = 8.0, 0.27
+TICKS = (0.25, 0.5, 1, 2, 4, 8, 16)
+COLORS = {"kvorum": "#2b6cb0", "gateway": "#dd8a1f"}
+LABELS = {"kvorum": "Python client", "gateway": "etcd's Go client, through the gateway"}
+
+
+def draw(results: Results, notes: str, file: Path) -> None:
+    """Save the chart as SVG. For latencies, a bar is etcd's time divided by Kvorum's."""
+    mpl.rcParams["svg.hashsalt"] = "kvorum"  # makes the SVG reproducible
+    mpl.rcParams["svg.fonttype"] = "none"
+    measured = list(measured_goals(results))
+    speeds = [
+        actual / baseline if goal.metric == "per_s" else baseline / actual
+        for goal, actual, baseline in measured
+    ]
+    figure = Figure(figsize=(INCHES_WIDE, 1.3 + INCHES_PER_BAR * len(speeds)), layout="constrained")
+    axes = figure.subplots()
+    colors = [COLORS[goal.system] for goal, _, _ in measured]
+    bars = axes.barh(range(len(speeds)), [speed - 1 for speed in speeds], left=1, color=colors)
+    axes.bar_label(bars, [f"{speed:.2f}" for speed in speeds], padding=3, fontsize=9)
+    axes.set_yticks(range(len(speeds)), [goal.title for goal, _, _ in measured], fontsize=9)
+    axes.invert_yaxis()
+    axes.set_xscale("log")
+    axes.set_xticks(TICKS, [f"{tick:g}" for tick in TICKS])
+    axes.set_xlim(min(TICKS[0], *speeds), max(TICKS[-1], *speeds))
+    axes.minorticks_off()
+    axes.axvline(1, color="black", linewidth=1)
+    axes.set_xlabel("speed relative to etcd (above 1, Kvorum is faster)")
+    axes.spines[["top", "right"]].set_visible(False)
+    patches = [Patch(color=color, label=LABELS[system]) for system, color in COLORS.items()]
+    figure.legend(handles=patches, loc="outside upper right", ncols=2, fontsize=9, frameon=False)
+    figure.supxlabel(notes, fontsize=7)
+    figure.savefig(file, metadata={"Date": None})
