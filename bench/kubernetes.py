@@ -1,12 +1,15 @@
 """Runs a Kubernetes control plane on three Kvorum nodes, fills it, and kills the leader twice.
 
     python -m kvorum.bench.kubernetes [--bin DIRECTORY] [--crds N] [--pods N] [--events N]
+    python -m kvorum.bench.kubernetes [--bin DIRECTORY] --idle SECONDS
 
 It needs openssl, kube-apiserver, kube-controller-manager and kube-scheduler. The last three are in
 conda-forge's package kubernetes-server. Everything listens on loopback.
 
 The run fails if an acknowledged object or its watch event is missing, if a request fails outside a
 failover, or if a component exits.
+
+With --idle, it instead compares the CPU time that etcd and Kvorum use under an idle control plane.
 """
 
 import argparse
@@ -30,7 +33,8 @@ from urllib.parse import urlencode
 from ..cluster.testing import free_base_port
 from .machine import describe_machine
 from .systems.base import END_WITH_PARENT, SystemFailed, run_command, until
-from .systems.gateway import PORT_OFFSET, EtcdGateway
+from .systems.etcd import Etcd
+from .systems.gateway import EtcdGateway
 
 COMPONENTS = ("kube-apiserver", "kube-controller-manager", "kube-scheduler")
 WRITERS = 16
@@ -43,9 +47,13 @@ FAILOVER_S = 10.0
 DOWNTIME_S = 5.0
 """How long a killed node stays down."""
 
+SETTLE_S = 10.0
+"""How long the controllers get to start before the control plane counts as idle."""
+
 METADATA_ONLY = "application/json;as=PartialObjectMetadata{};g=meta.k8s.io;v=v1"
 
 Json = dict[str, Any]
+Store = Etcd | EtcdGateway
 
 
 class Resource(NamedTuple):
@@ -102,7 +110,7 @@ class ControlPlane:
     The processes are stopped when `stack` is closed.
     """
 
-    def __init__(self, store: EtcdGateway, programs: dict[str, str], stack: ExitStack) -> None:
+    def __init__(self, store: Store, programs: dict[str, str], stack: ExitStack) -> None:
         self._directory, self._programs, self._stack = store.directory, programs, stack
         self._port, self._token = free_base_port(1), secrets.token_hex()
         self._processes: dict[str, subprocess.Popen[bytes]] = {}
@@ -151,14 +159,13 @@ class ControlPlane:
             if process.poll() is not None
         ]
 
-    def _start_api_server(self, store: EtcdGateway) -> None:
+    def _start_api_server(self, store: Store) -> None:
         key, tokens = self._directory / "accounts.key", self._directory / "tokens.csv"
         run_command("openssl", "genrsa", "-out", str(key), "2048")
         tokens.write_text(f"{self._token},admin,1,system:masters\n")
-        gateways = (f"http://{node.host}:{node.client_port + PORT_OFFSET}" for node in store.nodes)
         self._start(
             "kube-apiserver",
-            f"--etcd-servers={','.join(gateways)}",
+            f"--etcd-servers={','.join(store.client_urls())}",
             f"--secure-port={self._port}",
             "--bind-address=127.0.0.1",
             "--advertise-address=127.0.0.1",
@@ -285,6 +292,7 @@ def main() -> int:
     parser.add_argument("--bin", type=Path, help="where the components are (default: PATH)")
     for name, count in (("crds", 1_000), ("pods", 5_000), ("events", 300_000)):
         parser.add_argument(f"--{name}", type=int, default=count, help="default: %(default)s")
+    parser.add_argument("--idle", type=float, metavar="SECONDS", help="measure idle CPU instead")
     options = parser.parse_args()
     programs = {name: shutil.which(name, path=options.bin) or "" for name in COMPONENTS}
     if not all(programs.values()):
@@ -292,6 +300,12 @@ def main() -> int:
     if hint := EtcdGateway.install_hint():
         parser.error(hint)
     print(run_command(programs["kube-apiserver"], "--version"), *describe_machine(), sep="\n")
+    if options.idle:
+        etcd = _idle_cores(Etcd(), programs, options.idle)
+        kvorum = _idle_cores(EtcdGateway(tuning=False), programs, options.idle)
+        print(f"idle CPU of three nodes, in cores: etcd {etcd:.3f}, Kvorum {kvorum:.3f}")
+        print(f"Kvorum uses {kvorum / etcd:.1f} times as much as etcd")
+        return 0
 
     with EtcdGateway(tuning=False) as store, ExitStack() as stack:
         plane, kills = ControlPlane(store, programs, stack), list[float]()
@@ -307,6 +321,18 @@ def main() -> int:
         problems += plane.exited()
     print("\n".join(problems) or "nothing was lost, and no request failed outside a failover")
     return int(bool(problems))
+
+
+def _idle_cores(store: Store, programs: dict[str, str], seconds: float) -> float:
+    """Return how many cores the store's processes use on average under an idle control plane."""
+    with store, ExitStack() as stack:
+        plane = ControlPlane(store, programs, stack)
+        time.sleep(SETTLE_S)
+        before_s = store.cpu_s()
+        time.sleep(seconds)
+        if exited := plane.exited():
+            raise SystemFailed(exited[0])
+        return (store.cpu_s() - before_s) / seconds
 
 
 def _run(workload: Workload, victim: EtcdGateway | None) -> list[float]:

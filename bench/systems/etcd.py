@@ -64,6 +64,10 @@ class Etcd(System):
         leader = [node for node in self.nodes if not nodes_fail and node.name == self.leader()]
         return [str(self._load), *load.arguments(node.client for node in leader or self.nodes)]
 
+    def client_urls(self) -> list[str]:
+        """Return the URLs at which the members serve the etcd API."""
+        return [f"http://{node.client}" for node in self.nodes]
+
     def leader(self) -> str:
         """Wait until a node reports that it is the leader, and return its name."""
         return until(

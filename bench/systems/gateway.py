@@ -48,6 +48,10 @@ class EtcdGateway(Kvorum):
         endpoints = (f"{node.host}:{node.client_port + PORT_OFFSET}" for node in nodes)
         return [str(self._load), *load.arguments(endpoints)]
 
+    def client_urls(self) -> list[str]:
+        """Return the URLs at which the gateways serve the etcd API."""
+        return [f"http://{node.host}:{node.client_port + PORT_OFFSET}" for node in self.nodes]
+
     def pids(self) -> list[int]:
         """Return the process IDs of the nodes and of their etcd gateways."""
         return [pid for parent in super().pids() for pid in (parent, *_children(parent))]
