@@ -1,8 +1,9 @@
 """The types that connect etcd services to their transports: methods, call context and errors."""
 
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Mapping, Sequence
+from contextlib import AbstractContextManager
 from enum import IntEnum
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple, Protocol
 
 from google.protobuf.message import Message
 from prometheus_client.registry import Collector
@@ -50,20 +51,50 @@ class MalformedRequest(CallFailed):
 class Context(NamedTuple):
     """The metadata (with lowercase keys) and the client identity of a call."""
 
-    metadata: Mapping[str, str]
+    metadata: Mapping[bytes, bytes]
     peer: str
     common_name: str = ""
     """The common name in the client's verified TLS certificate, or empty if there is none."""
 
 
 Unary = Callable[[Message, Context], Awaitable["Response"]]
-"""A unary handler. It is cancelled if the client cancels, disconnects or exceeds its deadline."""
+"""A unary handler, which returns a coroutine or a `Deferred`.
+
+That is cancelled if the client cancels, disconnects or exceeds its deadline.
+"""
 
 Stream = Callable[[AsyncIterator[Message], Context], AsyncGenerator["Response", None]]
 """The handler of a streaming RPC: an async generator that yields responses.
 
 It is paused while the client reads too slowly, and closed when the client disconnects.
 """
+
+
+class Pipeline(Protocol):
+    """The state of a stream that sends one small response for each request, in order.
+
+    Attributes:
+        has_capacity: Whether another request may be submitted.
+    """
+
+    has_capacity: bool
+
+    @property
+    def is_empty(self) -> bool:
+        """Whether the responses to all requests have been popped."""
+
+    def submit(self, request: Any) -> None:  # noqa: ANN401 - the method's request type
+        """Start handling a request."""
+
+    def pop(self) -> "Response | None":
+        """Return the next response, or None if it is pending. Raise CallFailed if it failed."""
+
+    def fail(self, failure: CallFailed) -> None:
+        """Fail the stream after the responses to the requests submitted so far."""
+
+
+OpenPipeline = Callable[[Context, Callable[[], None]], AbstractContextManager[Pipeline]]
+"""Opens a pipeline, given a function to call whenever a response may have become ready."""
 
 
 class UnaryMethod(NamedTuple):
@@ -86,6 +117,8 @@ class StreamMethod(NamedTuple):
     json_path: str
     request: type[Message]
     handler: Stream
+    pipeline: OpenPipeline | None = None
+    """A cheaper equivalent of `handler`, for transports that can drive it from callbacks."""
 
 
 Method = UnaryMethod | StreamMethod

@@ -7,7 +7,7 @@ of the same events.
 
 from collections.abc import Iterable, Iterator, Sequence
 from functools import lru_cache
-from typing import Any, Generic, TypeVar
+from typing import Any, Generic, TypeGuard, TypeVar
 
 from google.protobuf.message import Message
 
@@ -46,7 +46,7 @@ class Composite(Generic[M]):
     Args:
         message_type: The type of the message.
         head: All other fields, serialized.
-        field: The name of the field.
+        field: The name of the field, or "" for a small message that is all in `head`.
         parts: The field's contents. A part is either another `Composite`, which is one entry of the
             field, or bytes that hold any number of serialized entries, including their tags.
 
@@ -57,24 +57,27 @@ class Composite(Generic[M]):
     __slots__ = ("field", "head", "message_type", "parts", "size")
 
     def __init__(
-        self, message_type: type[M], head: bytes, field: str, parts: Sequence["Part"]
+        self, message_type: type[M], head: bytes, field: str = "", parts: Sequence["Part"] = ()
     ) -> None:
         self.message_type, self.head, self.field, self.parts = message_type, head, field, parts
-        self.size: int = len(head)
+        size = len(head)
         for part in parts:
-            is_nested = isinstance(part, Composite)
-            self.size += len(part) + (len(self._prefix(part)) if is_nested else 0)
-
-    @classmethod
-    def of(cls, head: M, field: str, parts: Sequence["Part"]) -> "Composite[M]":
-        """Build a protobuf message whose large `field` is given as already serialized `parts`.
-
-        `head` is a message that holds all the other fields.
-        """
-        return cls(type(head), head.SerializeToString(), field, parts)
+            size += len(part)
+            if type(part) is Composite:
+                size += len(self._prefix(part))
+        self.size: int = size
 
     def __len__(self) -> int:
         return self.size
+
+    def SerializeToString(self) -> bytes:  # noqa: N802 - as in protobuf messages
+        """Return the serialized message. This loads all of it into memory."""
+        pieces = [self.head]
+        for part in self.parts:
+            if not isinstance(part, bytes):
+                return b"".join(self.pieces())
+            pieces.append(part)
+        return b"".join(pieces)
 
     def pieces(self) -> Iterator[bytes]:
         """Yield the serialized message in pieces, reading parts from disk only when needed."""
@@ -100,14 +103,31 @@ Response = Message | Composite[Any]
 def parsed(response: M | Composite[M]) -> M:
     """Return a response as a protobuf object. This loads all of it into memory."""
     if isinstance(response, Composite):
-        return response.message_type.FromString(b"".join(response.pieces()))
+        return response.message_type.FromString(response.SerializeToString())
     return response
+
+
+def is_large(response: Response) -> TypeGuard[Composite[Any]]:
+    """Return whether a response must be sent in pieces."""
+    return type(response) is Composite and response.size > PIECE_BYTES
 
 
 def field_tag(message_type: type[Message], field: str) -> bytes:
     """Return the protobuf tag bytes that precede each entry of a message-typed field."""
     number: int = message_type.DESCRIPTOR.fields_by_name[field].number
     return VARINTS[number << 3 | _LENGTH_DELIMITED]
+
+
+def encode_field(tag: bytes, message: bytes) -> bytes:
+    """Return a serialized message as one entry of the field that has the given tag."""
+    return tag + VARINTS[len(message)] + message
+
+
+@lru_cache(maxsize=16)  # reads and lease renewals repeat the same revision
+def encode_header(revision: int, others: bytes = b"") -> bytes:
+    """Serialize the `header` field of a response, given the header's other serialized fields."""
+    header = others + b"\x18" + VARINTS[revision]
+    return b"\x0a" + VARINTS[len(header)] + header
 
 
 def encode_items(tag: bytes, items: Iterable[Item], *, keys_only: bool = False) -> bytes:

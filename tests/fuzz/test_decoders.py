@@ -36,7 +36,7 @@ from kvorum.config import ConfigError, load, local_nodes
 from kvorum.gateways.etcd.calls import CallFailed
 from kvorum.gateways.etcd.protobuf.etcdserverpb_pb2 import RangeRequest, RequestOp, TxnRequest
 from kvorum.gateways.etcd.transport.authority import with_plain_authority
-from kvorum.gateways.etcd.transport.grpc import MessageBuffer, framed, read_headers
+from kvorum.gateways.etcd.transport.grpc import framed, parse_timeout, read_message
 from kvorum.gateways.etcd.transport.http2 import PREFACE, Http2Connection, Http2Error
 from kvorum.gateways.etcd.transport.json_api import _messages
 from kvorum.kv import commands
@@ -65,6 +65,7 @@ from kvorum.messages.peer import COMMAND, AppendEntries, Entry, Heartbeat, Membe
 from kvorum.storage.saved import decode_position, encode_position
 from kvorum.storage.snapshot import SnapshotCorrupt, _split
 from tests.fuzz.operations import EVE, SET_UP, AuthNode, execute
+from tests.gateways.etcd.transport.test_http2 import receive
 from tests.storage.fakes import position
 
 CORPUS = Path(__file__).with_name("corpus.msgpack.xz")
@@ -129,15 +130,14 @@ def generated_file(name: str, make: Callable[[Path], Any]) -> bytes:
 
 
 def grpc_messages(data: bytes) -> None:
-    buffer = MessageBuffer(TxnRequest, 1_000_000)
-    buffer.add(data)
-    while buffer.next() is not None:
-        pass
+    while end := read_message(data, TxnRequest, 1_000_000)[1]:
+        data = data[end:]
 
 
 def grpc_headers(data: bytes) -> None:
-    """Parse gRPC headers given one per line."""
-    read_headers([line.partition(b" ")[::2] for line in data.splitlines()])
+    """Parse the value of each header, given one per line, as a timeout."""
+    for line in data.splitlines():
+        parse_timeout(line.partition(b" ")[2])
 
 
 MEMBERS = KnownMembers("id", local_nodes(7100, 2))
@@ -170,11 +170,7 @@ DECODERS = {
         (ConfigError, ValueError),
         b'{"user": "a", "secret": "00", "public_key": "none"}',
     ),
-    "gRPC headers": Decoder(
-        grpc_headers,
-        (CallFailed,),
-        b":method POST\n:path /a/b\ncontent-type application/grpc\ngrpc-timeout 5S\ntoken a.00",
-    ),
+    "gRPC headers": Decoder(grpc_headers, (), b"content-type application/grpc\ngrpc-timeout 5S"),
     "HPACK authority": Decoder(with_plain_authority, (), b"\x83\x86\x84\x41\x81h"),
     "peer message": Decoder(decode, CODEC_ERRORS, encode(APPEND)),
     "membership": Decoder(decode_membership, CODEC_ERRORS, encode_membership(Membership((1, 2)))),
@@ -211,7 +207,7 @@ DECODERS = {
     "gRPC body": Decoder(grpc_messages, (CallFailed,), framed(TXN)),
     "JSON body": Decoder(lambda body: list(_messages(body, TxnRequest)), (CallFailed,), JSON),
     "HTTP/2": Decoder(
-        lambda data: list(Http2Connection().receive(data)),
+        lambda data: receive(Http2Connection(), data),
         (Http2Error,),
         PREFACE + b"\0\0\0\4\0\0\0\0\0" + b"\0\0\6\1\5\0\0\0\1\x83\x86\x84\x41\x01h",
     ),

@@ -17,7 +17,7 @@ from ....client import (
     Request,
     op,
 )
-from ..composite import Part, encode_items
+from ..composite import Part, encode_field, encode_item, encode_items
 from ..protobuf.etcdserverpb_pb2 import RangeRequest
 from ..services.errors import EMPTY_KEY, INVALID_SORT, failed
 from ..services.view import LONG_READ_TIMEOUT_S
@@ -90,6 +90,11 @@ def validate(request: RangeRequest) -> None:
         raise failed(INVALID_SORT)
 
 
+def is_lookup(request: RangeRequest) -> bool:
+    """Return whether a request reads a single key, so that `first_read` returns all of it."""
+    return not (request.range_end or request.count_only) and len(request.key) <= KEY_BYTES_LIMIT
+
+
 def first_read(
     request: RangeRequest,
     consistency: Consistency = "linearizable",
@@ -102,7 +107,7 @@ def first_read(
     which reads any remaining pages at the same revision.
     """
     revision = max(0, request.revision)
-    if not (request.range_end or request.count_only) and len(request.key) <= KEY_BYTES_LIMIT:
+    if is_lookup(request):
         return op.lookup(request.key, revision=revision, consistency=consistency)
     span = Span(*bounds(request.key, request.range_end), revision)
     if request.count_only:
@@ -253,6 +258,8 @@ def select(request: RangeRequest, whole: FirstResult, tag: bytes) -> RangeResult
     """
     if isinstance(whole, int):
         return RangeResult([], whole, more=False)
+    if isinstance(whole, Item) and not (request.keys_only or _has_filters(request)):
+        return RangeResult([encode_field(tag, encode_item(whole))], 1, more=False)
     items = whole.items if isinstance(whole, Page) else [whole] if whole else []
     matches, limit = _filtered(request, items), _limit(request)
     if _needs_sort(request):

@@ -5,95 +5,129 @@ from typing import Any
 
 from ....client import AsyncClerk, Item, KvorumError, TxnResult
 from ..calls import CallFailed
-from ..composite import Composite, Part, encode_item, field_tag
+from ..composite import (
+    VARINTS,
+    Composite,
+    Part,
+    encode_field,
+    encode_header,
+    encode_item,
+    field_tag,
+)
 from ..protobuf import etcdserverpb_pb2 as pb
 from ..services.errors import TIMED_OUT, failed
 from ..spool import Chunk
-from .ranges import FirstResult, RangeReader, RangeResult
-from .txn import deleted_range
+from .ranges import FirstResult, RangeReader, RangeResult, select
+from .txn import Txn, deleted_range
 
 KVS_TAG = field_tag(pb.RangeResponse, "kvs")
 _PREV_KVS_TAG = field_tag(pb.DeleteRangeResponse, "prev_kvs")
-_EMPTY_HEADER = pb.ResponseHeader()
+_PREV_KV_TAG = field_tag(pb.PutResponse, "prev_kv")
+_RESPONSES_TAG = field_tag(pb.TxnResponse, "responses")
+_PUT_TAG = field_tag(pb.ResponseOp, "response_put")
+_COUNT_TAG = pb.RangeResponse(count=1).SerializeToString()[:1]
+_MORE = pb.RangeResponse(more=True).SerializeToString()
+_SUCCEEDED = pb.TxnResponse(succeeded=True).SerializeToString()
+
+# In this module, `header` is a response's serialized header field; see `encode_header`.
 
 
-def range_response(header: pb.ResponseHeader, result: RangeResult) -> Composite[pb.RangeResponse]:
+def range_response(header: bytes, result: RangeResult) -> Composite[pb.RangeResponse]:
     """Build the response to a range request."""
-    head = pb.RangeResponse(header=header, more=result.more, count=result.total)
-    return Composite.of(head, "kvs", result.parts)
+    parts, total, more = result
+    head = header + _COUNT_TAG + VARINTS[total]
+    return Composite(pb.RangeResponse, head + _MORE if more else head, "kvs", parts)
 
 
-def put_response(header: pb.ResponseHeader, previous: Item | None) -> pb.PutResponse:
-    """Build the response to a put, with the key's previous state if it is given."""
-    response = pb.PutResponse(header=header)
-    if previous is not None:
-        response.prev_kv.MergeFromString(encode_item(previous))
-    return response
+def encode_put_response(header: bytes, previous: Item | None) -> bytes:
+    """Serialize the response to a put, with the key's previous state if it is given."""
+    return header + encode_field(_PREV_KV_TAG, encode_item(previous)) if previous else header
 
 
-class ResponseBuilder:
-    """Builds the response to one committed transaction or range delete.
+def delete_response(
+    header: bytes, request: pb.DeleteRangeRequest, results: list[Any]
+) -> Composite[pb.DeleteRangeResponse]:
+    """Build the response to a delete from the results of `translate_delete(request)`."""
+    parts: list[Part] = []
+    if request.prev_kv:
+        parts = _range_result(deleted_range(request), results[0], _PREV_KVS_TAG).parts
+    head = header + pb.DeleteRangeResponse(deleted=int(results[-1])).SerializeToString()
+    return Composite(pb.DeleteRangeResponse, head, "prev_kvs", parts)
 
-    The transaction has returned only the first page of each range that it read. The builder reads
-    the other pages as the transaction saw them.
+
+class TxnResponseBuilder:
+    """Builds the response to a committed transaction.
+
+    Args:
+        txn: The transaction.
+        revision: The store's revision after the commit.
+        result: The transaction's result. If `txn.reads_ranges`, a `PageReader` has completed it.
+    """
+
+    def __init__(self, txn: Txn, revision: int, result: TxnResult) -> None:
+        self._txn, self._revision, self._result = txn, revision, result
+        self._visible_revision = 0  # as seen by the current operation; 0 until it is needed
+
+    def build(self, header: bytes) -> Composite[pb.TxnResponse]:
+        """Return the response."""
+        return self._txn_response(header, self._txn, self._result)
+
+    def _txn_response(self, header: bytes, txn: Txn, result: TxnResult) -> Composite[Any]:
+        parts = [
+            self._operation(kind, request, result.results[first : last + 1])
+            for kind, request, first, last in _operations(txn, result)
+        ]
+        head = header + _SUCCEEDED if result.succeeded else header
+        return Composite(pb.TxnResponse, head, "responses", parts)
+
+    def _operation(self, kind: str, request: Any, results: list[Any]) -> Part:  # noqa: ANN401
+        if kind == "put" or (kind == "delete_range" and results[-1]):
+            self._visible_revision = self._revision
+        elif not self._visible_revision:  # as in etcd, it is the old one until the first write
+            self._visible_revision = self._revision - has_written(self._txn, self._result)
+        header = encode_header(self._visible_revision)
+        if kind == "put":
+            put = encode_put_response(header, results[0] if request.prev_kv else None)
+            return encode_field(_RESPONSES_TAG, encode_field(_PUT_TAG, put))
+        if kind == "txn":
+            response = self._txn_response(encode_header(0), request, results[0])
+        elif kind == "delete_range":
+            response = delete_response(header, request, results)
+        else:
+            response = range_response(header, _range_result(request, results[0], KVS_TAG))
+        return Composite(pb.ResponseOp, b"", f"response_{kind}", [response])
+
+
+class PageReader:
+    """Completes the results of one committed transaction or range delete.
+
+    The transaction has returned only the first page of each range that it read. This reads the
+    other pages as the transaction saw them, and replaces each first page with a `RangeResult`.
 
     Args:
         reader: Reads the remaining pages.
         clerk: The client of the user who ran the transaction.
-        header: The header of the response, with the revision after the commit.
+        has_written: Whether the transaction has changed anything.
     """
 
-    def __init__(self, reader: RangeReader, clerk: AsyncClerk, header: pb.ResponseHeader) -> None:
-        self._reader, self._clerk, self._header = reader, clerk, header
-        self._has_written = self._has_spooled = False
-        self._revision = header.revision  # as seen by the operation that is being translated
+    def __init__(self, reader: RangeReader, clerk: AsyncClerk, *, has_written: bool) -> None:
+        self._reader, self._clerk, self._has_written = reader, clerk, has_written
+        self._has_spooled = False
 
-    async def txn_response(
-        self, txn: pb.TxnRequest, result: TxnResult
-    ) -> Composite[pb.TxnResponse]:
-        """Build the response to a transaction from the result of `translate(txn)`."""
-        self._has_written = _has_written(txn, result)
-        self._revision -= self._has_written  # as in etcd, until the first write
-        return await self._txn(txn, result, self._header)
+    async def complete_txn(self, txn: Txn, result: TxnResult) -> None:
+        """Complete the result of `txn.request` in place."""
+        results = result.results
+        for kind, request, first, _ in _operations(txn, result):
+            if kind == "txn":
+                await self.complete_txn(request, results[first])
+            elif kind == "range":
+                results[first] = await self._read(request, results[first], KVS_TAG)
+            elif kind == "delete_range" and request.prev_kv:
+                results[first] = await self.read_deleted(request, results[first])
 
-    async def delete_response(
-        self, request: pb.DeleteRangeRequest, result: TxnResult
-    ) -> Composite[pb.DeleteRangeResponse]:
-        """Build the response to a delete from the results of `translate_delete(request)`."""
-        self._has_written = bool(result.results[-1])
-        return await self._delete(request, result.results, self._header)
-
-    async def _txn(
-        self, txn: pb.TxnRequest, result: TxnResult, header: pb.ResponseHeader
-    ) -> Composite[pb.TxnResponse]:
-        parts = [await self._operation(*each) for each in _operations(txn, result)]
-        head = pb.TxnResponse(header=header, succeeded=result.succeeded)
-        return Composite.of(head, "responses", parts)
-
-    async def _operation(self, kind: str, request: Any, results: list[Any]) -> Part:  # noqa: ANN401
-        if kind == "put" or (kind == "delete_range" and results[-1]):
-            self._revision = self._header.revision
-        header = pb.ResponseHeader(revision=self._revision)
-        response: Composite[Any]
-        if kind == "put":
-            put = put_response(header, results[0] if request.prev_kv else None)
-            return pb.TxnResponse(responses=[pb.ResponseOp(response_put=put)]).SerializeToString()
-        if kind == "txn":
-            response = await self._txn(request, results[0], _EMPTY_HEADER)
-        elif kind == "delete_range":
-            response = await self._delete(request, results, header)
-        else:
-            response = range_response(header, await self._read(request, results[0], KVS_TAG))
-        return Composite(pb.ResponseOp, b"", f"response_{kind}", [response])
-
-    async def _delete(
-        self, request: pb.DeleteRangeRequest, results: list[Any], header: pb.ResponseHeader
-    ) -> Composite[pb.DeleteRangeResponse]:
-        parts: list[Part] = []
-        if request.prev_kv:
-            parts = (await self._read(deleted_range(request), results[0], _PREV_KVS_TAG)).parts
-        head = pb.DeleteRangeResponse(header=header, deleted=int(results[-1]))
-        return Composite.of(head, "prev_kvs", parts)
+    async def read_deleted(self, request: pb.DeleteRangeRequest, first: FirstResult) -> RangeResult:
+        """Return all keys that a delete has removed, given their first page."""
+        return await self._read(deleted_range(request), first, _PREV_KVS_TAG)
 
     async def _read(self, request: pb.RangeRequest, first: FirstResult, tag: bytes) -> RangeResult:
         try:
@@ -108,24 +142,24 @@ class ResponseBuilder:
         return result
 
 
-def _operations(txn: pb.TxnRequest, result: TxnResult) -> Iterator[tuple[str, Any, list[Any]]]:
-    """Pair each operation in the executed branch of an etcd transaction with its results.
+def has_written(txn: Txn, result: TxnResult) -> bool:
+    """Return whether a committed transaction has changed any key."""
+    results = result.results
+    return any(
+        has_written(request, results[last]) if kind == "txn" else kind != "range" and results[last]
+        for kind, request, _, last in _operations(txn, result)
+    )
 
-    Yield `(kind, etcd request, Kvorum results)`, where the kind is a name such as "put". A write
-    with `prev_kv` has two results, because it also reads the old value.
-    """
+
+def _operations(txn: Txn, result: TxnResult) -> Iterator[tuple[str, Any, int, int]]:
+    """Yield each executed operation's kind, request, and first and last index in the results."""
     position = 0
-    for operation in txn.success if result.succeeded else txn.failure:
-        field = operation.WhichOneof("request")
-        assert field is not None
-        request = getattr(operation, field)
-        count = 2 if getattr(request, "prev_kv", False) else 1
-        yield field.removeprefix("request_"), request, result.results[position : position + count]
+    for kind, request, count in txn.success if result.succeeded else txn.failure:
+        yield kind, request, position, position + count - 1
         position += count
 
 
-def _has_written(txn: pb.TxnRequest, result: TxnResult) -> bool:
-    return any(
-        _has_written(request, results[0]) if kind == "txn" else kind != "range" and results[-1]
-        for kind, request, results in _operations(txn, result)
-    )
+def _range_result(
+    request: pb.RangeRequest, result: FirstResult | RangeResult, tag: bytes
+) -> RangeResult:
+    return result if isinstance(result, RangeResult) else select(request, result, tag)

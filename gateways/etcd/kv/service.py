@@ -1,12 +1,24 @@
 """etcd's KV service: reads, writes, transactions and compaction."""
 
 import asyncio
-from collections.abc import AsyncGenerator, AsyncIterator
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable
 from contextlib import suppress
+from functools import partial
 
-from ....client import Compacted, Consistency, FutureRevision, KvorumError, Page, WithRevision, op
+from ....client import (
+    Compacted,
+    Consistency,
+    FutureRevision,
+    Item,
+    KvorumError,
+    Page,
+    TxnResult,
+    WithRevision,
+    op,
+)
 from ..calls import CallFailed, Context, StatusCode
-from ..composite import Composite, Part, encode_items
+from ..composite import Composite, Part, Response, encode_items
+from ..deferred import Deferred
 from ..protobuf import etcdserverpb_pb2 as pb
 from ..services.callers import Callers
 from ..services.errors import COMPACTED, REQUEST_TOO_LARGE, TIMED_OUT, failed
@@ -14,8 +26,16 @@ from ..services.view import ClusterView
 from ..spool import Spool
 from . import ranges
 from .ranges import FirstResult, RangeReader, RangeResult, RangeScan
-from .responses import KVS_TAG, ResponseBuilder, put_response, range_response
-from .txn import translate, translate_delete, translate_put, validate, validate_put
+from .responses import (
+    KVS_TAG,
+    PageReader,
+    TxnResponseBuilder,
+    delete_response,
+    encode_put_response,
+    has_written,
+    range_response,
+)
+from .txn import Txn, translate, translate_delete, translate_put, validate_put
 
 CATCH_UP_S = 1.0
 """How long a serializable read waits for a node to apply this gateway's latest write.
@@ -36,21 +56,13 @@ class KeyValueService:
         self._txn_ops_max = txn_ops_max
         self._reader = RangeReader(spool)
 
-    async def range(self, request: pb.RangeRequest, _: Context) -> Composite[pb.RangeResponse]:
+    def range(self, request: pb.RangeRequest, _: Context) -> Awaitable[Composite[pb.RangeResponse]]:
         """Read a key or a range, at the current or an earlier revision."""
         ranges.validate(request)
-        for _attempt in range(READ_ATTEMPTS):
-            revision, first = await self._first_read(request)
-            try:
-                result = await self._reader.finish(
-                    self._callers.clerk, request, first, KVS_TAG, _consistency(request)
-                )
-            except (Compacted, FutureRevision):  # a stale read may have moved to a lagging node
-                if request.revision > 0:
-                    raise
-            else:
-                return range_response(self._view.header(revision), result)
-        raise failed(TIMED_OUT)
+        if request.serializable or not ranges.is_lookup(request):
+            return self._read_range(request)
+        read = op.with_revision(op.lookup(request.key, revision=max(0, request.revision)))
+        return Deferred(self._callers.clerk.submit(read), partial(self._lookup_response, request))
 
     async def range_stream(
         self, requests: AsyncIterator[pb.RangeRequest], context: Context
@@ -72,18 +84,18 @@ class KeyValueService:
                 last = RangeResult([], scan.total, scan.more)
             else:
                 last = ranges.select(request, first, KVS_TAG)
-            yield _stream_response(range_response(self._view.header(revision), last))
+            yield _stream_response(range_response(self._view.encoded_header(revision), last))
             return
 
-    async def put(self, request: pb.PutRequest, _: Context) -> pb.PutResponse:
+    def put(self, request: pb.PutRequest, _: Context) -> Awaitable[Response]:
         """Set a key's value."""
         validate_put(request)
         self._check_size(request)
         clerk, put = self._callers.clerk, translate_put(request)
-        if not request.prev_kv:
-            return pb.PutResponse(header=self._view.header(await clerk.call(put)))
-        revision, previous = await clerk.call(op.with_revision(op.previous(put)))
-        return put_response(self._view.header(revision), previous)
+        if request.prev_kv:
+            swap = op.with_revision(op.previous(put))
+            return Deferred(clerk.submit(swap), self._swap_response)
+        return Deferred(clerk.submit(put), self._put_response)
 
     async def delete_range(
         self, request: pb.DeleteRangeRequest, _: Context
@@ -94,17 +106,20 @@ class KeyValueService:
         revision, result = await clerk.call(
             op.with_revision(op.txn(then=translate_delete(request)))
         )
-        builder = ResponseBuilder(self._reader, clerk, self._view.header(revision))
-        return await builder.delete_response(request, result)
+        results = result.results
+        if request.prev_kv:
+            pages = PageReader(self._reader, clerk, has_written=bool(results[-1]))
+            results[0] = await pages.read_deleted(request, results[0])
+        return delete_response(self._view.encoded_header(revision), request, results)
 
-    async def txn(self, request: pb.TxnRequest, _: Context) -> Composite[pb.TxnResponse]:
+    def txn(self, request: pb.TxnRequest, _: Context) -> Awaitable[Composite[pb.TxnResponse]]:
         """Evaluate the compares and atomically run one of the two branches."""
         self._check_size(request)
-        validate(request, self._txn_ops_max)
-        clerk = self._callers.clerk
-        revision, result = await clerk.call(op.with_revision(translate(request)))
-        builder = ResponseBuilder(self._reader, clerk, self._view.header(revision))
-        return await builder.txn_response(request, result)
+        txn = translate(request, self._txn_ops_max)
+        if txn.reads_ranges:
+            return self._run_txn_with_ranges(txn)
+        committed = self._callers.clerk.submit(op.with_revision(txn.request))
+        return Deferred(committed, partial(self._txn_response, txn))
 
     async def compact(self, request: pb.CompactionRequest, _: Context) -> pb.CompactionResponse:
         """Discard the history before a revision. Fails if that revision is already compacted."""
@@ -112,6 +127,48 @@ class KeyValueService:
             raise failed(COMPACTED)
         result = await self._callers.clerk.call(op.with_revision(op.compact(request.revision)))
         return pb.CompactionResponse(header=self._view.header(result.revision))
+
+    def _lookup_response(
+        self, request: pb.RangeRequest, read: WithRevision[Item | None]
+    ) -> Composite[pb.RangeResponse]:
+        revision, item = read
+        result = ranges.select(request, item, KVS_TAG)
+        return range_response(self._view.encoded_header(revision), result)
+
+    def _put_response(self, revision: int) -> Response:
+        return Composite(pb.PutResponse, self._view.encoded_header(revision))
+
+    def _swap_response(self, swapped: WithRevision[Item | None]) -> Response:
+        revision, previous = swapped
+        header = self._view.encoded_header(revision)
+        return pb.PutResponse.FromString(encode_put_response(header, previous))
+
+    def _txn_response(
+        self, txn: Txn, committed: WithRevision[TxnResult]
+    ) -> Composite[pb.TxnResponse]:
+        revision, result = committed
+        return TxnResponseBuilder(txn, revision, result).build(self._view.encoded_header(revision))
+
+    async def _run_txn_with_ranges(self, txn: Txn) -> Composite[pb.TxnResponse]:
+        clerk = self._callers.clerk
+        _, result = committed = await clerk.call(op.with_revision(txn.request))
+        pages = PageReader(self._reader, clerk, has_written=has_written(txn, result))
+        await pages.complete_txn(txn, result)
+        return self._txn_response(txn, committed)
+
+    async def _read_range(self, request: pb.RangeRequest) -> Composite[pb.RangeResponse]:
+        for _attempt in range(READ_ATTEMPTS):
+            revision, first = await self._first_read(request)
+            try:
+                result = await self._reader.finish(
+                    self._callers.clerk, request, first, KVS_TAG, _consistency(request)
+                )
+            except (Compacted, FutureRevision):  # a stale read may have moved to a lagging node
+                if request.revision > 0:
+                    raise
+            else:
+                return range_response(self._view.encoded_header(revision), result)
+        raise failed(TIMED_OUT)
 
     async def _first_read(self, request: pb.RangeRequest) -> WithRevision[FirstResult]:
         clerk, timeout_s = self._callers.clerk, self._view.long_read_timeout_s

@@ -1,6 +1,6 @@
 """Validates etcd transactions and translates them to Kvorum's."""
 
-from collections.abc import Iterable
+from collections.abc import Sequence
 from operator import eq, gt, lt, ne
 from typing import Any, NamedTuple
 
@@ -35,19 +35,44 @@ _RELATIONS = {
 }
 
 
-# Validation
+class Txn(NamedTuple):
+    """A validated etcd transaction.
+
+    Attributes:
+        request: The equivalent Kvorum request.
+        success: The operations that run if all compares hold.
+        failure: The operations that run otherwise.
+        reads_ranges: Whether an operation may return more keys than fit into its first page.
+    """
+
+    request: Request[TxnResult]
+    success: list["Operation"]
+    failure: list["Operation"]
+    reads_ranges: bool
 
 
-def validate(txn: pb.TxnRequest, ops_max: int) -> None:
-    """Raise the CallFailed that etcd would report for an invalid transaction.
+Operation = tuple[str, Any, int]
+"""One operation of a transaction, as `(kind, etcd request, number of Kvorum requests)`.
+
+The kind is "put", "range", "delete_range" or "txn". For "txn", the request is a `Txn`.
+"""
+
+
+def translate(txn: pb.TxnRequest, ops_max: int) -> Txn:
+    """Validate and translate an etcd transaction.
 
     Args:
         txn: The transaction.
         ops_max: The maximum length of the compare list and of each branch (`--max-txn-ops`).
+
+    Raises:
+        CallFailed: The transaction is invalid. The error is the one that etcd would report.
     """
-    _validate_shape(txn, ops_max, depth=1)
-    _write_set(txn.success)
-    _write_set(txn.failure)
+    translated = _txn(txn, ops_max, depth=1)
+    for branch in (translated.success, translated.failure):
+        if len(branch) > 1 or (branch and branch[0][0] == "txn"):
+            _write_set(branch)
+    return translated
 
 
 def validate_put(request: pb.PutRequest) -> None:
@@ -60,85 +85,6 @@ def validate_put(request: pb.PutRequest) -> None:
         raise failed(errors.LEASE_PROVIDED)
     if request.lease < 0:
         raise failed(errors.LEASE_NOT_FOUND)
-
-
-def _validate_shape(txn: pb.TxnRequest, ops_max: int, depth: int) -> None:
-    size = max(len(txn.compare), len(txn.success), len(txn.failure))
-    if size > ops_max or depth > NESTING_MAX:
-        raise failed(errors.TOO_MANY_OPS)
-    for compare in txn.compare:
-        _validate_compare(compare)
-    for operation in (*txn.success, *txn.failure):
-        match operation.WhichOneof("request"):
-            case "request_txn":
-                _validate_shape(operation.request_txn, ops_max - size, depth + 1)
-            case "request_put":
-                validate_put(operation.request_put)
-            case "request_range":
-                ranges.validate(operation.request_range)
-            case "request_delete_range":
-                if not operation.request_delete_range.key:
-                    raise failed(errors.EMPTY_KEY)
-            case _:
-                raise failed(errors.KEY_NOT_FOUND)  # as etcd does
-
-
-def _validate_compare(compare: pb.Compare) -> None:
-    if not compare.key:
-        raise failed(errors.EMPTY_KEY)
-    if compare.target not in _TARGETS or compare.result not in _RELATIONS:
-        raise CallFailed(StatusCode.INVALID_ARGUMENT, "unknown compare target or result")
-
-
-class _WriteSet(NamedTuple):
-    puts: set[bytes]
-    deletes: list[tuple[bytes, bytes]]
-
-
-def _write_set(operations: Iterable[pb.RequestOp]) -> _WriteSet:
-    """Return the keys and ranges that one branch of a transaction may write.
-
-    Raises CallFailed if a put overlaps another write in the branch, which etcd forbids.
-    """
-    puts: set[bytes] = set()
-    deletes: list[tuple[bytes, bytes]] = []
-    for operation in operations:
-        new = _operation_write_set(operation)
-        if new.puts & puts or _overlaps(new.puts, deletes) or _overlaps(puts, new.deletes):
-            raise failed(errors.DUPLICATE_KEY)
-        puts |= new.puts
-        deletes += new.deletes
-    return _WriteSet(puts, deletes)
-
-
-def _operation_write_set(operation: pb.RequestOp) -> _WriteSet:
-    match operation.WhichOneof("request"):
-        case "request_put":
-            return _WriteSet({operation.request_put.key}, [])
-        case "request_delete_range":
-            delete = operation.request_delete_range
-            return _WriteSet(set(), [ranges.bounds(delete.key, delete.range_end)])
-        case "request_txn":  # its branches may overlap, because only one of them runs
-            then = _write_set(operation.request_txn.success)
-            otherwise = _write_set(operation.request_txn.failure)
-            return _WriteSet(then.puts | otherwise.puts, then.deletes + otherwise.deletes)
-    return _WriteSet(set(), [])
-
-
-def _overlaps(keys: set[bytes], deletes: list[tuple[bytes, bytes]]) -> bool:
-    return any(start <= key and (not end or key < end) for start, end in deletes for key in keys)
-
-
-# Requests
-
-
-def translate(txn: pb.TxnRequest) -> Request[TxnResult]:
-    """Translate a validated etcd transaction into a Kvorum request."""
-    then, otherwise = (
-        [request for operation in branch for request in _requests(operation)]
-        for branch in (txn.success, txn.failure)
-    )
-    return op.txn(map(_compare, txn.compare), then, otherwise)
 
 
 def translate_put(request: pb.PutRequest) -> Request[int]:
@@ -171,29 +117,103 @@ def deleted_range(request: pb.DeleteRangeRequest) -> pb.RangeRequest:
     return pb.RangeRequest(key=request.key, range_end=request.range_end)
 
 
+def _txn(txn: pb.TxnRequest, ops_max: int, depth: int) -> Txn:
+    # Every access to a protobuf submessage creates an object, so the request is walked only once.
+    compares, success, failure = txn.compare[:], txn.success[:], txn.failure[:]
+    size = max(len(compares), len(success), len(failure))
+    if size > ops_max or depth > NESTING_MAX:
+        raise failed(errors.TOO_MANY_OPS)
+    when = list(map(_compare, compares))
+    then, on_success, success_reads = _branch(success, ops_max - size, depth)
+    otherwise, on_failure, failure_reads = _branch(failure, ops_max - size, depth)
+    request = op.txn(when, then, otherwise)
+    return Txn(request, on_success, on_failure, success_reads or failure_reads)
+
+
 def _compare(compare: pb.Compare) -> Compare:
-    builder, field = _TARGETS[compare.target]
     start, end = ranges.bounds(compare.key, compare.range_end)
-    relation = _RELATIONS[compare.result]
+    try:
+        (builder, field), relation = _TARGETS[compare.target], _RELATIONS[compare.result]
+    except KeyError:
+        raise CallFailed(StatusCode.INVALID_ARGUMENT, "unknown compare target or result") from None
     condition: Compare = relation(builder(start=start, end=end), getattr(compare, field))
     return condition
 
 
-def _requests(operation: pb.RequestOp) -> list[Request[Any]]:
-    """Translate one operation of an etcd transaction into Kvorum requests.
+def _branch(
+    branch: Sequence[pb.RequestOp], ops_max: int, depth: int
+) -> tuple[list[Request[Any]], list[Operation], bool]:
+    """Return a branch's Kvorum requests, its operations, and whether it reads ranges.
 
     A write with `prev_kv` becomes two requests: a read of the old value, and then the write.
     """
-    match operation.WhichOneof("request"):
-        case "request_txn":
-            return [translate(operation.request_txn)]
-        case "request_put":
-            put = operation.request_put
-            return [op.lookup(put.key), translate_put(put)] if put.prev_kv else [translate_put(put)]
-        case "request_delete_range":
-            return translate_delete(operation.request_delete_range)
-    return [_read(operation.request_range)]
+    requests: list[Request[Any]] = []
+    operations: list[Operation] = []
+    reads_ranges = False
+    for operation in branch:
+        match operation.WhichOneof("request"):
+            case "request_put":
+                validate_put(put := operation.request_put)
+                if put.prev_kv:
+                    requests.append(op.lookup(put.key))
+                requests.append(translate_put(put))
+                operations.append(("put", put, 1 + put.prev_kv))
+            case "request_range":
+                ranges.validate(read := operation.request_range)
+                requests.append(_read(read))
+                operations.append(("range", read, 1))
+                reads_ranges |= bool(read.range_end)
+            case "request_delete_range":
+                requests += translate_delete(delete := operation.request_delete_range)
+                operations.append(("delete_range", delete, 1 + delete.prev_kv))
+                reads_ranges |= delete.prev_kv and bool(delete.range_end)
+            case "request_txn":
+                nested = _txn(operation.request_txn, ops_max, depth + 1)
+                requests.append(nested.request)
+                operations.append(("txn", nested, 1))
+                reads_ranges |= nested.reads_ranges
+            case _:
+                raise failed(errors.KEY_NOT_FOUND)  # as etcd does
+    return requests, operations, reads_ranges
 
 
 def _read(request: pb.RangeRequest) -> Request[Any]:
     return ranges.first_read(request, keys_max=FIRST_PAGE_KEYS)
+
+
+class _WriteSet(NamedTuple):
+    puts: set[bytes]
+    deletes: list[tuple[bytes, bytes]]
+
+
+def _write_set(operations: list[Operation]) -> _WriteSet:
+    """Return the keys and ranges that one branch of a transaction may write.
+
+    Raises CallFailed if a put overlaps another write in the branch, which etcd forbids.
+    """
+    puts: set[bytes] = set()
+    deletes: list[tuple[bytes, bytes]] = []
+    for operation in operations:
+        new = _operation_write_set(operation)
+        if new.puts & puts or _overlaps(new.puts, deletes) or _overlaps(puts, new.deletes):
+            raise failed(errors.DUPLICATE_KEY)
+        puts |= new.puts
+        deletes += new.deletes
+    return _WriteSet(puts, deletes)
+
+
+def _operation_write_set(operation: Operation) -> _WriteSet:
+    kind, request, _ = operation
+    match kind:
+        case "put":
+            return _WriteSet({request.key}, [])
+        case "delete_range":
+            return _WriteSet(set(), [ranges.bounds(request.key, request.range_end)])
+        case "txn":  # its branches may overlap, because only one of them runs
+            then, otherwise = _write_set(request.success), _write_set(request.failure)
+            return _WriteSet(then.puts | otherwise.puts, then.deletes + otherwise.deletes)
+    return _WriteSet(set(), [])
+
+
+def _overlaps(keys: set[bytes], deletes: list[tuple[bytes, bytes]]) -> bool:
+    return any(start <= key and (not end or key < end) for start, end in deletes for key in keys)

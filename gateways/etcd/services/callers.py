@@ -54,15 +54,16 @@ class Callers:
     def enter(self, context: Context) -> None:
         """Identify the user of a call from its auth token or TLS client certificate.
 
-        The identity applies to the current asyncio task and to any tasks that it starts.
+        The identity applies to the current asyncio task or callback, and to any tasks that it
+        starts from now on.
         """
         metadata = context.metadata
-        token = metadata.get("token") or metadata.get("authorization", "")
+        token = metadata.get(b"token") or metadata.get(b"authorization")
         if token:
-            _login.set(self._tokens.use(token, time()) or INVALID_LOGIN)
+            _login.set(self._tokens.use(token.decode("latin-1"), time()) or INVALID_LOGIN)
         elif context.common_name and self._operator_secret:
             _login.set(f"{context.common_name}.{self._operator_secret.hex()}")
-        else:
+        elif _login.get():
             _login.set("")
 
     @property
@@ -73,7 +74,10 @@ class Callers:
     @property
     def clerk(self) -> AsyncClerk:
         """The Kvorum client that is logged in as the current call's user."""
-        login = _login.get()
+        return self.clerk_for(_login.get())
+
+    def clerk_for(self, login: str) -> AsyncClerk:
+        """Return the Kvorum client for a login. Do not keep it, because it is closed when idle."""
         if not login:
             return self._anonymous
         clerk = self._users.pop(login, None) or self._connect(login)

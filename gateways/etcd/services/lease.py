@@ -1,11 +1,15 @@
 """etcd's Lease service: granting, renewing, inspecting and revoking leases."""
 
 import asyncio
-from collections.abc import AsyncGenerator, AsyncIterator
+from collections import deque
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterator
+from contextlib import contextmanager
 
 from ....client import AsyncClerk, KvorumError, PermissionDenied, op
 from ..calls import CallFailed, Context, StatusCode
+from ..composite import Composite
 from ..protobuf import etcdserverpb_pb2 as pb
+from ..wakeup import Wakeup
 from .callers import Callers
 from .errors import LEASE_EXISTS, LEASE_NOT_FOUND, LEASE_TTL_TOO_LARGE, failed, to_etcd_error
 from .view import ClusterView
@@ -18,8 +22,26 @@ RENEWALS_IN_FLIGHT_MAX = 1_024
 
 LEASES_PER_REQUEST_MAX = 1_000
 
-Renewal = tuple[int, asyncio.Future[tuple[int, float]]]
-"""A lease ID, and the pending result of its renewal: the store's revision and the lease's TTL."""
+
+class Renewal:
+    """A pending renewal of a lease.
+
+    Attributes:
+        lease: The lease's ID.
+        on_done: Called when the outcome is known.
+        outcome: The store's revision and the lease's TTL, or the error, or None until it is known.
+    """
+
+    __slots__ = ("lease", "on_done", "outcome")
+
+    def __init__(self, lease: int, on_done: Callable[[], None]) -> None:
+        self.lease, self.on_done = lease, on_done
+        self.outcome: tuple[int, float] | CallFailed | None = None
+
+    def complete(self, outcome: tuple[int, float] | CallFailed) -> None:
+        """Record the outcome."""
+        self.outcome = outcome
+        self.on_done()
 
 
 class RenewalBatcher:
@@ -30,7 +52,7 @@ class RenewalBatcher:
         self._queued: dict[AsyncClerk, list[Renewal]] = {}
         self._tasks: set[asyncio.Task[None]] = set()  # the event loop keeps only weak references
 
-    def renew(self, clerk: AsyncClerk, lease: int) -> Renewal:
+    def renew(self, clerk: AsyncClerk, renewal: Renewal) -> None:
         """Queue the renewal of a lease by the user that `clerk` is logged in as."""
         batch = self._queued.get(clerk)
         if batch is None or len(batch) >= LEASES_PER_REQUEST_MAX:
@@ -38,26 +60,78 @@ class RenewalBatcher:
             task = self._loop.create_task(self._send(clerk, batch))
             self._tasks.add(task)
             task.add_done_callback(self._tasks.remove)
-        batch.append(renewal := (lease, self._loop.create_future()))
-        return renewal
+        batch.append(renewal)
 
     async def _send(self, clerk: AsyncClerk, batch: list[Renewal]) -> None:
         if self._queued.get(clerk) is batch:
             del self._queued[clerk]
-        request = op.renew(*[max(0, lease) for lease, _ in batch])
+        request = op.renew(*[max(0, renewal.lease) for renewal in batch])
         try:
             revision, ttls = await clerk.call(op.with_revision(request))
         except KvorumError as error:
             if isinstance(error, PermissionDenied) and len(batch) > 1:  # find out for which lease
                 await asyncio.gather(*(self._send(clerk, [renewal]) for renewal in batch))
                 return
-            for _, result in batch:
-                if not result.done():
-                    result.set_exception(to_etcd_error(error))
+            for renewal in batch:
+                renewal.complete(to_etcd_error(error))
         else:
-            for (_, result), ttl in zip(batch, ttls, strict=True):
-                if not result.done():
-                    result.set_result((revision, ttl))
+            for renewal, ttl in zip(batch, ttls, strict=True):
+                renewal.complete((revision, ttl))
+
+
+class KeepAliveStream:
+    """The unanswered renewals of one keep-alive stream. It implements `Pipeline`.
+
+    A client sends the renewals of all its leases over one stream, so they must overlap.
+    """
+
+    def __init__(
+        self,
+        callers: Callers,
+        view: ClusterView,
+        batcher: RenewalBatcher,
+        on_ready: Callable[[], None],
+    ) -> None:
+        self.has_capacity = True
+        self._callers, self._view, self._batcher, self._on_ready = callers, view, batcher, on_ready
+        self._login = callers.login  # the methods may run in another call's callback
+        self._unanswered = deque[Renewal]()
+        self._has_failed = False
+
+    @property
+    def is_empty(self) -> bool:
+        """Whether all renewals have been answered."""
+        return not self._unanswered
+
+    def submit(self, request: pb.LeaseKeepAliveRequest) -> None:
+        """Start a renewal."""
+        self._unanswered.append(renewal := Renewal(request.ID, self._on_ready))
+        self._batcher.renew(self._callers.clerk_for(self._login), renewal)
+        if len(self._unanswered) >= RENEWALS_IN_FLIGHT_MAX:
+            self.has_capacity = False
+
+    def pop(self) -> Composite[pb.LeaseKeepAliveResponse] | None:
+        """Return the response to the oldest renewal, or None if it is pending.
+
+        Raises:
+            CallFailed: The renewal or the stream has failed.
+        """
+        outcome = self._unanswered[0].outcome if self._unanswered else None
+        if outcome is None:
+            return None
+        if isinstance(outcome, CallFailed):
+            raise outcome
+        self.has_capacity = not self._has_failed
+        revision, ttl = outcome
+        fields = pb.LeaseKeepAliveResponse(ID=self._unanswered.popleft().lease, TTL=int(ttl))
+        head = self._view.encoded_header(revision) + fields.SerializeToString()
+        return Composite(pb.LeaseKeepAliveResponse, head)
+
+    def fail(self, failure: CallFailed) -> None:
+        """Fail the stream after the responses to the requests submitted so far."""
+        self._has_failed, self.has_capacity = True, False
+        self._unanswered.append(last := Renewal(0, self._on_ready))
+        last.complete(failure)
 
 
 class LeaseService:
@@ -89,28 +163,27 @@ class LeaseService:
             raise failed(LEASE_NOT_FOUND)
         return pb.LeaseRevokeResponse(header=self._view.header(revision))
 
+    @contextmanager
+    def open_keep_alive(
+        self, context: Context, on_ready: Callable[[], None]
+    ) -> Iterator[KeepAliveStream]:
+        """Open a stream that renews each requested lease. An expired lease has a TTL of 0."""
+        self._callers.enter(context)
+        stream = KeepAliveStream(self._callers, self._view, self._batcher, on_ready)
+        with self._view.while_leader(context, stream.fail):
+            yield stream
+
     async def keep_alive(
         self, requests: AsyncIterator[pb.LeaseKeepAliveRequest], context: Context
-    ) -> AsyncGenerator[pb.LeaseKeepAliveResponse, None]:
-        """Renew each requested lease. The TTL in the response is 0 if the lease has expired."""
-        # A client sends the renewals of all its leases over one stream, so they must overlap.
-        renewals = asyncio.Queue[Renewal | CallFailed | None](RENEWALS_IN_FLIGHT_MAX)
-        receiver = asyncio.create_task(
-            self._submit_renewals(self._view.while_leader(requests, context), renewals)
-        )
-        try:
-            while renewal := await renewals.get():
-                if isinstance(renewal, CallFailed):
-                    raise renewal
-                lease, result = renewal
-                revision, ttl = await result
-                header = self._view.header(revision)
-                yield pb.LeaseKeepAliveResponse(header=header, ID=lease, TTL=int(ttl))
-        finally:
-            receiver.cancel()
-            while not renewals.empty():
-                if isinstance(renewal := renewals.get_nowait(), tuple):
-                    renewal[1].cancel()
+    ) -> AsyncGenerator[Composite[pb.LeaseKeepAliveResponse], None]:
+        """Like `open_keep_alive`, but one request at a time, for the JSON API."""
+        is_ready = Wakeup()
+        with self.open_keep_alive(context, is_ready.notify) as stream:
+            async for request in requests:
+                stream.submit(request)
+                while (response := stream.pop()) is None:
+                    await is_ready.wait()
+                yield response
 
     async def time_to_live(
         self, request: pb.LeaseTimeToLiveRequest, _: Context
@@ -135,26 +208,3 @@ class LeaseService:
         leases = [pb.LeaseStatus(ID=lease) for lease in await self._callers.clerk.leases()]
         header = self._view.header(self._callers.revision)
         return pb.LeaseLeasesResponse(header=header, leases=leases)
-
-    async def _submit_renewals(
-        self,
-        requests: AsyncIterator[pb.LeaseKeepAliveRequest],
-        renewals: asyncio.Queue[Renewal | CallFailed | None],
-    ) -> None:
-        """Start a lease renewal for each request, and put its pending result in `renewals`.
-
-        The last item put in the queue is None if the request stream ended normally, or else the
-        error.
-        """
-        try:
-            async for request in requests:
-                renewal = self._batcher.renew(self._callers.clerk, request.ID)
-                try:
-                    await renewals.put(renewal)
-                except asyncio.CancelledError:
-                    renewal[1].cancel()
-                    raise
-        except CallFailed as failure:
-            await renewals.put(failure)
-        else:
-            await renewals.put(None)

@@ -11,8 +11,9 @@ from google.protobuf.message_factory import GetMessageClass
 
 from ....client import AsyncClerk, KvorumError, op
 from ....config import EtcdSettings, NodeAddress
-from ..calls import Api, Context, Method, Stream, StreamMethod, Unary, UnaryMethod
+from ..calls import Api, Context, Method, OpenPipeline, Stream, StreamMethod, Unary, UnaryMethod
 from ..composite import Response
+from ..deferred import defer
 from ..kv.service import KeyValueService
 from ..protobuf import etcdserverpb_pb2, healthpb_pb2, v3electionpb_pb2, v3lockpb_pb2
 from ..spool import Spool
@@ -83,7 +84,11 @@ async def serving(
         "Health/Check": ("", health.check),
         "Health/Watch": ("", health.watch),
     }
-    methods = [_method(name, *route, view, callers) for name, route in handlers.items()]
+    pipelines: dict[str, OpenPipeline] = {"Lease/LeaseKeepAlive": leases.open_keep_alive}
+    methods = [
+        _method(name, *route, view, callers, pipelines.get(name))
+        for name, route in handlers.items()
+    ]
     async with view.polling():
         if view.leader:
             await _learn_limits(clerk)
@@ -188,6 +193,7 @@ def _method(
     handler: Callable[..., Any],
     view: ClusterView,
     callers: Callers,
+    pipeline: OpenPipeline | None,
 ) -> Method:
     """Look up a method's request type and streaming mode in its protobuf descriptor."""
     service, _, method = name.partition("/")
@@ -196,7 +202,7 @@ def _method(
     path = f"/{descriptor.containing_service.full_name}/{method}"
     json_path = json_path and f"/v3/{json_path}"
     if descriptor.server_streaming:
-        return StreamMethod(path, json_path, request, _streaming(handler, callers))
+        return StreamMethod(path, json_path, request, _streaming(handler, callers), pipeline)
     may_block = name in ("Lock/Lock", "Election/Campaign")
     return UnaryMethod(path, json_path, request, _unary(handler, view, callers), may_block)
 
@@ -224,11 +230,11 @@ def _unary(
 ) -> Unary:
     """Wrap a unary handler so that it runs as the caller and raises etcd's errors."""
 
-    async def handle(request: Message, context: Context) -> Response:
+    def handle(request: Message, context: Context) -> Awaitable[Response]:
         view.check_leader(context)
         callers.enter(context)
         try:
-            return await handler(request, context)
+            return defer(handler(request, context))
         except KvorumError as error:
             raise to_etcd_error(error) from None
 

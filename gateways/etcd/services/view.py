@@ -1,19 +1,17 @@
 """Tracks the cluster's members, leader and term by polling the nodes in the background."""
 
 import asyncio
-from collections.abc import AsyncIterator, Callable, Mapping, Sequence
-from contextlib import asynccontextmanager, suppress
-from typing import TypeVar
+from collections.abc import AsyncIterator, Callable, Iterator, Mapping, Sequence
+from contextlib import asynccontextmanager, contextmanager, suppress
 
 from ....client import Encryption, ListedMember, Status, StatusPoller
 from ....config import NodeAddress, member_address
-from ..calls import Context
+from ..calls import CallFailed, Context
+from ..composite import encode_header
 from ..protobuf.etcdserverpb_pb2 import ResponseHeader
 from .errors import NO_LEADER, failed
 
-Message = TypeVar("Message")
-
-REQUIRE_LEADER = "hasleader"
+REQUIRE_LEADER = b"hasleader"
 """The metadata key with which a client asks to fail instead of waiting for a leader."""
 
 POLL_INTERVAL_S = 0.2
@@ -57,12 +55,13 @@ class ClusterView:
         self.client_url = client_url
         self.own = own
         self.encryption = encryption
-        self._leader_lost: set[asyncio.Future[None]] = set()  # completed when the leader is lost
+        self._on_leader_lost: set[Callable[[CallFailed], None]] = set()
         self._poller = StatusPoller(self._endpoints(), POLL_INTERVAL_S, encryption)
         self._updated = asyncio.Event()  # pulsed after each update
         self._cluster_id = 0
         self._term = 0
         self._leader = 0
+        self._header_fields = b""  # serialized, without the revision
         self._leaderless_updates = 0
 
     @asynccontextmanager
@@ -111,39 +110,31 @@ class ClusterView:
             raft_term=self._term,
         )
 
+    def encoded_header(self, revision: int) -> bytes:
+        """Like `header`, but serialized as the first field of a response, which is much faster."""
+        return encode_header(revision, self._header_fields)
+
     def check_leader(self, context: Context) -> None:
         """Raise CallFailed if the call has etcd's require-leader flag and there is no leader."""
-        if not self._leader and context.metadata.get(REQUIRE_LEADER) == "true":
+        if not self._leader and context.metadata.get(REQUIRE_LEADER) == b"true":
             raise failed(NO_LEADER)
 
-    async def while_leader(
-        self, messages: AsyncIterator[Message], context: Context
-    ) -> AsyncIterator[Message]:
-        """Pass through a stream's request messages, enforcing etcd's require-leader flag.
+    @contextmanager
+    def while_leader(self, context: Context, fail: Callable[[CallFailed], None]) -> Iterator[None]:
+        """Enforce etcd's require-leader flag on a stream during the `with` body.
 
-        If the client set the flag, CallFailed is raised as soon as the cluster has no leader.
+        If the client set the flag, `fail` is called as soon as the cluster has lost its leader.
+
+        Raises:
+            CallFailed: The client set the flag, and there is no leader now.
         """
         self.check_leader(context)
-        if context.metadata.get(REQUIRE_LEADER) != "true":
-            async for message in messages:
-                yield message
-            return
-        lost = asyncio.get_running_loop().create_future()
-        self._leader_lost.add(lost)
-        pending = asyncio.ensure_future(_next(messages))
+        if context.metadata.get(REQUIRE_LEADER) == b"true":
+            self._on_leader_lost.add(fail)
         try:
-            while True:
-                await asyncio.wait({pending, lost}, return_when=asyncio.FIRST_COMPLETED)
-                if lost.done():
-                    raise failed(NO_LEADER)
-                received = pending.result()
-                if received is None:
-                    return
-                yield received
-                pending = asyncio.ensure_future(_next(messages))
+            yield
         finally:
-            pending.cancel()
-            self._leader_lost.discard(lost)
+            self._on_leader_lost.discard(fail)
 
     async def until(self, condition: Callable[[], object], timeout_s: float | None = None) -> bool:
         """Wait until the polled node statuses satisfy a condition. Return False on timeout."""
@@ -223,11 +214,11 @@ class ClusterView:
             self._cluster_id = int(latest.cluster_id[:CLUSTER_ID_DIGITS] or "0", 16)
             self._term = max(self._term, latest.term)
         self._leader = current_leader(statuses, self.own)
+        self._header_fields = self.header(0).SerializeToString()
         self._leaderless_updates = 0 if self._leader else self._leaderless_updates + 1
         if self._leaderless_updates >= LEADERLESS_UPDATES_MAX:
-            for lost in self._leader_lost:
-                lost.set_result(None)
-            self._leader_lost.clear()
+            while self._on_leader_lost:
+                self._on_leader_lost.pop()(failed(NO_LEADER))
         self._updated.set()
         self._updated.clear()
         await asyncio.sleep(UPDATE_INTERVAL_S)
@@ -244,7 +235,3 @@ def current_leader(statuses: Mapping[int, Status], own: int | None) -> int:
         return statuses[own].leader if own in statuses else 0
     leaders = [(status.term, status.leader) for status in statuses.values() if status.leader]
     return max(leaders, default=(0, 0))[1]
-
-
-async def _next(messages: AsyncIterator[Message]) -> Message | None:
-    return await anext(messages, None)

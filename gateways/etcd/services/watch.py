@@ -20,6 +20,7 @@ from ..composite import Composite, Response
 from ..kv import ranges
 from ..protobuf.etcdserverpb_pb2 import WatchCreateRequest, WatchRequest, WatchResponse
 from ..spool import Spool
+from ..wakeup import Wakeup
 from .callers import Callers
 from .errors import PERMISSION_DENIED, TIMED_OUT, TOO_MANY_REQUESTS, failed, to_etcd_error
 from .feeds import Batch, Feed, Feeds, Subscription, fragments
@@ -95,13 +96,16 @@ class WatchService:
     ) -> AsyncGenerator[Response, None]:
         """Create and cancel watches as the client requests, and stream their events."""
         stream = WatchStream(self)
-        receiver = asyncio.create_task(stream.receive(self.view.while_leader(requests, context)))
-        try:
-            while True:
-                yield await stream.next_response()
-        finally:
-            receiver.cancel()
-            stream.close()
+        with self.view.while_leader(context, stream.fail):
+            receiver = asyncio.create_task(stream.receive(requests))
+            try:
+                while True:
+                    while stream.has_response():
+                        yield stream.pop_response()
+                    await stream.has_news.wait()
+            finally:
+                receiver.cancel()
+                stream.close()
 
     async def next_change(self, key: bytes, range_end: bytes, after: int) -> int:
         """Wait for a key range to change after revision `after`, and return the new revision.
@@ -157,10 +161,12 @@ class WatchStream:
 
     Attributes:
         service: The service that owns the stream.
+        has_news: Notified when there is a response to send, or the stream has failed.
     """
 
     def __init__(self, service: WatchService) -> None:
         self.service = service
+        self.has_news = Wakeup()
         self._user = service.callers.login.rpartition(".")[0]
         self._watchers: dict[int, Watcher] = {}
         self._next_id = 0
@@ -168,24 +174,24 @@ class WatchStream:
         self._unsent: deque[tuple[Response, Watcher | None]] = deque()
         self._paused: set[Watcher] = set()
         self._failure: CallFailed | None = None
-        self._has_news = asyncio.Event()
-        self._has_sent = asyncio.Event()
+        self._has_sent = Wakeup()
         self._lagging: set[Watcher] = set()  # the watchers that a progress request waits for
         self._has_caught_up = asyncio.Event()
 
-    async def next_response(self) -> Response:
-        """Wait for the next response to send.
+    def has_response(self) -> bool:
+        """Return whether a response is waiting to be sent.
 
         Raises:
             CallFailed: The stream has failed.
         """
-        while not self._unsent:
-            if self._failure is not None:
-                raise self._failure
-            self._has_news.clear()
-            await self._has_news.wait()
+        if self._failure is not None:
+            raise self._failure
+        return bool(self._unsent)
+
+    def pop_response(self) -> Response:
+        """Remove and return the next response to send."""
         response, watcher = self._unsent.popleft()
-        self._has_sent.set()
+        self._has_sent.notify()
         if watcher is not None:
             watcher.unsent_batches -= 1
             if not watcher.unsent_batches and watcher in self._paused:
@@ -199,7 +205,6 @@ class WatchStream:
             async for request in requests:
                 unsent_max = UNSENT_REPLIES_MAX + UNSENT_BATCHES_MAX * len(self._watchers)
                 while len(self._unsent) > unsent_max:
-                    self._has_sent.clear()
                     await self._has_sent.wait()
                 match request.WhichOneof("request_union"):
                     case "create_request":
@@ -209,16 +214,20 @@ class WatchStream:
                     case "progress_request":
                         await self._report_progress()
         except CallFailed as failure:
-            self._fail(failure)
+            self.fail(failure)
         except KvorumError as error:
-            self._fail(to_etcd_error(error))
+            self.fail(to_etcd_error(error))
 
-    def send_batch(self, watcher: "Watcher", responses: list[Response]) -> None:
-        """Queue the responses for a batch of events, and pause the watch if the client lags."""
-        for fragment in responses[:-1]:
-            self._unsent.append((fragment, None))
-        self._unsent.append((responses[-1], watcher))
-        self._has_news.set()
+    def send(self, response: Response) -> None:
+        """Queue a response."""
+        if self._failure is None:  # a progress report would claim that the dropped events were sent
+            self._unsent.append((response, None))
+            self.has_news.notify()
+
+    def send_batch(self, watcher: "Watcher", response: Response) -> None:
+        """Queue the last response for a batch of events, and pause the watch if the client lags."""
+        self._unsent.append((response, watcher))
+        self.has_news.notify()
         watcher.unsent_batches += 1
         if watcher.unsent_batches >= UNSENT_BATCHES_MAX:
             self._paused.add(watcher)
@@ -245,7 +254,13 @@ class WatchStream:
         elif isinstance(error, QuotaExceeded):
             self._cancel(watcher.id, reason=OVER_QUOTA)
         else:  # clients resume the watches of a failed stream, but never a cancelled watch
-            self._fail(failed(TIMED_OUT))
+            self.fail(failed(TIMED_OUT))
+
+    def fail(self, failure: CallFailed) -> None:
+        """Stop all watches, and end the stream with an error."""
+        self._failure = failure
+        self.close()
+        self.has_news.notify()
 
     def close(self) -> None:
         """Stop all watches, and drop their unsent responses."""
@@ -260,12 +275,12 @@ class WatchStream:
         if reason := await self._reason_to_reject(request, revision):
             response.watch_id, response.canceled = ALL_WATCHES, True
             response.cancel_reason = reason
-            self._send(response)
+            self.send(response)
             return
         if self._failure is not None:
             return
         watch_id = response.watch_id = request.watch_id or self._allocate_id()
-        self._send(response)
+        self.send(response)
         after = max(0, request.start_revision - 1) if request.start_revision else revision
         watcher = self._watchers[watch_id] = Watcher(self, watch_id, request, after)
         self.service.watch_count += 1
@@ -307,7 +322,7 @@ class WatchStream:
                 compact_revision=compact_revision,
                 cancel_reason=reason,
             )
-            self._send(response)
+            self.send(response)
 
     def _remove(self, watcher: "Watcher") -> None:
         del self._watchers[watcher.id]
@@ -340,17 +355,7 @@ class WatchStream:
         if all(each.after >= latest for each in watchers):
             reports = {ALL_WATCHES: latest}
         for watch_id, reported in reports.items():
-            self._send(WatchResponse(header=self.service.view.header(reported), watch_id=watch_id))
-
-    def _send(self, response: WatchResponse) -> None:
-        if self._failure is None:  # a progress report would claim that the dropped events were sent
-            self._unsent.append((response, None))
-            self._has_news.set()
-
-    def _fail(self, failure: CallFailed) -> None:
-        self._failure = failure
-        self.close()
-        self._has_news.set()
+            self.send(WatchResponse(header=self.service.view.header(reported), watch_id=watch_id))
 
 
 class Watcher:
@@ -391,13 +396,12 @@ class Watcher:
         self.after = batch.revision
         if batch.parts or (self.subscription.progress_s and not self.wanted_revision):
             self.sent_revision = batch.revision
-            head = batch.header + self._id_field
-            *others, last = fragments(batch.parts) if self._allows_fragments else (batch.parts,)
-            responses: list[Response] = [
-                Composite(WatchResponse, head + _FRAGMENT, "events", parts) for parts in others
-            ]
-            responses.append(Composite(WatchResponse, head, "events", last))
-            self._stream.send_batch(self, responses)
+            head, parts = batch.header + self._id_field, batch.parts
+            if self._allows_fragments:
+                *others, parts = fragments(parts)
+                for other in others:
+                    self._stream.send(Composite(WatchResponse, head + _FRAGMENT, "events", other))
+            self._stream.send_batch(self, Composite(WatchResponse, head, "events", parts))
         if 0 < self.wanted_revision <= self.after:
             self.wanted_revision = 0
             self._stream.on_caught_up(self)

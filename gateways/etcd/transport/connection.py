@@ -4,9 +4,9 @@ Responses produced in the same event loop iteration are batched into one socket 
 """
 
 import asyncio
-from asyncio import Future, Task, TimerHandle, Transport
-from collections.abc import Callable, Mapping
-from contextlib import aclosing
+from asyncio import Future, TimerHandle, Transport
+from collections.abc import Callable, Coroutine, Iterator, Mapping
+from contextlib import aclosing, contextmanager
 from functools import partial
 from time import perf_counter
 from typing import Any, Self, cast
@@ -19,23 +19,28 @@ from ..calls import (
     Context,
     MalformedRequest,
     Method,
+    OpenPipeline,
     StatusCode,
     StreamMethod,
     UnaryMethod,
 )
-from ..composite import PIECE_BYTES, Composite, Response
+from ..composite import Composite, Response, is_large
+from ..deferred import Deferred, defer
+from ..wakeup import Wakeup
 from .fairness import BYTES_PER_CALL, PENALTY_S, Share
 from .grpc import (
+    CONTENT_TYPE,
     NOT_GRPC_HEADERS,
     OK_TRAILERS,
     RESPONSE_HEADERS,
-    MessageBuffer,
     failure_trailers,
     framed,
     length_prefix,
-    read_headers,
+    parse_timeout,
+    read_message,
 )
-from .http2 import BodyReceived, Http2Connection, Http2Error, RequestOpened
+from .http2 import Headers, Http2Connection, Http2Error
+from .pipeline import PipelineDriver
 
 UNSENT_BYTES_MAX = 262_144
 """A call is paused while more bytes than this are waiting to be sent on its stream."""
@@ -59,71 +64,66 @@ MISSING_REQUEST = CallFailed(StatusCode.INTERNAL, "grpc: the request has no mess
 SERVER_STOPPED = CallFailed(StatusCode.UNAVAILABLE, "etcdserver: server stopped")
 
 
+class OpenCall:
+    """The state of a call in progress.
+
+    Attributes:
+        unread: The request bytes that have been neither decoded nor acknowledged.
+        requests: Consumes the requests of a streaming call.
+        weight: How many calls a unary call counts as, or 0 until its request has arrived.
+        work: The future or task that must be cancelled to stop the call.
+    """
+
+    __slots__ = (
+        "context",
+        "deadline",
+        "headers_sent",
+        "method",
+        "requests",
+        "stream",
+        "unread",
+        "weight",
+        "work",
+    )
+
+    def __init__(self, stream: int, method: Method, context: Context) -> None:
+        self.stream, self.method, self.context = stream, method, context
+        self.unread = bytearray()
+        self.requests: RequestStream | PipelineDriver | None = None
+        self.weight = 0
+        self.work: Future[Any] | None = None
+        self.deadline = NEVER
+        self.headers_sent = False
+
+
 class RequestStream:
-    """An async iterator over the request messages of one call.
+    """An async iterator over the request messages of a streaming call.
 
     Cancelling a wait for the next message does not lose it.
 
     Args:
-        message_type: The protobuf type of the requests.
-        bytes_max: The size limit for one message.
-        acknowledge: Called with the number of bytes consumed, for flow control.
+        pop: Returns the next message, or None if it has not fully arrived.
     """
 
-    def __init__(
-        self, message_type: type[Message], bytes_max: int, acknowledge: Callable[[int], None]
-    ) -> None:
-        self._buffer = MessageBuffer(message_type, bytes_max)
-        self._acknowledge = acknowledge
-        self._waiter: Future[None] | None = None
+    def __init__(self, pop: Callable[[], Message | None]) -> None:
+        self._pop = pop
+        self._has_data = Wakeup()
         self._is_complete = False
 
-    def add(self, data: bytes, *, is_last: bool) -> None:
-        """Append a chunk of the request body and wake the reader."""
-        self._buffer.add(data)
+    def on_data(self, *, is_last: bool) -> None:
+        """Wake the reader, because more of the request body has arrived."""
         self._is_complete = is_last
-        if self._waiter is not None and not self._waiter.done():
-            self._waiter.set_result(None)
-
-    def pop(self) -> Message | None:
-        """Return the next message, or None if it has not fully arrived."""
-        size_before = len(self._buffer)
-        message = self._buffer.next()
-        if message is not None:
-            self._acknowledge(size_before - len(self._buffer))
-        return message
-
-    def discard(self) -> None:
-        """Give the HTTP/2 flow control credit for unread request bytes back to the client.
-
-        This is called when the gRPC call ends.
-        """
-        if unread_bytes := len(self._buffer):
-            self._acknowledge(unread_bytes)
+        self._has_data.notify()
 
     def __aiter__(self) -> Self:
         return self
 
     async def __anext__(self) -> Message:
-        while (message := self.pop()) is None:
+        while (message := self._pop()) is None:
             if self._is_complete:
                 raise StopAsyncIteration
-            self._waiter = asyncio.get_running_loop().create_future()
-            await self._waiter
+            await self._has_data.wait()
         return message
-
-
-class OpenCall:
-    """The state of a call in progress."""
-
-    __slots__ = ("body_bytes", "context", "deadline", "headers_sent", "method", "requests", "task")
-
-    def __init__(self, method: Method, context: Context, requests: RequestStream) -> None:
-        self.method, self.context, self.requests = method, context, requests
-        self.task: Task[None] | None = None
-        self.body_bytes = 0
-        self.deadline = NEVER
-        self.headers_sent = False
 
 
 class GrpcConnection(asyncio.Protocol):
@@ -148,6 +148,7 @@ class GrpcConnection(asyncio.Protocol):
         self._loop = asyncio.get_running_loop()
         self._http2 = Http2Connection()
         self._calls: dict[int, OpenCall] = {}
+        self._ready: list[tuple[OpenCall, Message]] = []  # unary calls that are about to start
         self._paused: dict[int, Future[None]] = {}  # handlers paused by backpressure
         self._is_flush_scheduled = self._is_socket_full = False
         self._timer: TimerHandle | None = None  # one timer serves all call deadlines
@@ -166,8 +167,7 @@ class GrpcConnection(asyncio.Protocol):
         """Record the client's identity and start tracking the connection."""
         self._transport = cast("Transport", transport)
         host, port, *_ = transport.get_extra_info("peername") or ("", 0)  # None if disconnected
-        self._peer = f"{host}:{port}"
-        self._common_name = _common_name(transport.get_extra_info("peercert") or {})
+        self._identity = f"{host}:{port}", _common_name(transport.get_extra_info("peercert") or {})
         self._tracker.admit(self)
 
     def data_received(self, data: bytes) -> None:
@@ -181,6 +181,7 @@ class GrpcConnection(asyncio.Protocol):
             if (rest_s := self._share.charge(perf_counter() - started)) and self._rest is None:
                 self._pause_reading(rest_s)
         self._unread = data[offset:]
+        self._start_ready_calls()
         self._flush_soon()
 
     def pause_writing(self) -> None:
@@ -198,7 +199,7 @@ class GrpcConnection(asyncio.Protocol):
         if self._timer is not None:
             self._timer.cancel()
         for stream in list(self._calls):
-            self._cancel(stream)
+            self.on_stream_closed(stream)
 
     def abort(self) -> None:
         """Close the connection immediately."""
@@ -212,15 +213,58 @@ class GrpcConnection(asyncio.Protocol):
                 self._interrupt(stream, SERVER_STOPPED)
         self._flush_soon()
 
+    def on_request(self, stream: int, headers: Headers) -> None:
+        """Open a call. A streaming call starts at once, a unary one when its request arrives."""
+        metadata = dict(headers)
+        if not metadata.get(b"content-type", b"").startswith(CONTENT_TYPE):
+            self._http2.send_headers(stream, NOT_GRPC_HEADERS, is_last=True)
+            return
+        path = metadata.get(b":path", b"").decode("latin-1")
+        method = self._methods.get(path)
+        if method is None:
+            self._fail(stream, CallFailed(StatusCode.UNIMPLEMENTED, f"unknown method {path}"))
+            return
+        call = self._calls[stream] = OpenCall(stream, method, Context(metadata, *self._identity))
+        timeout = metadata.get(b"grpc-timeout")
+        if timeout and (timeout_s := parse_timeout(timeout)) is not None:
+            call.deadline = self._loop.time() + timeout_s
+            self._set_timer(call.deadline)
+        if type(method) is StreamMethod:
+            call.work = self._loop.create_task(self._open_stream(call, method))
+
+    def on_body(self, stream: int, data: bytes, *, is_last: bool) -> None:
+        """Add a chunk to a call's request body."""
+        call = self._calls.get(stream)
+        if call is None:  # the call has already ended
+            self._http2.acknowledge(stream, len(data))
+            return
+        call.unread += data
+        if call.requests is not None:
+            call.requests.on_data(is_last=is_last)
+        elif not call.weight:
+            weight = 1 + len(call.unread) // BYTES_PER_CALL
+            try:
+                request = self._pop_request(call)
+            except CallFailed as error:
+                self._fail(stream, error)
+                return
+            if request is not None:
+                call.weight = weight
+                self._ready.append((call, request))
+            elif is_last:
+                self._fail(stream, MISSING_REQUEST)
+
+    def on_stream_closed(self, stream: int) -> None:
+        """Cancel the call on a stream, if it is still open, without sending a response."""
+        if stream in self._calls:
+            work = self._calls[stream].work
+            self._close(stream)
+            if work is not None:
+                work.cancel()
+
     def _process(self, data: bytes) -> None:
         try:
-            for event in self._http2.receive(data):
-                if isinstance(event, BodyReceived):
-                    self._on_body(event)
-                elif isinstance(event, RequestOpened):
-                    self._on_request(event)
-                else:
-                    self._cancel(event.stream)
+            self._http2.receive(data, self)
         except Http2Error:
             self._penalize(expel=True)
 
@@ -251,102 +295,131 @@ class GrpcConnection(asyncio.Protocol):
             self._transport.resume_reading()
             self.data_received(b"")
 
-    def _on_request(self, event: RequestOpened) -> None:
-        stream = event.stream
-        headers = read_headers(event.headers)
-        if headers is None:
-            self._http2.send_headers(stream, NOT_GRPC_HEADERS, is_last=True)
-            return
-        method = self._methods.get(headers.path)
-        if method is None:
-            message = f"unknown method {headers.path}"
-            self._fail(stream, CallFailed(StatusCode.UNIMPLEMENTED, message))
-            return
-        requests = RequestStream(
-            method.request, self._message_bytes_max(), partial(self._acknowledge, stream)
-        )
-        call = OpenCall(method, Context(headers.metadata, self._peer, self._common_name), requests)
-        self._calls[stream] = call
-        if headers.timeout_s is not None:
-            call.deadline = self._loop.time() + headers.timeout_s
-            self._set_timer(call.deadline)
-        if isinstance(method, StreamMethod):
-            call.task = self._loop.create_task(self._run_stream(stream, method, call))
+    def _pop_request(self, call: OpenCall) -> Message | None:
+        if not call.unread:
+            return None
+        request, size = read_message(call.unread, call.method.request, self._message_bytes_max())
+        if size:
+            del call.unread[:size]
+            self._http2.acknowledge(call.stream, size)
+            self._flush_soon()
+        return request
 
-    def _on_body(self, event: BodyReceived) -> None:
-        stream, data, is_last = event
-        call = self._calls.get(stream)
-        if call is None:  # the call has already ended
-            self._http2.acknowledge(stream, len(data))
-            return
-        call.requests.add(data, is_last=is_last)
-        if isinstance(call.method, StreamMethod) or call.task is not None:
-            return
-        call.body_bytes += len(data)
-        try:
-            request = call.requests.pop()
-        except CallFailed as error:
-            self._fail(stream, error)
-            return
-        if request is not None:
-            coroutine = self._run_unary(stream, call.method, request, call)
-            call.task = self._loop.create_task(coroutine)
-        elif is_last:
-            self._fail(stream, MISSING_REQUEST)
-
-    async def _run_unary(
-        self, stream: int, method: UnaryMethod, request: Message, call: OpenCall
-    ) -> None:
-        weight = 1 + call.body_bytes // BYTES_PER_CALL
-        try:
-            if method.may_block:
-                response = await method.handler(request, call.context)
+    def _start_ready_calls(self) -> None:
+        ready, self._ready, is_active = self._ready, [], False
+        for call, request in ready:
+            assert isinstance(call.method, UnaryMethod)
+            if call.stream not in self._calls:  # it was reset right after it was sent
+                continue
+            if call.method.may_block:
+                self._start(call, request, 0)
+            elif self._share.try_acquire(call.weight):
+                is_active = True
+                self._start(call, request, call.weight)
             else:
                 # Reading continues meanwhile, so that cancellations and lease renewals get through.
-                await self._share.acquire(weight)
-                started_at = self._loop.time()
-                try:
-                    response = await method.handler(request, call.context)
-                finally:
-                    self._share.release_after(weight, self._loop.time() - started_at)
-            self._http2.send_headers(stream, RESPONSE_HEADERS)
-            call.headers_sent = True
-            if not self._send_if_small(stream, response):
-                await self._send_in_pieces(stream, response)
+                call.work = self._loop.create_task(self._start_in_turn(call, request))
+        if is_active:
+            self._share.record_activity()
+
+    async def _start_in_turn(self, call: OpenCall, request: Message) -> None:
+        await self._share.acquire(call.weight)
+        self._start(call, request, call.weight)
+
+    def _start(self, call: OpenCall, request: Message, acquired: int) -> None:
+        """Run a unary call that holds `acquired` slots of the connection's concurrency limit."""
+        assert isinstance(call.method, UnaryMethod)
+        try:
+            deferred = defer(call.method.handler(request, call.context))
+        except Exception as error:  # noqa: BLE001 - a bug in one call must not affect others
+            self._share.release(acquired)
+            self._fail(call.stream, error)
+            return
+        call.work = deferred.future
+        call.work.add_done_callback(
+            partial(self._finish, call, deferred, acquired, self._loop.time())
+        )
+
+    def _finish(
+        self,
+        call: OpenCall,
+        deferred: Deferred[Response],
+        acquired: int,
+        started_at: float,
+        work: Future[Any],
+    ) -> None:
+        self._share.release_after(acquired, self._loop.time() - started_at)
+        stream = call.stream
+        if work.cancelled() or stream not in self._calls:
+            return
+        try:
+            response = deferred.response()
+            if is_large(response):
+                call.work = self._loop.create_task(self._respond_in_pieces(call, response))
+                return
+            self._http2.respond(stream, RESPONSE_HEADERS, framed(response), OK_TRAILERS)
         except Exception as error:  # noqa: BLE001 - a bug in one call must not affect others
             self._fail(stream, error)
         else:
-            self._http2.send_trailers(stream, OK_TRAILERS)
             self._close(stream)
 
-    async def _run_stream(self, stream: int, method: StreamMethod, call: OpenCall) -> None:
-        self._http2.send_headers(stream, RESPONSE_HEADERS)
+    async def _respond_in_pieces(self, call: OpenCall, response: Composite[Any]) -> None:
+        with self._responding(call):
+            await self._send_in_pieces(call.stream, response)
+
+    def _open_stream(self, call: OpenCall, method: StreamMethod) -> Coroutine[Any, Any, None]:
+        pop_request = partial(self._pop_request, call)
+        if method.pipeline is None:
+            call.requests = RequestStream(pop_request)
+            return self._run_stream(call, method, call.requests)
+        call.requests = PipelineDriver(pop_request, partial(self._send, call.stream))
+        return self._run_pipeline(call, method.pipeline, call.requests)
+
+    async def _run_pipeline(
+        self, call: OpenCall, pipeline: OpenPipeline, driver: PipelineDriver
+    ) -> None:
+        with self._responding(call):
+            await driver.run(pipeline, call.context)
+
+    async def _run_stream(
+        self, call: OpenCall, method: StreamMethod, requests: RequestStream
+    ) -> None:
+        with self._responding(call):
+            async with aclosing(method.handler(requests, call.context)) as responses:
+                async for response in responses:
+                    if is_large(response):
+                        await self._send_in_pieces(call.stream, response)
+                        paused = self._pause_if_lagging(call.stream)
+                    else:
+                        paused = self._send(call.stream, response)
+                    del response  # an idle stream must not keep its spooled data alive
+                    if paused is not None:
+                        await paused
+
+    def _send(self, stream: int, response: Response) -> Future[None] | None:
+        self._http2.send_body(stream, framed(response))
+        return self._pause_if_lagging(stream)
+
+    def _pause_if_lagging(self, stream: int) -> Future[None] | None:
+        self._flush_soon()
+        return self._pause(stream) if self._http2.unsent_bytes(stream) > UNSENT_BYTES_MAX else None
+
+    @contextmanager
+    def _responding(self, call: OpenCall) -> Iterator[None]:
+        """Send a call's headers before the `with` body, and its status after it."""
+        self._http2.send_headers(call.stream, RESPONSE_HEADERS)
         call.headers_sent = True
         self._flush_soon()
         try:
-            async with aclosing(method.handler(call.requests, call.context)) as responses:
-                async for response in responses:
-                    if not self._send_if_small(stream, response):
-                        await self._send_in_pieces(stream, response)
-                    del response  # an idle stream must not keep its spooled data alive
-                    if self._http2.unsent_bytes(stream) > UNSENT_BYTES_MAX:
-                        await self._pause(stream)
+            yield
         except Exception as error:  # noqa: BLE001 - a bug in one call must not affect others
-            self._fail(stream, error)
+            self._fail(call.stream, error)
         else:
-            self._http2.send_trailers(stream, OK_TRAILERS)
-            self._close(stream)
+            self._http2.send_trailers(call.stream, OK_TRAILERS)
+            self._close(call.stream)
 
-    def _send_if_small(self, stream: int, response: Response) -> bool:
-        if isinstance(response, Composite) and response.size > PIECE_BYTES:
-            return False
-        self._http2.send_body(stream, framed(response))
-        self._flush_soon()
-        return True
-
-    async def _send_in_pieces(self, stream: int, response: Response) -> None:
+    async def _send_in_pieces(self, stream: int, response: Composite[Any]) -> None:
         """Send one large message at the pace at which the client reads it."""
-        assert isinstance(response, Composite)
         self._http2.send_body(stream, length_prefix(response.size))
         for piece in response.pieces():
             while self._http2.unsent_bytes(stream) > UNSENT_BYTES_MAX:
@@ -402,35 +475,24 @@ class GrpcConnection(asyncio.Protocol):
 
     def _interrupt(self, stream: int, reason: CallFailed) -> None:
         """Fail a call and cancel its handler."""
-        task = self._calls[stream].task
+        work = self._calls[stream].work
         self._fail(stream, reason)
-        if task is not None:
-            task.cancel()
+        if work is not None:
+            work.cancel()
 
-    def _cancel(self, stream: int) -> None:
-        """Cancel a call's handler without sending a response."""
-        call = self._close(stream)
-        if call is not None and call.task is not None:
-            call.task.cancel()
-
-    def _close(self, stream: int) -> OpenCall | None:
-        """Stop tracking the call on an HTTP/2 stream. Return the call, or None if there is none.
-
-        Response data that is already queued is still sent.
-        """
+    def _close(self, stream: int) -> None:
+        """Stop tracking the call on a stream. Response data that is queued is still sent."""
         self._flush_soon()
         call = self._calls.pop(stream, None)
         if call is None:
-            return None
-        call.requests.discard()
+            return
+        if call.unread:
+            self._http2.acknowledge(stream, len(call.unread))
+            call.unread.clear()
+        call.work = call.requests = None  # they refer back to the call
         self._paused.pop(stream, None)
         if not self._calls:
             self._last_active = self._loop.time()
-        return call
-
-    def _acknowledge(self, stream: int, received_bytes: int) -> None:
-        self._http2.acknowledge(stream, received_bytes)
-        self._flush_soon()
 
     def _flush_soon(self) -> None:
         if not self._is_flush_scheduled:

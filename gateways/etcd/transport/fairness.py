@@ -138,13 +138,24 @@ class Share:
         usage = self._scheduler.usage(self)
         usage.calls = max(usage.calls, self._open, 1)
 
+    def try_acquire(self, weight: int) -> bool:
+        """Like `acquire`, but return False instead of waiting.
+
+        Call `record_activity` after a series of these.
+        """
+        if self._waiting or not self._has_capacity():
+            return False
+        self._open += weight
+        self._running += weight
+        return True
+
     async def acquire(self, weight: int) -> None:
         """Wait until a call that counts as `weight` calls may run. Call `release` after it."""
+        if self.try_acquire(weight):
+            self.record_activity()
+            return
         self._open += weight
         self.record_activity()
-        if not self._waiting and self._has_capacity():
-            self._running += weight
-            return
         turn = asyncio.get_running_loop().create_future()
         self._waiting[turn] = weight
         try:
@@ -170,7 +181,7 @@ class Share:
         After a very large call on a connection that is at its limit, the slots are freed only after
         a delay that is proportional to `duration_s`, the call's duration.
         """
-        if self._has_capacity() or weight < HUGE_WEIGHT_MIN:
+        if weight < HUGE_WEIGHT_MIN or self._has_capacity():
             self.release(weight)
         else:
             pause_s = min(PENALTY_S, COOLDOWN_FACTOR * duration_s)

@@ -3,17 +3,19 @@
 See "gRPC over HTTP2" in the gRPC documentation.
 """
 
-from typing import NamedTuple
+from struct import Struct
 from urllib.parse import quote
 
 from google.protobuf.message import DecodeError, Message
 
 from ..calls import CallFailed, MalformedRequest, StatusCode
-from ..composite import Composite, Response
+from ..composite import Response
 from .http2 import Headers
 
 PREFIX_BYTES = 5
 """Each message is prefixed by a one-byte compression flag and a four-byte length."""
+
+_PREFIX = Struct(">BI")
 
 RESPONSE_BYTES_MAX = 2**32 - 1
 
@@ -25,28 +27,17 @@ NOT_GRPC_HEADERS = ((b":status", b"415"), (b"content-type", b"text/plain"))
 """The response to an HTTP/2 request that is not a gRPC call."""
 
 TIMEOUT_CHARACTERS_MAX = 9
-UNIT_S = {"H": 3600.0, "M": 60.0, "S": 1.0, "m": 1e-3, "u": 1e-6, "n": 1e-9}
+UNIT_S = {b"H": 3600.0, b"M": 60.0, b"S": 1.0, b"m": 1e-3, b"u": 1e-6, b"n": 1e-9}
 
 PRINTABLE = "".join(map(chr, range(0x20, 0x7F))).replace("%", "")
 """The characters that need no percent-encoding in `grpc-message`."""
 
 
-class CallHeaders(NamedTuple):
-    """The parsed request headers of a gRPC call."""
-
-    path: str
-    metadata: dict[str, str]
-    timeout_s: float | None
-
-
-def read_headers(headers: Headers) -> CallHeaders | None:
-    """Parse request headers. Return None if the content type is not gRPC."""
-    metadata = {name.decode("latin-1"): value.decode("latin-1") for name, value in headers}
-    if not metadata.get("content-type", "").startswith("application/grpc"):
-        return None
-    return CallHeaders(
-        metadata.get(":path", ""), metadata, _parse_timeout(metadata.get("grpc-timeout"))
-    )
+def parse_timeout(timeout: bytes) -> float | None:
+    """Parse a `grpc-timeout` header into seconds. Return None if it is invalid."""
+    digits, unit_s = timeout[:-1], UNIT_S.get(timeout[-1:])
+    is_valid = len(timeout) <= TIMEOUT_CHARACTERS_MAX and digits.isdigit()
+    return int(digits) * unit_s if unit_s and is_valid else None
 
 
 def failure_trailers(error: CallFailed) -> Headers:
@@ -57,10 +48,8 @@ def failure_trailers(error: CallFailed) -> Headers:
 
 def framed(message: Response) -> bytes:
     """Serialize a message and add gRPC's length prefix."""
-    if isinstance(message, Composite):
-        return b"".join([length_prefix(message.size), *message.pieces()])
     data = message.SerializeToString()
-    return length_prefix(len(data)) + data
+    return _PREFIX.pack(0, len(data)) + data
 
 
 def length_prefix(message_bytes: int) -> bytes:
@@ -73,56 +62,34 @@ def length_prefix(message_bytes: int) -> bytes:
         sizes = f"({message_bytes} vs. {RESPONSE_BYTES_MAX})"
         reason = f"grpc: trying to send message larger than max {sizes}"
         raise CallFailed(StatusCode.RESOURCE_EXHAUSTED, reason)
-    return message_bytes.to_bytes(PREFIX_BYTES, "big")
+    return _PREFIX.pack(0, message_bytes)
 
 
-class MessageBuffer:
-    """Splits a request body into length-prefixed protobuf messages."""
+def read_message(
+    data: bytes | bytearray, message_type: type[Message], bytes_max: int
+) -> tuple[Message | None, int]:
+    """Decode the first length-prefixed message in a request body.
 
-    def __init__(self, message_type: type[Message], bytes_max: int) -> None:
-        self._message_type, self._bytes_max = message_type, bytes_max
-        self._data = bytearray()
+    Returns:
+        The message and the offset just past it, or `(None, 0)` if it is incomplete.
 
-    def __len__(self) -> int:
-        return len(self._data)
-
-    def add(self, data: bytes) -> None:
-        """Append received bytes."""
-        self._data += data
-
-    def next(self) -> Message | None:
-        """Remove and return the next message, or None if it is incomplete.
-
-        Raises:
-            CallFailed: The message is compressed, too large or malformed.
-        """
-        if len(self._data) < PREFIX_BYTES:
-            return None
-        end = PREFIX_BYTES + int.from_bytes(self._data[1:PREFIX_BYTES], "big")
-        self._check(end - PREFIX_BYTES)
-        if len(self._data) < end:
-            return None
-        message = bytes(self._data[PREFIX_BYTES:end])
-        del self._data[:end]
-        try:
-            return self._message_type.FromString(message)
-        except DecodeError as error:
-            reason = f"grpc: error unmarshalling request: {error}"
-            raise MalformedRequest(StatusCode.INTERNAL, reason) from None
-
-    def _check(self, message_bytes: int) -> None:
-        if self._data[0]:
-            reason = "grpc: compression is not supported; disable it in the client"
-            raise CallFailed(StatusCode.UNIMPLEMENTED, reason)
-        if message_bytes > self._bytes_max:
-            sizes = f"({message_bytes} vs. {self._bytes_max})"
-            reason = f"grpc: received message larger than max {sizes}"
-            raise CallFailed(StatusCode.RESOURCE_EXHAUSTED, reason)
-
-
-def _parse_timeout(timeout: str | None) -> float | None:
-    """Parse a `grpc-timeout` header into seconds. Return None if it is missing or invalid."""
-    if timeout is None or len(timeout) > TIMEOUT_CHARACTERS_MAX:
-        return None
-    digits, unit = timeout[:-1], timeout[-1:]
-    return int(digits) * UNIT_S[unit] if digits.isdecimal() and unit in UNIT_S else None
+    Raises:
+        CallFailed: The message is compressed, too large or malformed.
+    """
+    if len(data) < PREFIX_BYTES:
+        return None, 0
+    is_compressed, size = _PREFIX.unpack_from(data)
+    if is_compressed:
+        reason = "grpc: compression is not supported; disable it in the client"
+        raise CallFailed(StatusCode.UNIMPLEMENTED, reason)
+    if size > bytes_max:
+        reason = f"grpc: received message larger than max ({size} vs. {bytes_max})"
+        raise CallFailed(StatusCode.RESOURCE_EXHAUSTED, reason)
+    end = PREFIX_BYTES + size
+    if len(data) < end:
+        return None, 0
+    try:
+        return message_type.FromString(bytes(data[PREFIX_BYTES:end])), end
+    except DecodeError as error:
+        reason = f"grpc: error unmarshalling request: {error}"
+        raise MalformedRequest(StatusCode.INTERNAL, reason) from None

@@ -1,11 +1,11 @@
-"""The server side of an HTTP/2 connection. Sans-IO: it turns bytes into events and back.
+"""The server side of an HTTP/2 connection. Sans-IO: it turns bytes into requests and back.
 
 This is the only module that imports the HTTP/2 library (decision 0027).
 """
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable
 from contextlib import suppress
-from typing import NamedTuple
+from typing import Protocol
 
 import ngh2
 from ngh2 import Setting
@@ -42,25 +42,17 @@ RESET_RATE_LIMIT = (10_000, 500)
 Headers = Iterable[tuple[bytes, bytes]]
 
 
-class RequestOpened(NamedTuple):
-    """A client has opened a stream."""
+class Receiver(Protocol):
+    """Handles what a client sends on its streams."""
 
-    stream: int
-    headers: tuple[tuple[bytes, bytes], ...]
+    def on_request(self, stream: int, headers: Headers) -> None:
+        """Handle a new stream."""
 
+    def on_body(self, stream: int, data: bytes, *, is_last: bool) -> None:
+        """Handle a chunk of a request body, which must be acknowledged for flow control."""
 
-class BodyReceived(NamedTuple):
-    """A chunk of a request body. It must be acknowledged to reopen the flow control window."""
-
-    stream: int
-    data: bytes
-    is_last: bool
-
-
-class StreamEnded(NamedTuple):
-    """A stream was closed by both sides or reset by either."""
-
-    stream: int
+    def on_stream_closed(self, stream: int) -> None:
+        """Handle a stream that was closed by both sides or reset by either."""
 
 
 class Http2Error(Exception):
@@ -88,8 +80,8 @@ class Http2Connection:
         self._unacknowledged_bytes = 0
         self._authority_rewriter = AuthorityRewriter()
 
-    def receive(self, data: bytes) -> Iterator[RequestOpened | BodyReceived | StreamEnded]:
-        """Process bytes from the client and yield the resulting events.
+    def receive(self, data: bytes, receiver: Receiver) -> None:
+        """Process bytes from the client, and pass the resulting events to `receiver`.
 
         Raises:
             Http2Error: The client violated the protocol or exceeded a limit.
@@ -99,23 +91,35 @@ class Http2Connection:
         except ngh2.NGH2Error as error:
             raise Http2Error(str(error)) from None
         for event in self._connection.events():
-            if isinstance(event, ngh2.DataReceived):
-                self._unacknowledged_bytes += len(event.data)
-                yield BodyReceived(event.stream_id, event.data, event.end_stream)
-            elif isinstance(event, ngh2.RequestReceived):
-                yield RequestOpened(event.stream_id, event.headers)
+            if type(event) is ngh2.DataReceived:
+                body = event.data
+                self._unacknowledged_bytes += len(body)
+                receiver.on_body(event.stream_id, body, is_last=event.end_stream)
+            elif type(event) is ngh2.RequestReceived:
+                receiver.on_request(event.stream_id, event.headers)
                 if event.end_stream:
-                    yield BodyReceived(event.stream_id, b"", is_last=True)
-            elif isinstance(event, ngh2.TrailersReceived):
-                yield BodyReceived(event.stream_id, b"", is_last=True)
-            elif isinstance(event, ngh2.StreamClosed):
-                yield StreamEnded(event.stream_id)
+                    receiver.on_body(event.stream_id, b"", is_last=True)
+            elif type(event) is ngh2.StreamClosed:
+                receiver.on_stream_closed(event.stream_id)
+            elif type(event) is ngh2.TrailersReceived:
+                receiver.on_body(event.stream_id, b"", is_last=True)
 
     def acknowledge(self, stream: int, received_bytes: int) -> None:
         """Reopen the flow control window by `received_bytes`, so that the client can send more."""
         self._unacknowledged_bytes -= received_bytes
-        with suppress(ngh2.NGH2Error, ValueError):
+        try:  # `suppress` would cost more than the call, here and in the other frequent methods
             self._connection.acknowledge_received_data(received_bytes, stream)
+        except (ngh2.NGH2Error, ValueError):
+            return
+
+    def respond(self, stream: int, headers: Headers, body: bytes, trailers: Headers) -> None:
+        """Queue a complete response."""
+        try:
+            self._connection.send_response(stream, headers)
+            self._connection.send_data(stream, body)
+            self._connection.send_trailers(stream, trailers)
+        except ngh2.NGH2Error:
+            return
 
     def send_headers(self, stream: int, headers: Headers, *, is_last: bool = False) -> None:
         """Queue response headers. If `is_last` is set, they also end the stream."""
@@ -124,8 +128,10 @@ class Http2Connection:
 
     def send_body(self, stream: int, data: bytes) -> None:
         """Queue a chunk of the response body."""
-        with suppress(ngh2.NGH2Error):
+        try:
             self._connection.send_data(stream, data)
+        except ngh2.NGH2Error:
+            return
 
     def send_trailers(self, stream: int, headers: Headers) -> None:
         """Queue trailers, which end the stream."""

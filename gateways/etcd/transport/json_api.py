@@ -5,10 +5,10 @@ Field names match the .proto files, bytes are base64-encoded and 64-bit integers
 
 import asyncio
 import json
-from collections.abc import AsyncGenerator, AsyncIterator, Iterable, Iterator
+from collections.abc import AsyncGenerator, AsyncIterator, Iterable, Iterator, Mapping
 from contextlib import aclosing
 from itertools import islice
-from typing import Any, TypeGuard
+from typing import Any
 
 from google.protobuf.json_format import MessageToDict, ParseDict, ParseError
 from google.protobuf.message import Message
@@ -23,7 +23,7 @@ from ..calls import (
     StreamMethod,
     UnaryMethod,
 )
-from ..composite import PIECE_BYTES, Composite, Response, parsed
+from ..composite import Composite, Response, is_large, parsed
 from .probes import Probes
 
 JSON = "application/json"
@@ -84,7 +84,7 @@ class JsonApi:
         try:
             count = None if isinstance(method, StreamMethod) else 1
             messages = list(islice(_messages(request.body, method.request), count))
-            return await _dispatch(method, messages, _context(request))
+            return await _dispatch(method, messages, _context(request.headers))
         except MalformedRequest as failure:
             return MalformedRequestResponse(*_error_response(failure))
         except CallFailed as failure:
@@ -104,7 +104,7 @@ class JsonApi:
         method = self._methods[path]
         assert isinstance(method, UnaryMethod)
         request = ParseDict(fields, method.request())
-        return _as_json(await method.handler(request, Context(metadata, "")))
+        return _as_json(await method.handler(request, _context(metadata)))
 
 
 def _canonical_path(path: str) -> str:
@@ -117,7 +117,7 @@ async def _dispatch(method: Method, requests: list[Message], context: Context) -
         return HttpResponse(200, JSON, _stream_responses(method, requests, context))
     request = requests[0] if requests else method.request()
     response = await method.handler(request, context)
-    if _is_large(response):
+    if is_large(response):
         return HttpResponse(200, JSON, _large_line(response))
     return _json(200, _as_json(response))
 
@@ -129,7 +129,7 @@ async def _stream_responses(
     try:
         async with aclosing(method.handler(_async_iter(requests), context)) as responses:
             async for response in responses:
-                if _is_large(response):
+                if is_large(response):
                     async for piece in _large_line(response, b'{"result":', b"}"):
                         yield piece
                 else:
@@ -139,10 +139,6 @@ async def _stream_responses(
         status = _http_status(failure)
         error = {"grpc_code": failure.code, "http_code": status, "message": failure.message}
         yield _line({"error": error})
-
-
-def _is_large(response: Response) -> TypeGuard[Composite[Any]]:
-    return isinstance(response, Composite) and response.size > PIECE_BYTES
 
 
 async def _large_line(
@@ -161,7 +157,7 @@ async def _large_line(
 
 def _json_pieces(response: Composite[Any]) -> Iterator[bytes]:
     """Convert a response to JSON, one part at a time."""
-    if not _is_large(response):
+    if not is_large(response):
         yield _dumps(_as_json(response))
         return
     message_type, field = response.message_type, response.field
@@ -197,9 +193,12 @@ def _messages(body: bytes, message_type: type[Message]) -> Iterator[Message]:
         raise MalformedRequest(StatusCode.INVALID_ARGUMENT, str(error)) from None
 
 
-def _context(request: HttpRequest) -> Context:
-    headers = request.headers.items()
-    return Context({name.removeprefix(METADATA_PREFIX): value for name, value in headers}, "")
+def _context(headers: Mapping[str, str]) -> Context:
+    metadata = {
+        name.removeprefix(METADATA_PREFIX).encode(): value.encode()
+        for name, value in headers.items()
+    }
+    return Context(metadata, "")
 
 
 def _as_json(response: Response) -> dict[str, Any]:

@@ -31,7 +31,7 @@ class Gateway:
 
     async def call(self, request: Message, token: str = "", common_name: str = "") -> Any:  # noqa: ANN401
         """Make a unary call. `common_name` stands in for a client certificate."""
-        context = Context({"token": token}, "", common_name)
+        context = Context({b"token": token.encode()}, "", common_name)
         handler: Any = self._methods[UnaryMethod, type(request)]
         return parsed(await handler(request, context))
 

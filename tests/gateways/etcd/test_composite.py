@@ -36,10 +36,13 @@ def large_txn_response(spool: Spool | None = None) -> Composite[pb.TxnResponse]:
     parts: list[Part] = [
         (spool or Spool()).store(encode_items(KVS_TAG, [item])) for item in LARGE_ITEMS
     ]
-    keys = Composite.of(pb.RangeResponse(count=8), "kvs", [b"", *parts])
+    keys = Composite(
+        pb.RangeResponse, pb.RangeResponse(count=8).SerializeToString(), "kvs", [b"", *parts]
+    )
     put = pb.TxnResponse(responses=[pb.ResponseOp(response_put={})]).SerializeToString()
     operations: list[Part] = [put, Composite(pb.ResponseOp, b"", "response_range", [keys])]
-    return Composite.of(pb.TxnResponse(succeeded=True), "responses", operations)
+    head = pb.TxnResponse(succeeded=True).SerializeToString()
+    return Composite(pb.TxnResponse, head, "responses", operations)
 
 
 @given(ITEMS, ITEMS | st.none())

@@ -10,7 +10,7 @@ from kvorum.gateways.etcd.composite import parsed
 from kvorum.gateways.etcd.kv import ranges
 from kvorum.gateways.etcd.kv.ranges import RangeReader, bounds, first_read
 from kvorum.gateways.etcd.kv.responses import KVS_TAG, range_response
-from kvorum.gateways.etcd.protobuf.etcdserverpb_pb2 import RangeRequest, ResponseHeader
+from kvorum.gateways.etcd.protobuf.etcdserverpb_pb2 import RangeRequest
 from kvorum.gateways.etcd.spool import Spool
 from kvorum.sim.invariants.model import Model
 from tests.gateways.etcd.test_txn import ModelClerk
@@ -47,7 +47,7 @@ def test_range_is_filtered_then_sorted_then_limited(options, keys, more, page_ke
     first = do(model, first_read(request, keys_max=page_keys))
     clerk: Any = ModelClerk(model)
     result = asyncio.run(RangeReader(Spool()).finish(clerk, request, first, KVS_TAG))
-    response = parsed(range_response(ResponseHeader(), result))
+    response = parsed(range_response(b"", result))
     assert b"".join(kv.key for kv in response.kvs) == keys
     assert all(bool(kv.value) != request.keys_only for kv in response.kvs)
     assert (response.more, response.count) == (more, 3)

@@ -6,18 +6,22 @@ from itertools import count
 from typing import Any
 
 import pytest
+from google.protobuf.message import Message
 
 from kvorum import AsyncClerk, op
 from kvorum.client import Credentials
 from kvorum.gateways.etcd import spool
-from kvorum.gateways.etcd.calls import CallFailed, StatusCode
+from kvorum.gateways.etcd.calls import CallFailed, Context, StatusCode, StreamMethod
+from kvorum.gateways.etcd.composite import parsed
 from kvorum.gateways.etcd.kv import ranges, service
 from kvorum.gateways.etcd.protobuf import etcdserverpb_pb2 as pb
 from kvorum.gateways.etcd.protobuf.healthpb_pb2 import HealthCheckRequest, HealthCheckResponse
 from kvorum.gateways.etcd.protobuf.mvccpb_pb2 import KeyValue
 from kvorum.gateways.etcd.services.callers import Callers
-from kvorum.gateways.etcd.services.lease import RenewalBatcher
+from kvorum.gateways.etcd.services.lease import Renewal, RenewalBatcher
 from kvorum.gateways.etcd.transport.json_api import JsonApi
+from kvorum.gateways.etcd.transport.pipeline import PipelineDriver
+from kvorum.gateways.etcd.wakeup import Wakeup
 from kvorum.gateways.http import HttpRequest
 from kvorum.messages.client import STALE
 from tests.gateways.etcd.in_process import Gateway, run
@@ -151,12 +155,46 @@ def test_renewals_share_a_request_and_are_answered_in_order(monkeypatch):
     async def scenario(gateway: Gateway) -> None:
         await gateway.clerk.batch([op.grant(100, lease=1), op.grant(300, lease=3)])
         monkeypatch.setattr(op, "renew", record)
-        async with gateway.stream(pb.LeaseKeepAliveRequest) as (send, responses):
-            for lease in (3, 2, 1):
-                send(pb.LeaseKeepAliveRequest(ID=lease))
-            received = [await anext(responses) for _ in range(3)]
+        unread: list[Message] = [pb.LeaseKeepAliveRequest(ID=lease) for lease in (1, 2, 3)]
+        received: list[Any] = []
+        driver = PipelineDriver(
+            lambda: unread.pop() if unread else None, lambda each: received.append(parsed(each))
+        )
+        driver.on_data(is_last=True)
+        (method,) = (each for each in gateway.api.methods if each.path.endswith("KeepAlive"))
+        assert isinstance(method, StreamMethod)
+        assert method.pipeline is not None
+        await driver.run(method.pipeline, Context({}, ""))
         assert requests == [(3, 2, 1)]
         assert [(each.ID, each.TTL) for each in received] == [(3, 300), (2, 0), (1, 100)]
+
+    run(scenario)
+
+
+def test_keep_alive_stream_stops_reading_while_its_client_lags_and_fails_in_order(monkeypatch):
+    monkeypatch.setattr("kvorum.gateways.etcd.services.lease.RENEWALS_IN_FLIGHT_MAX", 2)
+
+    async def scenario(gateway: Gateway) -> None:
+        unread, sent = [5, 4, 3, 2, 1], asyncio.Queue[tuple[Any, asyncio.Future[None]]]()
+
+        def pop_request() -> Message:
+            if not unread:
+                raise CallFailed(StatusCode.INTERNAL, "malformed")
+            return pb.LeaseKeepAliveRequest(ID=unread.pop())
+
+        def send(response: Any) -> asyncio.Future[None]:  # noqa: ANN401
+            sent.put_nowait((parsed(response), resumed := asyncio.Future[None]()))
+            return resumed
+
+        method: Any = next(each for each in gateway.api.methods if each.path.endswith("KeepAlive"))
+        driver = PipelineDriver(pop_request, send)
+        running = asyncio.create_task(driver.run(method.pipeline, Context({}, "")))
+        for lease in range(1, 6):
+            response, resumed = await sent.get()
+            assert (response.ID, len(unread), sent.qsize()) == (lease, max(0, 3 - lease), 0)
+            resumed.set_result(None)
+        with pytest.raises(CallFailed, match="malformed"):
+            await running
 
     run(scenario)
 
@@ -169,12 +207,15 @@ def test_a_denied_renewal_does_not_fail_the_others_in_its_request():
         await gateway.clerk.admin.enable_auth()
         async with gateway.clerk.as_user(login) as ann:
             foreign, own = await gateway.clerk.call(op.grant(100)), await ann.call(op.grant(200))
-            batcher = RenewalBatcher()
-            (_, denied), (_, allowed) = batcher.renew(ann, foreign), batcher.renew(ann, own)
+            batcher, done = RenewalBatcher(), Wakeup()
+            denied, allowed = Renewal(foreign, done.notify), Renewal(own, done.notify)
+            batcher.renew(ann, denied)
+            batcher.renew(ann, allowed)
+            while not (denied.outcome and allowed.outcome):
+                await done.wait()
 
-            with pytest.raises(CallFailed, match="permission denied"):
-                await denied
-            assert (await allowed)[1] == 200
+            assert "permission denied" in str(denied.outcome)
+            assert allowed.outcome == (ann.revision, 200)
 
     run(scenario)
 

@@ -11,15 +11,14 @@ from kvorum.gateways.etcd.calls import CallFailed
 from kvorum.gateways.etcd.composite import parsed
 from kvorum.gateways.etcd.kv import txn as translation
 from kvorum.gateways.etcd.kv.ranges import RangeReader
-from kvorum.gateways.etcd.kv.responses import ResponseBuilder
-from kvorum.gateways.etcd.kv.txn import translate, validate
+from kvorum.gateways.etcd.kv.responses import PageReader, TxnResponseBuilder, has_written
+from kvorum.gateways.etcd.kv.txn import translate
 from kvorum.gateways.etcd.protobuf.etcdserverpb_pb2 import (
     Compare,
     DeleteRangeRequest,
     PutRequest,
     RangeRequest,
     RequestOp,
-    ResponseHeader,
     TxnRequest,
 )
 from kvorum.gateways.etcd.spool import Spool
@@ -70,11 +69,13 @@ class ModelClerk:
 
 
 def execute(model, outer, clerk_type: Any = ModelClerk):  # noqa: ANN401
-    validate(outer, ops_max=128)
-    result = do(model, translate(outer))
-    header = ResponseHeader(revision=model.revision)
-    builder = ResponseBuilder(RangeReader(Spool()), clerk_type(model), header)
-    return parsed(asyncio.run(builder.txn_response(outer, result)))
+    translated = translate(outer, ops_max=128)
+    result = do(model, translated.request)
+    if translated.reads_ranges:
+        reader, clerk = RangeReader(Spool()), clerk_type(model)
+        pages = PageReader(reader, clerk, has_written=has_written(translated, result))
+        asyncio.run(pages.complete_txn(translated, result))
+    return parsed(TxnResponseBuilder(translated, model.revision, result).build(b""))
 
 
 def test_nested_compares_are_evaluated_before_the_first_write(model):
@@ -149,7 +150,7 @@ def test_failed_read_after_the_commit_does_not_claim_that_nothing_changed(model,
 
 def test_key_may_be_written_twice_only_in_alternative_branches():
     either = txn(put(b"a"), when=[(b"b", EXISTS)], failure=[put(b"a"), delete(b"b")])
-    validate(request(either, put(b"b0")), ops_max=128)
+    translate(request(either, put(b"b0")), ops_max=128)
 
     for outer in (
         request(put(b"a"), put(b"a")),
@@ -160,23 +161,23 @@ def test_key_may_be_written_twice_only_in_alternative_branches():
         request(get(b"a"), failure=[txn(put(b"a")), txn(put(b"a"))]),
     ):
         with pytest.raises(CallFailed, match="duplicate key given in txn request"):
-            validate(outer, ops_max=128)
+            translate(outer, ops_max=128)
 
 
 def test_unknown_operation_is_rejected():
     with pytest.raises(CallFailed, match="key not found"):
-        validate(request(RequestOp()), ops_max=128)
+        translate(request(RequestOp()), ops_max=128)
 
 
 def test_nesting_and_operation_count_are_limited():
     deep = txn()
     for _ in range(NESTING_MAX - 2):
         deep = txn(deep)
-    validate(request(deep), ops_max=128)
+    translate(request(deep), ops_max=128)
     with pytest.raises(CallFailed, match="too many operations in txn request"):
-        validate(request(txn(deep)), ops_max=128)
+        translate(request(txn(deep)), ops_max=128)
     with pytest.raises(CallFailed, match="too many operations in txn request"):
-        validate(request(txn(get(b"a"), get(b"b"))), ops_max=1)
+        translate(request(txn(get(b"a"), get(b"b"))), ops_max=1)
 
 
 def test_ignore_lease_requires_an_existing_key(model):

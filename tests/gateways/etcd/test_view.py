@@ -36,9 +36,6 @@ def test_stream_survives_an_election_but_not_a_lost_quorum(monkeypatch):
     """Kubernetes lists everything again whenever its watches end."""
     monkeypatch.setattr("kvorum.gateways.etcd.services.view.UPDATE_INTERVAL_S", 0)
 
-    async def silence():
-        yield await asyncio.Event().wait()
-
     async def run() -> None:
         view = ClusterView([], lambda _: "", 1, Encryption())
         leaders = [2] * 5 + [0] * 4 + [3] * 20
@@ -48,8 +45,9 @@ def test_stream_survives_an_election_but_not_a_lost_quorum(monkeypatch):
 
         monkeypatch.setattr(view, "statuses", statuses)
         async with asyncio.timeout(10), view.polling():
-            with pytest.raises(CallFailed, match="no leader"):
-                await anext(view.while_leader(silence(), Context({"hasleader": "true"}, "")))
+            failure = asyncio.Future[CallFailed]()
+            with view.while_leader(Context({b"hasleader": b"true"}, ""), failure.set_result):
+                assert "no leader" in (await failure).message
         assert not leaders
 
     asyncio.run(run())

@@ -3,7 +3,8 @@
 import pytest
 
 from kvorum.gateways.etcd.transport.authority import huffman_length
-from kvorum.gateways.etcd.transport.http2 import PREFACE, Http2Connection, RequestOpened
+from kvorum.gateways.etcd.transport.http2 import PREFACE, Http2Connection
+from tests.gateways.etcd.transport.test_http2 import receive
 
 SETTINGS = bytes.fromhex("000000040000000000")
 
@@ -33,10 +34,10 @@ def test_requests_with_an_invalid_authority_are_accepted(authority, step):
     events = [
         event
         for offset in range(0, len(sent), step)
-        for event in connection.receive(sent[offset : offset + step])
+        for event in receive(connection, sent[offset : offset + step])
     ]
 
-    assert [event.stream for event in events if isinstance(event, RequestOpened)] == [1, 3]
+    assert [stream for name, stream in events if name == "on_request"] == [1, 3]
 
 
 def test_huffman_length_matches_the_rfc_example():

@@ -5,16 +5,10 @@ from google.protobuf.wrappers_pb2 import BytesValue
 
 from kvorum.gateways.etcd.calls import CallFailed, StatusCode
 from kvorum.gateways.etcd.transport.grpc import (
-    MessageBuffer,
     failure_trailers,
     framed,
-    read_headers,
-)
-
-CALL = (
-    (b":path", b"/a.B/C"),
-    (b"content-type", b"application/grpc+proto"),
-    (b"hasleader", b"true"),
+    parse_timeout,
+    read_message,
 )
 
 
@@ -31,10 +25,7 @@ CALL = (
     ],
 )
 def test_the_timeout_header_is_parsed_and_ignored_if_invalid(timeout: bytes, seconds: float | None):
-    headers = read_headers((*CALL, (b"grpc-timeout", timeout)))
-    assert headers is not None
-    assert (headers.path, headers.metadata["hasleader"]) == ("/a.B/C", "true")
-    assert headers.timeout_s == pytest.approx(seconds)
+    assert parse_timeout(timeout) == pytest.approx(seconds)
 
 
 def test_error_messages_are_percent_encoded():
@@ -49,12 +40,12 @@ def test_messages_are_reassembled_from_chunks_of_any_size():
     messages = [BytesValue(value=b"first"), BytesValue(), BytesValue(value=b"last")]
     body = b"".join(map(framed, messages))
     for size in (1, 7, len(body)):
-        buffer = MessageBuffer(BytesValue, bytes_max=7)
-        decoded = []
+        unread, decoded = b"", []
         for start in range(0, len(body), size):
-            buffer.add(body[start : start + size])
-            while (message := buffer.next()) is not None:
-                decoded.append(message)
+            unread += body[start : start + size]
+            while (read := read_message(unread, BytesValue, bytes_max=7))[1]:
+                decoded.append(read[0])
+                unread = unread[read[1] :]
         assert decoded == messages
 
 
@@ -68,8 +59,6 @@ def test_messages_are_reassembled_from_chunks_of_any_size():
 )
 def test_invalid_messages_are_rejected(body: bytes, code: StatusCode):
     """An oversized message is rejected from its length prefix, before the body arrives."""
-    buffer = MessageBuffer(BytesValue, bytes_max=7)
-    buffer.add(body)
     with pytest.raises(CallFailed) as failed:
-        buffer.next()
+        read_message(body, BytesValue, bytes_max=7)
     assert failed.value.code is code

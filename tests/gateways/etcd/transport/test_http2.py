@@ -1,6 +1,7 @@
 """HTTP/2 protocol violations, floods and flow control."""
 
 from collections.abc import Iterable
+from typing import Any
 
 import pytest
 
@@ -8,7 +9,6 @@ from kvorum.gateways.etcd.transport.http2 import (
     PREFACE,
     STREAM_WINDOW_BYTES,
     STREAMS_MAX,
-    BodyReceived,
     Http2Connection,
     Http2Error,
 )
@@ -17,6 +17,16 @@ DATA, HEADERS, RESET, SETTINGS, PING, CONTINUATION = 0, 1, 3, 4, 6, 9
 ACK, END_HEADERS = 1, 4
 POST = b"\x83\x86\x84\x41\x01h"
 """The HPACK-encoded headers of a POST to http://h/."""
+
+
+class Recorder:
+    """A `Receiver` that records the calls of its methods."""
+
+    def __init__(self) -> None:
+        self.calls: list[tuple[str, int]] = []
+
+    def __getattr__(self, name: str) -> Any:  # noqa: ANN401
+        return lambda stream, *_, **__: self.calls.append((name, stream))
 
 
 def frame(kind: int, flags: int, stream: int, payload: bytes = b"") -> bytes:
@@ -30,10 +40,16 @@ def open_stream(number: int) -> bytes:
     return frame(HEADERS, END_HEADERS, 2 * number + 1, POST)
 
 
+def receive(connection: Http2Connection, data: bytes) -> list[tuple[str, int]]:
+    """Return the name and the stream of each receiver method that `data` causes to be called."""
+    connection.receive(data, receiver := Recorder())
+    return receiver.calls
+
+
 def connected() -> Http2Connection:
     """Return a connection that has completed the HTTP/2 handshake."""
     connection = Http2Connection()
-    assert list(connection.receive(PREFACE + frame(SETTINGS, 0, 0) + frame(SETTINGS, ACK, 0))) == []
+    assert receive(connection, PREFACE + frame(SETTINGS, 0, 0) + frame(SETTINGS, ACK, 0)) == []
     return connection
 
 
@@ -43,7 +59,7 @@ def is_closed_by(
     """Return whether `frames` close the connection. If `reads` is false, output is not drained."""
     try:
         for received in frames:
-            list(connection.receive(received))
+            receive(connection, received)
             while reads and connection.data_to_send(2**20):
                 pass
             if connection.is_finished:
@@ -92,8 +108,7 @@ def test_flow_control_bounds_unacknowledged_request_data():
     assert not is_closed_by(connection, [open_stream(0)])
     sent, part = 0, frame(DATA, 0, 1, bytes(16_384))
     while sent < STREAM_WINDOW_BYTES:
-        (event,) = connection.receive(part)
-        assert isinstance(event, BodyReceived)
+        assert receive(connection, part) == [("on_body", 1)]
         sent += 16_384
     assert connection.buffered_bytes == STREAM_WINDOW_BYTES
 
@@ -101,4 +116,4 @@ def test_flow_control_bounds_unacknowledged_request_data():
     assert connection.data_to_send(2**20)
     assert connection.buffered_bytes == 0
     assert not is_closed_by(connection, [part] * (STREAM_WINDOW_BYTES // 16_384))
-    assert list(connection.receive(part)) == []
+    assert receive(connection, part) == []

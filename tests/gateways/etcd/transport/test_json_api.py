@@ -23,7 +23,7 @@ async def put(request: Message, context: Context) -> Message:
     assert isinstance(request, Payload)
     if not request.string_value:
         raise CallFailed(StatusCode.NOT_FOUND, "key not found")
-    request.identifier_value = context.metadata.get("token", "")
+    request.identifier_value = context.metadata.get(b"token", b"").decode()
     return request
 
 

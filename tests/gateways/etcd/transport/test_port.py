@@ -62,7 +62,7 @@ class Service:
         if request.value == b"fail":
             raise CallFailed(StatusCode.NOT_FOUND, "é: not found")
         if request.value == b"context":
-            return BytesValue(value=context.metadata["hasleader"].encode())
+            return BytesValue(value=context.metadata[b"hasleader"])
         return request
 
     async def count(
