@@ -2,12 +2,14 @@
 
 A feed is one Kvorum watch and the watchers that it serves. A watcher that starts in the past, or
 whose client has fallen behind, gets a feed of its own until it has caught up with the shared one.
+When there are many feeds, the active ones give up their own watches for a `CoveringWatch`.
 """
 
 import asyncio
 import math
 from collections.abc import Iterator, Sequence
 from contextlib import AsyncExitStack, suppress
+from functools import partial
 from typing import Literal, NamedTuple, Protocol, TypeVar
 
 from ....client import (
@@ -22,9 +24,9 @@ from ....client import (
 )
 from ..calls import CallFailed
 from ..composite import encode_events
-from ..protobuf.etcdserverpb_pb2 import WatchResponse
 from ..spool import Chunk, Spool
 from .callers import Callers
+from .covering import CoveringWatch, Subscription
 from .view import ClusterView
 
 Data = TypeVar("Data", bytes, bytes | Chunk)
@@ -38,17 +40,8 @@ FRAGMENT_BYTES_MAX = 1_572_864 - 128
 SPOOLED_BYTES_MIN = 65_536
 """Encoded events of at least this size go into the `Spool`, which may move them to disk."""
 
-
-class Subscription(NamedTuple):
-    """The properties that etcd watchers must have in common to share one Kvorum watch (`Feed`)."""
-
-    login: str
-    start: bytes
-    end: bytes
-    previous: bool
-    puts: bool
-    deletes: bool
-    progress_s: float | None
+COVERED_FEEDS_MIN = 16
+"""With fewer feeds than this, each keeps its own watch."""
 
 
 class Batch(NamedTuple):
@@ -102,6 +95,7 @@ class Feeds:
         self.callers, self.view, self.spool = callers, view, spool
         self._by_position: dict[tuple[Subscription, int], Feed] = {}
         self._live: dict[Subscription, Feed] = {}  # the feeds that have reached the present
+        self._covers: dict[Subscription, CoveringWatch] = {}  # by subscription without a range
 
     def attach(self, watcher: Subscriber) -> None:
         """Start delivering the events after revision `watcher.after` to an etcd watcher.
@@ -159,6 +153,17 @@ class Feeds:
             for watcher in self.close(feed):
                 self.attach(watcher)
 
+    def cover(self, feed: "Feed") -> CoveringWatch | None:
+        """Add a feed to a covering watch if possible, and return that watch."""
+        if len(self._by_position) < COVERED_FEEDS_MIN or feed.subscription.progress_s:
+            return None
+        key = feed.subscription._replace(start=b"", end=b"")
+        if key in self._covers:
+            return self._covers[key] if self._covers[key].add(feed) else None
+        if self._live.get(feed.subscription) is feed:
+            self._covers[key] = CoveringWatch(self.callers, feed, partial(self._covers.pop, key))
+        return self._covers.get(key)
+
     def fail(self, feed: "Feed", error: KvorumError | CallFailed) -> None:
         """Close a shared watch (feed) that has failed, and report the error to its watchers.
 
@@ -210,8 +215,9 @@ class Feed:
         self.watchers: dict[Subscriber, None] = {}
         self._feeds = feeds
         self._watch: AsyncWatch | None = None
+        self._cover: CoveringWatch | None = None  # set while it replaces `_watch`
         self._wanted_revision = 0
-        self._task = asyncio.create_task(self._run())
+        self._task = asyncio.create_task(self._run(after))
 
     @property
     def read_revision(self) -> int:
@@ -230,30 +236,39 @@ class Feed:
             self._wanted_revision = revision
             if self._watch is not None:
                 self._watch.request_progress(revision)
+            elif self._cover is not None:
+                self._cover.request_progress(self, revision)
+
+    def on_events(self, events: list[Event], revision: int) -> None:
+        """Publish events that the covering watch has read."""
+        if self._cover is not None:  # publishing to another feed may have closed this one
+            try:
+                self._publish(events, revision, is_live=True, is_last=False)
+            except CallFailed as error:
+                self._feeds.fail(self, error)
+
+    def resume(self, after: int) -> None:
+        """Leave the covering watch, which has read up to `after`, and start an own watch."""
+        self._cover = None
+        self._task = asyncio.create_task(self._run(max(after, self.after)))
 
     def stop(self) -> None:
         """Stop watching for changes."""
         self._task.cancel()
+        if self._cover is not None:
+            self._cover.remove(self)
+            self._cover = None
 
-    async def _run(self) -> None:
-        login, start, end, previous, puts, deletes, progress_s = self.subscription
-        with self._feeds.callers.watch_clerk(login) as clerk:
+    async def _run(self, after: int) -> None:
+        with self._feeds.callers.watch_clerk(self.subscription.login) as clerk:
             try:
-                watch = self._watch = clerk.watch(
-                    start=start,
-                    end=end,
-                    after=self.after,
-                    previous=previous,
-                    puts=puts,
-                    deletes=deletes,
-                    progress=progress_s,
-                    large_revisions=False,
-                )
+                watch = self._watch = self.subscription.watch(clerk, after)
                 async with watch:
                     if self._wanted_revision:
                         watch.request_progress(self._wanted_revision)
-                    while self.watchers:
+                    while self.watchers and self._cover is None:
                         await self._publish_next(clerk, watch)
+                self._watch = None
             except (KvorumError, CallFailed) as error:
                 self._feeds.fail(self, error)
 
@@ -269,9 +284,14 @@ class Feed:
             return  # the watch starts in the future, so it has no progress to report
         if len(events) < BACKLOG_EVENTS_MAX and _size(events) >= PAGE_BYTES:
             revision = await self._add_backlog(clerk, events, revision)
+        is_live, is_last = revision >= clerk.revision, revision != watch.revision
+        self._publish(events, revision, is_live=is_live, is_last=is_last)
+        if events and self.watchers and self._wanted_revision <= revision:
+            self._cover = self._feeds.cover(self)
+
+    def _publish(self, events: list[Event], revision: int, *, is_live: bool, is_last: bool) -> None:
         first_revision = events[0].revision if events else 0
         batch = self._batch(first_revision, revision, self._encode(events, SPOOLED_BYTES_MIN))
-        is_live, is_last = revision >= clerk.revision, revision != watch.revision
         self._feeds.publish(self, batch, is_live=is_live, is_last=is_last)
 
     async def _add_backlog(self, clerk: AsyncClerk, events: list[Event], revision: int) -> int:
@@ -339,8 +359,7 @@ class Feed:
         return parts
 
     def _batch(self, first_revision: int, revision: int, parts: list[bytes | Chunk]) -> Batch:
-        header = WatchResponse(header=self._feeds.view.header(revision)).SerializeToString()
-        return Batch(first_revision, revision, header, parts)
+        return Batch(first_revision, revision, self._feeds.view.encoded_header(revision), parts)
 
 
 def fragments(parts: Sequence[Data]) -> Iterator[Sequence[Data]]:

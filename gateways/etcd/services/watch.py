@@ -22,8 +22,9 @@ from ..protobuf.etcdserverpb_pb2 import WatchCreateRequest, WatchRequest, WatchR
 from ..spool import Spool
 from ..wakeup import Wakeup
 from .callers import Callers
+from .covering import Subscription
 from .errors import PERMISSION_DENIED, TIMED_OUT, TOO_MANY_REQUESTS, failed, to_etcd_error
-from .feeds import Batch, Feed, Feeds, Subscription, fragments
+from .feeds import Batch, Feed, Feeds, fragments
 from .view import ClusterView
 
 PROGRESS_S = 60.0

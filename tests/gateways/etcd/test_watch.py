@@ -17,7 +17,7 @@ from kvorum.gateways.etcd.protobuf.etcdserverpb_pb2 import (
     WatchProgressRequest,
     WatchRequest,
 )
-from kvorum.gateways.etcd.services import callers, feeds
+from kvorum.gateways.etcd.services import callers, covering, feeds
 from kvorum.gateways.etcd.services import watch as watch_service
 from kvorum.gateways.etcd.services.watch import ALL_WATCHES
 from kvorum.gateways.etcd.spool import Spool
@@ -268,6 +268,77 @@ def test_every_watcher_gets_each_event_once_wherever_it_starts():
     async def scenario(gateway: Gateway) -> None:
         starts = [(choice.randint(2, last), choice.randint(2, last)) for _ in range(60)]
         await asyncio.gather(write(gateway), *(watch(gateway, *each) for each in starts))
+
+    run(scenario)
+
+
+@pytest.mark.parametrize("credit", [1e9, 3])
+def test_covering_watch_delivers_each_event_once_to_its_ranges(monkeypatch, credit: float):
+    """With little credit, the feeds keep switching between the covering watch and their own."""
+    monkeypatch.setattr(feeds, "COVERED_FEEDS_MIN", 1)
+    monkeypatch.setattr(covering, "CREDIT_MAX", credit)
+    monkeypatch.setattr(covering, "EVENTS_PER_POLL", 1)
+    monkeypatch.setattr(covering, "RETRY_S", 0)
+    monkeypatch.setattr(watch_service, "UNSENT_BATCHES_MAX", 5)
+    covered, on_events, choice = set(), feeds.Feed.on_events, random.Random(1)
+    disjoint = [(b"%c" % letter, b"%c" % (letter + 1)) for letter in b"cegi"]
+    ranges = [*disjoint, (b"b", b"f"), (b"g", b"z"), (b"e", b"f")]
+
+    def record(feed, events, revision):
+        covered.add(feed.subscription.start)
+        on_events(feed, events, revision)
+
+    monkeypatch.setattr(feeds.Feed, "on_events", record)
+
+    async def scenario(gateway: Gateway) -> None:
+        written: list[tuple[bytes, int]] = []
+        received: list[list[int]] = [[] for _ in ranges]
+        async with gateway.stream(WatchRequest) as (send, responses):
+            for start, end in ranges:
+                send(create(start, end, start_revision=1))
+            for _ in range(20):
+                for _ in range(3):
+                    keys = [b"%c" % letter for letter in choice.choices(b"abcdefghij", k=4)]
+                    revisions = await gateway.clerk.batch([op.put(key, "") for key in keys])
+                    written += zip(keys, revisions, strict=True)
+                send(PROGRESS)
+                while (response := await anext(responses)).watch_id != ALL_WATCHES:
+                    received[response.watch_id] += [e.kv.mod_revision for e in response.events]
+                assert received == [
+                    [revision for key, revision in written if start <= key < end]
+                    for start, end in ranges
+                ]
+        assert len(covered) > 1
+
+    run(scenario)
+
+
+def test_feeds_resume_their_own_watches_if_the_covering_range_is_forbidden(monkeypatch):
+    monkeypatch.setattr(feeds, "COVERED_FEEDS_MIN", 1)
+    resumed, resume = [], feeds.Feed.resume
+
+    def record(feed, after):
+        resumed.append(feed)
+        resume(feed, after)
+
+    monkeypatch.setattr(feeds.Feed, "resume", record)
+
+    async def scenario(gateway: Gateway) -> None:
+        admin = gateway.clerk.admin
+        await admin.grant_permission("admins", "admin")
+        await admin.add_user("root", roles=["admins"])
+        for prefix in "ac":
+            await admin.grant_permission("readers", "read", prefix=prefix)
+        await admin.add_user("ann", roles=["readers"])
+        await admin.enable_auth()
+        async with gateway.stream(WatchRequest, "ann") as (send, responses):
+            for key in (b"a", b"c"):
+                send(create(key, b""))
+                await anext(responses)
+            for key in (b"a", b"c") * 3:
+                await gateway.clerk.put(key, "")
+                assert [event.kv.key for event in (await anext(responses)).events] == [key]
+        assert len(resumed) == 2
 
     run(scenario)
 
