@@ -3,7 +3,7 @@
 import math
 import select
 import time
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Container, Iterable, Mapping
 from functools import partial
 from types import MappingProxyType
 from typing import Any, NamedTuple
@@ -103,11 +103,15 @@ class StatusPoller:
             self._connections.router.forget_node(endpoint)
             self._connections.disconnect(endpoint)
 
-    def turn(self, wait_s: float = 0) -> None:
-        """Send the status requests that are due, and wait up to `wait_s` for a response."""
+    def turn(self, wait_s: float = 0, only: Container[str] | None = None) -> None:
+        """Send the status requests that are due, and wait up to `wait_s` for a response.
+
+        If `only` is given, no requests are sent to nodes with other names.
+        """
         deadline = time.monotonic() + wait_s
-        for node in self._nodes.values():
-            self._poll_if_due(node)
+        for name, node in self._nodes.items():
+            if only is None or name in only:
+                self._poll_if_due(node)
         while not self._exchange() and (now := time.monotonic()) < deadline:
             until = min(deadline, self._connections.due())
             self._poll.poll(max(0, math.ceil((until - now) * 1000)))

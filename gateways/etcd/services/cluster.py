@@ -87,6 +87,7 @@ class ClusterService:
     async def remove(self, request: MemberRemoveRequest, _: Context) -> MemberRemoveResponse:
         """Remove a member, provided that a majority of the remaining voters is responding."""
         self._member(request.ID)
+        await self._view.refresh()
         voters = {member.node for member in self._view.members() if member.kind == "voter"}
         remaining = voters - {request.ID}
         if 2 * len(remaining & self._view.statuses().keys()) <= len(remaining):
@@ -111,6 +112,7 @@ class ClusterService:
 
     async def promote(self, request: MemberPromoteRequest, _: Context) -> MemberPromoteResponse:
         """Promote a learner that has caught up to a voter."""
+        await self._view.refresh()
         member, statuses = self._member(request.ID), self._view.statuses()
         if member.kind != "learner":
             raise failed(MEMBER_NOT_LEARNER)

@@ -3,6 +3,7 @@
 import asyncio
 from collections.abc import AsyncIterator, Callable, Iterator, Mapping, Sequence
 from contextlib import asynccontextmanager, contextmanager, suppress
+from itertools import count
 
 from ....client import Encryption, ListedMember, Status, StatusPoller
 from ....config import NodeAddress, member_address
@@ -17,6 +18,9 @@ REQUIRE_LEADER = b"hasleader"
 POLL_INTERVAL_S = 0.2
 
 UPDATE_INTERVAL_S = 0.1
+
+UPDATES_PER_PEER_POLL = 10
+"""While a gateway's own node has a leader, it polls the other nodes once in this many updates."""
 
 LEADERLESS_UPDATES_MAX = 10
 """How many status polls may find no leader before streams with the require-leader flag fail.
@@ -144,6 +148,12 @@ class ClusterView:
                     await self._updated.wait()
         return bool(condition())
 
+    async def refresh(self) -> None:
+        """Poll every node now. Call this before relying on the statuses of other nodes."""
+        self._poller.turn()
+        await asyncio.sleep(POLL_INTERVAL_S)
+        self._poller.turn()
+
     def members(self) -> list[ListedMember]:
         """Return the cluster's current members.
 
@@ -202,11 +212,12 @@ class ClusterView:
             self._poller.set_endpoints(self._endpoints())
 
     async def _poll(self) -> None:
-        while True:
-            await self._update()
+        for number in count():
+            is_own_enough = self.own and self._leader and number % UPDATES_PER_PEER_POLL
+            await self._update([str(self.own)] if is_own_enough else None)
 
-    async def _update(self) -> None:
-        self._poller.turn()
+    async def _update(self, only: list[str] | None = None) -> None:
+        self._poller.turn(only=only)
         self._discover_nodes()
         statuses = self.statuses()
         latest = max(statuses.values(), key=lambda status: status.term, default=None)
