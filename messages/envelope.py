@@ -107,7 +107,7 @@ def unpack_envelope(frame: bytes) -> Envelope:
         raise CodecError("unsupported envelope version or layout")
     if type(source) is not int or type(target) is not int:
         raise CodecError("envelope has an invalid source or target")
-    if type(incarnations) is not tuple or [type(value) for value in incarnations] != [int, int]:
+    if type(incarnations) is not tuple or tuple(map(type, incarnations)) != (int, int):
         raise CodecError("envelope has invalid incarnations (data directory IDs)")
     for message in messages:
         if type(message) is not bytes:

@@ -15,6 +15,8 @@ from .packing import pack
 TAG = 15
 """The tag of a `PeerHello`. The tags of all other peer messages are in messages/codec.py."""
 
+_TAG_BYTE = bytes([TAG])
+
 NODE_IDS = 2**16
 NODE_ID_MAX = NODE_IDS - 1
 INCARNATION_MAX = 2**47 - 1
@@ -97,7 +99,7 @@ def encode_hello(hello: PeerHello) -> bytes:
 
 def is_hello(data: bytes) -> bool:
     """Return whether an encoded message has the tag of a `PeerHello`."""
-    return data[1:2] == bytes([TAG])
+    return data[1:2] == _TAG_BYTE
 
 
 def decode_hello(data: bytes) -> PeerHello:

@@ -91,7 +91,7 @@ def encode(messages: Sequence[Any]) -> bytes:
 def decode(frame: bytes) -> list[Any]:
     """Decode a frame that `encode` produced."""
     rows = msgpack.unpackb(frame, use_list=False)
-    return [_DECODERS[tag](fields) for tag, *fields in rows]
+    return [_DECODERS[row[0]](row[1:]) for row in rows]
 
 
 def _snapshot(fields: Any) -> Snapshot:

@@ -281,7 +281,7 @@ class Peer:
     def turn(self) -> PeerTurn:
         """Return the messages to send. Call this after handling all pending ticks and messages."""
         self._on_ready(core.ready(self.raft))
-        output, self._output = self._output, PeerTurn([], [], [])
+        output, self._output = self._output, tuple.__new__(PeerTurn, ([], [], []))
         if output.to_peers or self._has_ticked:
             output.to_peers[:] = self._delayed_sends.release(
                 self.raft, output.to_peers, has_ticked=self._has_ticked

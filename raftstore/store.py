@@ -231,10 +231,10 @@ class Store:
         to_peers, self._to_peers = self._to_peers, []
         to_server, self._to_server = self._to_server, []
         for region, peer in self._active.items():
-            output = peer.turn()
-            to_peers += output.to_peers
-            to_server += output.to_server
-            to_writer += output.to_writer
+            for_peers, for_server, for_writer = peer.turn()
+            to_peers += for_peers
+            to_server += for_server
+            to_writer += for_writer
             if peer.would_campaign:
                 self._elections_due.add(region)
             else:
@@ -246,9 +246,9 @@ class Store:
             if write.region != SYSTEM_REGION:
                 self._logs.on_write(write)
             self._counters.on_write(self._clock_ns(), write.region, len(write.entries))
-        turn = StoreTurn(to_peers, to_server, to_writer, self._endpoints, self._requests_join)
+        fields = to_peers, to_server, to_writer, self._endpoints, self._requests_join
         self._endpoints, self._requests_join = None, False
-        return turn
+        return tuple.__new__(StoreTurn, fields)  # calling the class would add a Python frame
 
     def end_turn(self) -> None:
         """Update the metrics and the message trace, after this loop iteration's output was sent."""

@@ -24,10 +24,11 @@ class Cooldown:
 
     Attributes:
         is_active: Whether those requests must wait in the current event loop iteration.
+        is_pending: Whether a pause is requested or active, so that `update` has work to do.
     """
 
     def __init__(self) -> None:
-        self.is_active = self._is_requested = False
+        self.is_active = self.is_pending = self._is_requested = False
         self._until_ms = 0
 
     def request(self) -> None:
@@ -35,7 +36,7 @@ class Cooldown:
 
         This does nothing if a pause is already active.
         """
-        self._is_requested = not self.is_active
+        self._is_requested, self.is_pending = not self.is_active, True
 
     def update(self, now_ms: int, worked_ms: int) -> None:
         """Start a requested pause of a busy client's requests, or end a pause that has run out.
@@ -44,7 +45,8 @@ class Cooldown:
         """
         if self._is_requested:
             self._until_ms = now_ms + min(COOLDOWN_MS_MAX, COOLDOWN_FACTOR * worked_ms)
-        self._is_requested, self.is_active = False, now_ms < self._until_ms
+        self._is_requested = False
+        self.is_active = self.is_pending = now_ms < self._until_ms
 
 
 class Contention:
@@ -91,6 +93,6 @@ class Contention:
         """
         self.is_shared = now_ms < self._shared_until_ms
         worked_ms, self._now_ms = now_ms - self._now_ms if self.is_shared else 0, now_ms
-        if has_reads:
+        if has_reads and (self.reads.is_pending or self.watches.is_pending):
             self.reads.update(now_ms, worked_ms)
             self.watches.update(now_ms, worked_ms)

@@ -71,7 +71,7 @@ class Outbox:
 
     def take(self) -> Outgoing:
         """Remove and return all queued messages."""
-        outgoing = Outgoing(self.to_raft, self.to_state_writer, self.replies)
+        outgoing = tuple.__new__(Outgoing, (self.to_raft, self.to_state_writer, self.replies))
         self.to_raft, self.to_state_writer, self.replies = [], [], []
         return outgoing
 

@@ -185,17 +185,10 @@ class Reads:
             ):
                 cooldown.request()
             self._views.clear()
-        region = self._region
-        if region.is_leader or region.leader_endpoint or region.machine.is_sealed:
+        if self.watches:
+            self._run_watches(now_ms)
+        else:
             self._leader_seen_ms = now_ms
-        may_authorize = region.id == SYSTEM_REGION or self._host.system.may_authorize
-        if now_ms - self._leader_seen_ms >= LEADERLESS_MS_MAX or not may_authorize:
-            self._redirect_watches()
-        elif self._region.machine.applied_index >= self._startup_index:
-            self.watches.wake(self._region.machine, now_ms)
-            if self.watches.has_due:
-                self._serve_watches()
-                self._views.clear()
 
     def waiting_clients(self) -> set[bytes]:
         """Return the connections with reads that wait for their Raft read index to be applied."""
@@ -322,6 +315,19 @@ class Reads:
         self.operations_served += 1
         self._respond(client, request_id, (value,), approximate_size(value))
         return steps
+
+    def _run_watches(self, now_ms: int) -> None:
+        region = self._region
+        if region.is_leader or region.leader_endpoint or region.machine.is_sealed:
+            self._leader_seen_ms = now_ms
+        may_authorize = region.id == SYSTEM_REGION or self._host.system.may_authorize
+        if now_ms - self._leader_seen_ms >= LEADERLESS_MS_MAX or not may_authorize:
+            self._redirect_watches()
+        elif region.machine.applied_index >= self._startup_index:
+            self.watches.wake(region.machine, now_ms)
+            if self.watches.has_due:
+                self._serve_watches()
+                self._views.clear()
 
     def _serve_watches(self) -> None:
         """Check the ready long polls for new events, and respond to those that have events.

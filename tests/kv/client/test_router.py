@@ -807,6 +807,7 @@ def test_an_idle_session_learns_the_result_of_a_write_that_timed_out():
     ((endpoint, hello),) = write("late")
     client.receive(endpoint, welcome(hello.request_id, endpoint))
     ((_, opening),) = client.turn()
+    assert isinstance(opening, OpenSession)
     client.session = opening.session
     client.receive(endpoint, SessionOpened(opening.request_id, opening.session))
     client.turn()
