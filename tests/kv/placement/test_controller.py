@@ -481,7 +481,7 @@ def test_a_split_that_does_not_fit_on_the_disks_is_abandoned():
     assert list(stores.catalog.regions) == [1]
 
 
-def test_a_survivor_that_missed_a_split_keeps_its_copy_while_reports_of_the_dead_are_fresh():
+def test_a_survivor_that_missed_a_split_keeps_its_copy_until_old_reports_expire(monkeypatch):
     stores = Stores()
     (parent,) = stores.serving()
     stores.apply(SplitRegion(SPACE, Key(b"m/")))
@@ -495,7 +495,7 @@ def test_a_survivor_that_missed_a_split_keeps_its_copy_while_reports_of_the_dead
         unsealed = tuple(each._replace(flags=VOTES) for each in reports if each.region == parent.id)
         return status(store)._replace(peers=unsealed if store == survivor else reports)
 
-    stores.status = without_children
+    monkeypatch.setattr(stores, "status", without_children)
     stores.run(1)
     stores.flags = {peer.id: VOTES | SEALED for peer in parent.peers if peer.node == follower}
     stores.down.add(leader)
