@@ -217,6 +217,7 @@ class Feed:
         self._watch: AsyncWatch | None = None
         self._cover: CoveringWatch | None = None  # set while it replaces `_watch`
         self._wanted_revision = 0
+        self._resumed_after = 0  # the store has reached it, even if a new clerk has not seen that
         self._task = asyncio.create_task(self._run(after))
 
     @property
@@ -249,8 +250,8 @@ class Feed:
 
     def resume(self, after: int) -> None:
         """Leave the covering watch, which has read up to `after`, and start an own watch."""
-        self._cover = None
-        self._task = asyncio.create_task(self._run(max(after, self.after)))
+        self._cover, self._resumed_after = None, max(after, self.after)
+        self._task = asyncio.create_task(self._run(self._resumed_after))
 
     def stop(self) -> None:
         """Stop watching for changes."""
@@ -280,7 +281,7 @@ class Feed:
             self._feeds.publish(self, batch, is_live=False, is_last=True)
             return
         revision = watch.revision
-        if not events and revision > clerk.revision:
+        if not events and revision > max(clerk.revision, self._resumed_after):
             return  # the watch starts in the future, so it has no progress to report
         if len(events) < BACKLOG_EVENTS_MAX and _size(events) >= PAGE_BYTES:
             revision = await self._add_backlog(clerk, events, revision)

@@ -343,6 +343,33 @@ def test_feeds_resume_their_own_watches_if_the_covering_range_is_forbidden(monke
     run(scenario)
 
 
+def test_progress_is_reported_if_the_covering_watch_fails_before_it_does_so(monkeypatch):
+    """The feeds resume on a new Kvorum client, which has not seen any revision yet."""
+    monkeypatch.setattr(feeds, "COVERED_FEEDS_MIN", 1)
+
+    def fail(*_):
+        raise Unavailable("the covering watch has failed")
+
+    async def scenario(gateway: Gateway) -> None:
+        admin = gateway.clerk.admin
+        await admin.grant_permission("admins", "admin")
+        await admin.add_user("root", roles=["admins"])
+        await admin.enable_auth()
+        async with gateway.stream(WatchRequest, "root") as (send, responses):
+            for key in (b"a", b"c"):
+                send(create(key, b""))
+                await anext(responses)
+            for key in (b"a", b"c", b"c"):
+                revision = await gateway.clerk.put(key, "")
+                await anext(responses)
+            monkeypatch.setattr(covering.CoveringWatch, "_distribute", fail)
+            send(PROGRESS)
+            progress = await anext(responses)
+        assert (progress.watch_id, progress.header.revision) == (ALL_WATCHES, revision)
+
+    run(scenario)
+
+
 def test_id_can_be_reused_only_after_a_cancel():
     async def scenario(gateway: Gateway) -> None:
         cancel = WatchRequest(cancel_request=WatchCancelRequest(watch_id=7))
