@@ -4,7 +4,8 @@ A feed's own watch costs one long poll for every batch of events. When writes ar
 watched ranges, that is one long poll per write, whereas a covering watch needs one for all of them.
 
 A covering watch is only an optimization. It runs as the feeds' own user, and if it fails for any
-reason, or reads too many events that nobody watches, the feeds resume their own watches.
+reason, or reads too many events that nobody watches, the feeds resume their own watches. So
+does a feed whose range has become quiet.
 """
 
 import asyncio
@@ -25,6 +26,13 @@ EVENTS_PER_POLL, BYTES_PER_POLL = 20, 65_536
 
 RETRY_S = 30.0
 """How long feeds keep their own watches after a covering watch was given up."""
+
+QUIET_S = 10.0
+"""A feed resumes its own watch after a whole interval of this length without events.
+
+A long poll that waits at a node survives a compaction. A covering watch is often between two polls,
+and if a compaction overtakes it, nobody can tell any more which of its ranges had events.
+"""
 
 
 class Subscription(NamedTuple):
@@ -85,10 +93,12 @@ class CoveringWatch:
         self._members = [first]  # in key order
         self._starts = [first.subscription.start]
         self._awaited: dict[Member, int] = {}  # the revisions of requested progress reports
+        self._active = {first}  # the members that have had events in the current `QUIET_S`
         self._revision = first.after
         self._watch: AsyncWatch | None = None
         self._credit = CREDIT_MAX
         self._task = asyncio.create_task(self._run())
+        asyncio.get_running_loop().call_later(QUIET_S, self._release_quiet_members)
 
     def add(self, feed: Member) -> bool:
         """Start serving a feed. Return False if it lags or overlaps another, or after giving up."""
@@ -107,6 +117,7 @@ class CoveringWatch:
             self._discard(index).resume(self._revision)
         self._members.insert(index, feed)
         self._starts.insert(index, start)
+        self._active.add(feed)
         self._cover_members()
         return True
 
@@ -127,6 +138,15 @@ class CoveringWatch:
         del self._starts[index]
         self._awaited.pop(self._members[index], None)
         return self._members.pop(index)
+
+    def _release_quiet_members(self) -> None:
+        self._update_revision()
+        for feed in [feed for feed in self._members if feed not in self._active]:
+            self.remove(feed)
+            feed.resume(self._revision)
+        self._active.clear()
+        if self._members:
+            asyncio.get_running_loop().call_later(QUIET_S, self._release_quiet_members)
 
     def _update_revision(self) -> None:
         if self._watch is not None:  # it also advances while there are no events
@@ -177,6 +197,7 @@ class CoveringWatch:
                 cost += 1 / EVENTS_PER_POLL + len(event.value or b"") / BYTES_PER_POLL
             elif event.revision > feed.after:
                 batches[feed].append(event)
+        self._active.update(batches)
         for feed in [feed for feed, awaited in self._awaited.items() if awaited <= revision]:
             del self._awaited[feed]
             batches.setdefault(feed, [])

@@ -370,6 +370,40 @@ def test_progress_is_reported_if_the_covering_watch_fails_before_it_does_so(monk
     run(scenario)
 
 
+def test_range_that_has_become_quiet_survives_the_compaction_of_a_busy_one(monkeypatch):
+    monkeypatch.setattr(feeds, "COVERED_FEEDS_MIN", 1)
+    monkeypatch.setattr(covering, "QUIET_S", 0.1)
+    has_resumed, resume = asyncio.Event(), feeds.Feed.resume
+
+    def record(feed, after):
+        resume(feed, after)
+        if feed.subscription.start == b"quiet":
+            has_resumed.set()
+
+    monkeypatch.setattr(feeds.Feed, "resume", record)
+
+    async def scenario(gateway: Gateway) -> None:
+        clerk = gateway.clerk
+        async with gateway.stream(WatchRequest) as (send, responses):
+            for watch_id, key in enumerate((b"quiet", b"busy"), 1):
+                send(create(key, b"", watch_id=watch_id))
+                await anext(responses)
+                await clerk.put(key, "")
+                await anext(responses)
+            await has_resumed.wait()
+            revision = await clerk.put("unwatched", "")
+            send(PROGRESS)  # once it is answered, the long polls have reached the node
+            await anext(responses)
+
+            await clerk.batch([*[op.put("busy", "")] * 3, op.compact(revision + 3)])
+            await clerk.put("quiet", "")
+            while (response := await anext(responses)).watch_id != 1:
+                pass
+        assert [event.kv.key for event in response.events] == [b"quiet"]
+
+    run(scenario)
+
+
 def test_id_can_be_reused_only_after_a_cancel():
     async def scenario(gateway: Gateway) -> None:
         cancel = WatchRequest(cancel_request=WatchCancelRequest(watch_id=7))
