@@ -350,7 +350,10 @@ class GrpcConnection(asyncio.Protocol):
     ) -> None:
         self._share.release_after(acquired, self._loop.time() - started_at)
         stream = call.stream
-        if work.cancelled() or stream not in self._calls:
+        if work.cancelled():
+            return
+        if stream not in self._calls:
+            work.exception()  # otherwise asyncio logs the failure of a cancelled handler's cleanup
             return
         try:
             response = deferred.response()

@@ -1,6 +1,7 @@
 """gRPC calls over real connections: responses, cancellation, backpressure and shutdown."""
 
 import asyncio
+import gc
 import socket
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Coroutine
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
@@ -59,6 +60,8 @@ class Service:
                 await asyncio.Event().wait()
             finally:
                 self.ended.set()
+                if b"cleanup-fails" in context.metadata:
+                    raise CallFailed(StatusCode.UNAVAILABLE, "cannot release the lock")
         if request.value == b"fail":
             raise CallFailed(StatusCode.NOT_FOUND, "é: not found")
         if request.value == b"context":
@@ -224,6 +227,20 @@ def test_a_handler_is_cancelled_on_deadline_reset_and_disconnect():
         await client.until(lambda: stream in client.bodies)
         client.writer.close()
         await ended(service)
+
+    run_scenario(scenario)
+
+
+def test_a_handler_that_fails_after_its_cancellation_is_not_logged_as_a_bug():
+    async def scenario(service: Service, _: Port, client: GrpcClient) -> None:
+        logged: list[dict[str, Any]] = []
+        asyncio.get_running_loop().set_exception_handler(lambda _, error: logged.append(error))
+        wait = BytesValue(value=b"wait")
+        await client.result(client.start_call("Lock", wait, grpc_timeout="200m", cleanup_fails="1"))
+        await service.ended.wait()
+        await client.result(client.start_call("Call", BytesValue()))
+        gc.collect()
+        assert not logged
 
     run_scenario(scenario)
 
