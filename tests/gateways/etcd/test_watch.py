@@ -347,7 +347,7 @@ def test_progress_is_reported_if_the_covering_watch_fails_before_it_does_so(monk
     """The feeds resume on a new Kvorum client, which has not seen any revision yet."""
     monkeypatch.setattr(feeds, "COVERED_FEEDS_MIN", 1)
 
-    def fail(*_):
+    def fail(*_: object):
         raise Unavailable("the covering watch has failed")
 
     async def scenario(gateway: Gateway) -> None:
