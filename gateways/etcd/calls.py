@@ -60,7 +60,7 @@ class Context(NamedTuple):
 Unary = Callable[[Message, Context], Awaitable["Response"]]
 """A unary handler, which returns a coroutine or a `Deferred`.
 
-That is cancelled if the client cancels, disconnects or exceeds its deadline.
+The call is cancelled if the client cancels, disconnects or exceeds its deadline.
 """
 
 Stream = Callable[[AsyncIterator[Message], Context], AsyncGenerator["Response", None]]

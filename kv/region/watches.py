@@ -34,7 +34,7 @@ POLL_MS_MAX = 60_000
 WATCHES_PER_TURN = 1_000
 """The most watch requests run in one event loop iteration, so that others are not starved."""
 
-STEMS_PER_RANGE = 5
+PREFIX_LOOKUPS_PER_RANGE = 5
 """Checking one watched range costs about as much as looking up this many prefixes of a key."""
 
 SAMPLED_MAX, RANGES_MAX = 10_000, 100
@@ -282,7 +282,7 @@ class RangeIndex:
         """Yield each watch request whose range contains at least one of the keys."""
         changed = sorted(set(keys))
         stems: Iterable[bytes] = self._by_stem
-        if len(changed) * len(self._stem_lengths) < STEMS_PER_RANGE * len(self._by_stem):
+        if len(changed) * len(self._stem_lengths) < PREFIX_LOOKUPS_PER_RANGE * len(self._by_stem):
             prefixes = {key[:length] for length in self._stem_lengths for key in changed}
             stems = sorted(prefixes & self._by_stem.keys())
         for stem in stems:

@@ -553,7 +553,7 @@ class Keyspace:
         to a key in one revision form a single event. With `previous`, the result also has each
         key's previous row.
         """
-        if since >= before:  # a watch that is up to date asks this after every response
+        if since >= before:  # the first check of each long poll of an up-to-date watch
             return EventChunk([], [], None, 20)
         self._loads = 0
         versions, resume = self._versions_from(since)

@@ -113,7 +113,7 @@ class Tables:
     # Reads
 
     def head(self, table: Table, key: bytes, *, verify_absence: bool = True) -> Version | None:
-        """Return the metadata of a key's latest version, or None if `table` lacks the key.
+        """Return a key's head, which includes a short value, or None if `table` lacks the key.
 
         `table` is `self.live` for existing keys, or `self.deleted` for deleted ones.
         """

@@ -213,8 +213,8 @@ class ClusterView:
 
     async def _poll(self) -> None:
         for number in count():
-            is_own_enough = self.own and self._leader and number % UPDATES_PER_PEER_POLL
-            await self._update([str(self.own)] if is_own_enough else None)
+            skips_peers = self.own and self._leader and number % UPDATES_PER_PEER_POLL
+            await self._update([str(self.own)] if skips_peers else None)
 
     async def _update(self, only: list[str] | None = None) -> None:
         self._poller.turn(only=only)

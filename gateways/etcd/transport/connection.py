@@ -153,7 +153,7 @@ class GrpcConnection(asyncio.Protocol):
         self._is_flush_scheduled = self._is_socket_full = False
         self._timer: TimerHandle | None = None  # one timer serves all call deadlines
         self._timer_at = NEVER
-        self._unread = b""  # input that was received before a rest
+        self._unread = b""  # input that was received before reading was paused
         self._rest: TimerHandle | None = None  # set while reading is paused
         self._is_expelled = False
         self._last_active = self._loop.time()
