@@ -5,6 +5,7 @@ system region (the main Raft group) also runs the controller, which decides on s
 """
 
 from collections.abc import Callable
+from zlib import crc32
 
 from ...messages.client import CounterList
 from ...messages.codec import CodecError
@@ -132,7 +133,10 @@ class Placement:
         self._read_index = message.read_index
         if message.read_index is None:
             self._requested_ms = None
-            self._confirm_at_ms = self._now_ms + self._interval_ms // CHANGING_DIVISOR
+            # Without jitter, every retry could find the leader busy with another periodic request.
+            delay_ms = self._interval_ms // CHANGING_DIVISOR
+            jitter_ms = crc32(b"%d" % self._now_ms) % (2 * delay_ms + 1)
+            self._confirm_at_ms = self._now_ms + delay_ms + jitter_ms
 
     def on_report(self, message: StoreReport) -> None:
         """Pass another store's report to the controller, if it runs on this node."""
