@@ -189,6 +189,20 @@ class ReadResponse(NamedTuple):
     values: tuple[Any, ...]
 
 
+class WatchUpdate(NamedTuple):
+    """A response to a long poll that has the option STREAM.
+
+    Unless this update is the last, the server keeps the poll open, as if the client had sent it
+    again with the revision of this result. Updates can be lost, so the client must check `after`.
+    """
+
+    request_id: int
+    revision: int  # the store's revision when the events were read
+    after: int  # the result has the events after this revision
+    is_last: int
+    values: tuple[Any, ...]  # one result, or none if the client must poll again to get it
+
+
 class CancelRead(NamedTuple):
     """Cancel a watch's long-poll ReadRequest. The server does not respond."""
 
@@ -388,6 +402,7 @@ ClientReply = (
     | SessionOpened
     | WriteResponse
     | ReadResponse
+    | WatchUpdate
     | Busy
     | Status
     | ErrorResponse

@@ -44,6 +44,7 @@ from .client import (
     StatusRequest,
     TraceRow,
     WatchedRange,
+    WatchUpdate,
     Welcome,
     WriteRequest,
     WriteResponse,
@@ -103,6 +104,7 @@ TAGS: dict[type, int] = {  # part of the wire format: never reuse a tag
     Busy: 77,
     Sealed: 78,
     PeerList: 79,
+    WatchUpdate: 80,
 }
 _FIRST_REPLY_TAG = 65
 

@@ -10,7 +10,7 @@ import threading
 import time
 import weakref
 from asyncio import AbstractEventLoop, Future, TimerHandle, get_running_loop
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from contextlib import suppress
 from copy import copy
 from functools import partial
@@ -179,8 +179,8 @@ class AsyncRunner:
         if request.consistency != WAIT:
             return self.submit(request)
         if shared is None or shared.call.done() or len(shared.waiters) >= CALLS_MAX:
-            shared = self._shared_reads[request.command] = _SharedRead(self.submit(request))
-            shared.call.add_done_callback(partial(self._forget_shared, request.command, shared))
+            forget = partial(self._forget_shared, request.command)
+            shared = self._shared_reads[request.command] = _SharedRead(self.submit(request), forget)
         return shared.join()
 
     def on_readable(self, descriptors: Iterable[int] | None) -> None:
@@ -226,7 +226,7 @@ class AsyncRunner:
             self.router.cancel(read)
             self._batcher.schedule(self)
 
-    def _forget_shared(self, command: Command, shared: "_SharedRead", _: Future[Any]) -> None:
+    def _forget_shared(self, command: Command, shared: "_SharedRead") -> None:
         if self._shared_reads.get(command) is shared:
             del self._shared_reads[command]
 
@@ -241,8 +241,9 @@ class AsyncRunner:
 class _SharedRead:
     """A long-poll read shared by several watches. It is cancelled once all of them cancel."""
 
-    def __init__(self, call: Future[Any]) -> None:
+    def __init__(self, call: Future[Any], forget: Callable[["_SharedRead"], None]) -> None:
         self.call = call
+        self._forget = forget
         self.waiters: set[_Waiter] = set()
         call.add_done_callback(self._on_done)
 
@@ -257,6 +258,7 @@ class _SharedRead:
             self.call.cancel()
 
     def _on_done(self, call: Future[Any]) -> None:
+        self._forget(self)
         waiters, self.waiters = self.waiters, set()
         if call.cancelled():
             return

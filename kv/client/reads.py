@@ -1,6 +1,8 @@
 """A session's pending reads. Reads change nothing, so any of them can be resent.
 
-A waiting read is a long poll, as used by watches: the server holds it until there is a change.
+A waiting read is a long poll, as used by watches: the server holds it until there is a change. The
+server may then keep it open for the following revisions. A watch's next poll joins that request, or
+takes a result that has already arrived, instead of being sent.
 """
 
 from collections import defaultdict
@@ -9,17 +11,21 @@ from dataclasses import dataclass
 from itertools import islice
 from typing import Any
 
-from ...messages.client import RENEW, STALE, WAIT, Operation, ReadRequest, ReadResponse
+from ...messages.client import RENEW, STALE, WAIT, Operation, ReadRequest, ReadResponse, WatchUpdate
 from ...messages.client_codec import OPERATIONS_MAX
 from ...messages.errors import ErrorCode
 from ...messages.peer import SYSTEM_REGION
 from ..commands import COMMANDS, OPCODES, Cost, revision_of
 from ..commands.leases import Renew
 from ..commands.scan import Count, Scan
+from ..commands.watch import Changes
 from .outcomes import NEVER, Completion, Failed, Ok, Outcome, Token, new_ok, rejected
 
 LOST_CHECK_S = 1.0
 """The minimum time between checks for lost requests. Each check visits every request in flight."""
+
+UNCLAIMED_S = 1.0
+"""How long a poll that the server keeps open, and its results, wait for a watch to claim them."""
 
 REQUEST_KEY_BYTES = 1_048_576
 """No more reads are added to a request once its keys total this many bytes."""
@@ -31,6 +37,7 @@ This keeps the number of leases per request below the server's limit.
 """
 
 _RENEW = OPCODES[Renew]
+_AFTER = 1 + Changes._fields.index("after")
 _HEAVY_OPCODES = {opcode for opcode, spec in COMMANDS.items() if spec.cost is Cost.HEAVY}
 _RANGE_OPCODES = OPCODES[Scan], OPCODES[Count]
 _SINGLE_KEY_OPCODES = {opcode for opcode, spec in COMMANDS.items() if spec.single_key}
@@ -60,6 +67,8 @@ class SentRequest:
     lost_at: float = NEVER  # when to resend it if no response has arrived
     abandoned: int = 0  # how many of its calls were cancelled or timed out
     values: dict[int, Any] | None = None  # by position, if the response comes in several parts
+    poll: Operation = ()  # for a long poll: the operation that the next response answers
+    is_repeated: bool = False  # the server has advanced it from the operation that was sent
 
     def add_part(self, response: ReadResponse) -> Sequence[Any]:
         """Store one part of a response that the server split into several messages.
@@ -83,6 +92,8 @@ class ReadQueue:
         pending: The number of reads that callers are waiting for.
         in_flight: The number of reads that were sent and have no response yet.
         cancelled: The IDs of the long-poll requests that the server should drop.
+        early_results: The outcomes of long polls that no watch has submitted yet, by operation.
+        unclaimed_at: When to call `drop_unclaimed`.
     """
 
     def __init__(self, calls_max: int, region: int = SYSTEM_REGION) -> None:
@@ -91,6 +102,8 @@ class ReadQueue:
         self.pending = 0
         self.in_flight = 0
         self.cancelled: list[int] = []
+        self.early_results: dict[Operation, Outcome] = {}
+        self.unclaimed_at = NEVER
         self._calls_max = calls_max
         self._region = region
         self._unsent: defaultdict[int, list[ReadCall]] = defaultdict(list)  # by consistency
@@ -183,6 +196,9 @@ class ReadQueue:
         request = self._sent.get(response.request_id)
         if request is None:
             return []  # it was resent under another ID, or cancelled
+        if request.is_repeated:  # the network duplicated the request, and this answers the copy
+            self._restart(response.request_id)
+            return []
         calls = request.calls
         values: Sequence[Any] = response.values * (len(calls) if request.consistency == WAIT else 1)
         if response.offset or len(values) != len(calls):
@@ -195,12 +211,55 @@ class ReadQueue:
         for call, value in zip(calls, values, strict=True):
             if call.token is not None:
                 if type(value) is tuple:
-                    completed.append((call.token, _array_outcome(call, value, revision)))
+                    completed.append((call.token, _array_outcome(call.operation, value, revision)))
                 else:
                     completed.append((call.token, new_ok((value, revision))))
                 call.token = None
         self.pending -= len(completed)
         return completed
+
+    def on_update(self, update: WatchUpdate, now: float, lost_at: float) -> list[Completion]:
+        """Complete the watches that wait for an update, or keep its result for their next poll.
+
+        If the poll stays open, it counts as lost if there is no further update by `lost_at`.
+        """
+        request_id, revision, after, is_last, values = update
+        request = self._sent.get(request_id)
+        if request is None or not request.poll:
+            return []
+        has_result = values and type(values[0]) is tuple and len(values[0]) > 1
+        if after != request.poll[_AFTER] or not has_result:  # it was lost, or is too large
+            self._restart(request_id)
+            return []
+        self._remove(request_id)
+        outcome = _array_outcome(request.poll, values[0], revision)
+        completed = self._complete(request.calls, outcome)
+        if not completed and type(outcome) is Ok:
+            self.early_results[request.poll] = outcome
+        self.unclaimed_at = min(self.unclaimed_at, now + UNCLAIMED_S)
+        if not is_last:
+            poll = (*request.poll[:_AFTER], values[0][1], *request.poll[_AFTER + 1 :])
+            if self._waiting_requests.setdefault(poll, request_id) == request_id:
+                self._sent[request_id] = SentRequest(WAIT, [], lost_at, poll=poll, is_repeated=True)
+            else:  # another watch's request has reached the same revision
+                self.cancelled.append(request_id)
+        return completed
+
+    def claim_early_results(self) -> list[Completion]:
+        """Complete the unsent long polls whose results have already arrived."""
+        completed: list[Completion] = []
+        for call in self._unsent.pop(WAIT, ()):
+            if outcome := self.early_results.pop(call.operation, None):
+                completed += self._complete([call], outcome)
+            else:
+                self._unsent[WAIT].append(call)
+        return completed
+
+    def drop_unclaimed(self) -> None:
+        """Discard the early results, and cancel the open polls that no watch is waiting for."""
+        self.early_results, self.unclaimed_at = {}, NEVER
+        for request_id in list(self._sent):
+            self._drop_if_abandoned(request_id)
 
     def resend(self, request_id: int) -> bool:
         """Queue the reads in a request to be sent again. Return False if it is not in flight."""
@@ -264,13 +323,24 @@ class ReadQueue:
             operation = call.operation
             if operation not in self._waiting_requests:
                 request_id = self._waiting_requests[operation] = first_id + len(requests)
-                self._sent[request_id] = SentRequest(WAIT, [], lost_at)
+                self._sent[request_id] = SentRequest(WAIT, [], lost_at, poll=operation)
                 self.lost_at = min(self.lost_at, lost_at)
                 requests.append(ReadRequest(request_id, WAIT, (operation,), self._region))
             call.request_id = self._waiting_requests[operation]
             self._sent[call.request_id].calls.append(call)
             self.in_flight += 1
         return requests
+
+    def _complete(self, calls: list[ReadCall], outcome: Outcome) -> list[Completion]:
+        completed = [(call.token, outcome) for call in calls if call.token is not None]
+        for call in calls:
+            call.token = None
+        self.pending -= len(completed)
+        return completed
+
+    def _restart(self, request_id: int) -> None:
+        self.cancelled.append(request_id)
+        self.resend(request_id)
 
     def _expire_calls(self, calls: list[ReadCall], now: float, code: ErrorCode) -> list[Completion]:
         expired: list[Completion] = []
@@ -299,7 +369,7 @@ class ReadQueue:
         request = self._sent.pop(request_id)
         self.in_flight -= len(request.calls)
         if request.consistency == WAIT:
-            del self._waiting_requests[request.calls[0].operation]
+            del self._waiting_requests[request.poll]
         return request
 
 
@@ -320,12 +390,12 @@ def _next_batch(calls: list[ReadCall]) -> list[ReadCall]:
     return calls
 
 
-def _array_outcome(call: ReadCall, value: tuple[Any, ...], revision: int) -> Outcome:
+def _array_outcome(operation: Operation, value: tuple[Any, ...], revision: int) -> Outcome:
     code, *fields = value
     if code != ErrorCode.OK:
         return rejected(code, fields[0])
     # The store may have advanced during a long read. A watch that started from the response's
     # revision would miss those changes, so report the revision that was read.
-    if call.operation[0] in _RANGE_OPCODES and not call.operation[3]:
+    if operation[0] in _RANGE_OPCODES and not operation[3]:
         revision = fields[0]
-    return Ok(tuple(fields), revision)
+    return new_ok((tuple(fields), revision))

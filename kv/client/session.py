@@ -29,6 +29,7 @@ from ...messages.client import (
     ReadResponse,
     Sealed,
     SessionOpened,
+    WatchUpdate,
     Welcome,
     WriteRequest,
     WriteResponse,
@@ -717,19 +718,23 @@ class Session:
                 self._completed += queue.expire(now, self._read_flow_control.code)
         if now >= watches.lost_at:
             watches.resend_lost(now)
+        if watches.early_results:
+            self._completed += watches.claim_early_results()
         messages: list[Outgoing] = []
         if watches.cancelled:
-            cancelled = watches.take_cancelled()
-            messages += [(self.endpoint, CancelRead(each, self._region)) for each in cancelled]
+            messages += self._cancellations()
         if self.has_work and now >= self._selector.not_before:
             messages += self._requests()
+        if now >= watches.unclaimed_at:  # after the new polls have joined their requests
+            watches.drop_unclaimed()
+            messages += self._cancellations()
         if now >= self._writer.acknowledge_at:
             messages.append((self.endpoint, self._writer.acknowledge(now)))
         return messages
 
     def due(self, now: float) -> float:
         """Return the time when the next timeout or retry is due. Call `turn()` at that time."""
-        due = self._writer.acknowledge_at
+        due = min(self._writer.acknowledge_at, self._watches.unclaimed_at)
         if not self.has_work:
             return due
         writes, reads, watches = self._writes, self._reads, self._watches
@@ -742,6 +747,10 @@ class Session:
             if now < resume_at < due:
                 due = resume_at
         return due
+
+    def _cancellations(self) -> list[Outgoing]:
+        cancelled = self._watches.take_cancelled()
+        return [(self.endpoint, CancelRead(each, self._region)) for each in cancelled]
 
     def _requests(self) -> list[Outgoing]:
         messages: list[Outgoing] = []
@@ -865,6 +874,11 @@ class Session:
             self._on_result(endpoint, self._read_flow_control)
         else:
             self._selector.on_result(self._now)  # a partial response must not widen the window
+
+    def _on_watch_update(self, _: str, reply: WatchUpdate) -> None:
+        now = self._now
+        self._completed += self._watches.on_update(reply, now, now + self._shared.watch_lost_s)
+        self.revision = max(self.revision, reply.revision)
 
     def _on_sealed(self, _: str, reply: Sealed) -> None:
         self._writer.on_sealed(reply)
@@ -995,6 +1009,7 @@ class Session:
         SessionOpened: _on_session_opened,
         WriteResponse: _on_write_response,
         ReadResponse: _on_read_response,
+        WatchUpdate: _on_watch_update,
         Sealed: _on_sealed,
         Busy: _on_busy,
         MemberList: _on_members,

@@ -12,7 +12,7 @@ from collections.abc import Callable
 from functools import partial
 from typing import Any
 
-from ..commands.watch import NOW
+from ..commands.watch import NOW, STREAM, Changes
 from .op import Event, Request, Text, WatchResponse, changes, key_range, to_bytes
 
 WatchRequest = Request[WatchResponse]
@@ -65,6 +65,7 @@ class WatchLoop:
             "large_revisions": large_revisions,
         }
         self._changes: Callable[..., WatchRequest] = partial(changes, *self.range, **self._options)
+        self._poll = self._changes(consistency="wait", timeout=math.inf)  # a template for `next`
         self.progress_s = progress or math.inf
         self._waiting_request: WatchRequest | None = None
         self._progress_request: WatchRequest | None = None
@@ -125,7 +126,8 @@ class WatchLoop:
         """
         if self.after == NOW:
             return self._changes(NOW)
-        return self._changes(self.after, consistency="wait", timeout=math.inf)
+        start, end, _, options, *_ = self._poll.command
+        return Request(Changes(start, end, self.after, options | STREAM), *self._poll[1:])
 
     def take(self, response: WatchResponse) -> list[Event]:
         """Return the new events in a response, and move the watch past the response's revision.

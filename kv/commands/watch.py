@@ -24,6 +24,9 @@ PAGED = 8
 Servers ignore it.
 """
 
+STREAM = 16
+"""An option bit that lets the server answer a long poll several times (see `WatchUpdate`)."""
+
 NOW = INTEGER_MAX
 """A special value for `Changes.after` that requests the current revision and no events."""
 

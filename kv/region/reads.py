@@ -10,7 +10,16 @@ from types import GeneratorType
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from ...messages.access import OPERATOR, USERS
-from ...messages.client import LEASE, RENEW, STALE, WAIT, Operation, ReadRequest, ReadResponse
+from ...messages.client import (
+    LEASE,
+    RENEW,
+    STALE,
+    WAIT,
+    Operation,
+    ReadRequest,
+    ReadResponse,
+    WatchUpdate,
+)
 from ...messages.errors import ErrorCode
 from ...messages.local import ReadIndexRequest, ReadIndexResponse
 from ...messages.payload import UnsupportedFeatureLevel
@@ -25,7 +34,7 @@ from ..state.txn import ReadView
 from .contention import Contention
 from .host import Host
 from .proposals import BATCH_MS_MAX, FairQueue
-from .watches import WATCHES_PER_TURN, WaitingWatch, Watches
+from .watches import UPDATE_BYTES_MAX, WATCHES_PER_TURN, WaitingWatch, Watches
 
 if TYPE_CHECKING:
     from .region import Region
@@ -370,8 +379,28 @@ class Reads:
             elif is_lagging:  # this node is still behind the client after a whole timeout
                 self._redirect(watch)
             else:
-                self.watches.remove(watch)
-                self._respond(watch.client, watch.request_id, (value,), size)
+                self._respond_to_watch(watch, value, size, revision)
+
+    def _respond_to_watch(
+        self, watch: WaitingWatch, value: tuple[Any, ...], size: int, revision: int
+    ) -> None:
+        """Send a long poll its result, and keep the poll open for further events if possible."""
+        client, request_id, after = watch.client, watch.request_id, watch.requested_after
+        machine, is_small = self._region.machine, size < UPDATE_BYTES_MAX
+        has_whole_revisions = value[0] == _OK and value[2] and not value[4]
+        # A closed watch may leave its poll open for a moment, which must not use up a quota.
+        may_repeat = is_small and not (machine.is_sealed or self._host.limits.watches_per_user)
+        is_last = not (has_whole_revisions and may_repeat and self.watches.may_repeat(watch))
+        if is_last:
+            self.watches.remove(watch)
+        else:
+            self.watches.repeat(watch, value[1], revision, self._now_ms)
+        if watch.updates:
+            values = (value,) if is_small else ()
+            update = WatchUpdate(request_id, machine.revision, after, int(is_last), values)
+            self._host.outbox.replies.append((client, update))
+        else:
+            self._respond(client, request_id, (value,), size)
 
     def _redirect_watches(self) -> None:
         for watch in self.watches.oldest(WATCHES_PER_TURN):

@@ -1,7 +1,8 @@
 """The server side of watches, which are long polls: reads that wait until their range changes.
 
 After each response, the client polls again from the revision it has reached. A node therefore never
-buffers events for a slow client, and a client that switches to another node misses none.
+buffers events for a slow client, and a client that switches to another node misses none. To save
+round trips, a client can let the node repeat its poll a few times (decision 0060).
 """
 
 from bisect import bisect_left
@@ -17,7 +18,7 @@ from ...messages.codec import CodecError
 from ...messages.history import KeyRange, position_of
 from ...messages.meta import Space
 from ..commands import OPCODES, decode
-from ..commands.watch import Changes
+from ..commands.watch import STREAM, Changes
 from ..state.machine import StateMachine
 from ..state.system import Revisions
 
@@ -30,6 +31,12 @@ WATCHES_PER_CLIENT_MAX = 8_192
 
 POLL_MS_MAX = 60_000
 """A poll is answered after this long even without events, because its client may be gone."""
+
+UPDATES_MAX, UPDATES_PER_CLIENT_MAX, UPDATE_BYTES_MAX = 32, 256, 16_384
+"""How many responses one poll may get, how many all polls of a connection may get, and their size.
+
+These limits bound what a client that has stopped reading leaves in the socket's queue.
+"""
 
 WATCHES_PER_TURN = 1_000
 """The most watch requests run in one event loop iteration, so that others are not starved."""
@@ -53,6 +60,7 @@ class WaitingWatch:
     stem: bytes  # a prefix of every key in its range
     account: bytes  # whose share of the node it uses
     user: bytes | None = None  # whose quota it counts against
+    updates: int = 0  # the responses that it has had
 
     @property
     def space(self) -> bytes:
@@ -154,7 +162,7 @@ class Watches:
         """Return the next long poll to check for new events, or None if no poll is queued.
 
         `skipped` names a user or connection whose polls must stay queued. The caller must pass the
-        returned poll to `suspend` or `remove`.
+        returned poll to `suspend`, `repeat` or `remove`.
         """
         for account, watches in self._due.items():
             if account != skipped:
@@ -175,6 +183,26 @@ class Watches:
         if (space := watch.space) not in self._indexes:
             self._indexes[space] = RangeIndex(revision)
         self._indexes[space].add(watch)
+
+    def may_repeat(self, watch: WaitingWatch) -> bool:
+        """Return whether a long poll may stay open after its next response."""
+        if not watch.command.options & STREAM or watch.command.offset:
+            return False
+        share = UPDATES_PER_CLIENT_MAX // self._count_by_client[watch.client]
+        return watch.updates + 1 < min(UPDATES_MAX, share)
+
+    def repeat(self, watch: WaitingWatch, after: int, revision: int, now_ms: int) -> None:
+        """Keep an answered long poll open for the events that follow revision `after`.
+
+        `revision` is the store's current revision.
+        """
+        watch.command, watch.requested_after = _starting_after(watch.command, after), after
+        watch.deadline_ms = now_ms + POLL_MS_MAX
+        watch.updates += 1
+        if after == revision:
+            self.suspend(watch, revision)
+        else:
+            self._add_due(watch)
 
     def wake(self, machine: StateMachine, now_ms: int) -> None:
         """Wake the suspended long polls that may now need a response.
@@ -227,7 +255,7 @@ class Watches:
             # Skip the revisions already examined: they have no events, and may be compacted by now.
             examined = self._indexes[watch.space].revision
             if watch.command.after < examined and not watch.command.offset:
-                watch.command = watch.command._replace(after=examined)
+                watch.command = _starting_after(watch.command, examined)
             del self._suspended[watch]
             self._unindex(watch)
             self._add_due(watch)
@@ -293,6 +321,10 @@ class RangeIndex:
 
     def all(self) -> Iterator[WaitingWatch]:
         return chain(*(each for ranges in self._by_stem.values() for each in ranges.values()))
+
+
+def _starting_after(command: Changes, after: int) -> Changes:
+    return tuple.__new__(Changes, (*command[:2], after, *command[3:]))  # `_replace` is slower
 
 
 def _stem(start: bytes, end: bytes) -> bytes:

@@ -5,6 +5,7 @@ A restarted clerk has lost all its state, but its earlier calls may still take e
 
 from collections import deque
 from collections.abc import Callable
+from contextlib import suppress
 from functools import cache
 from typing import Any, get_type_hints
 
@@ -38,6 +39,7 @@ from ...messages.client import (
     Operation,
     ReadRequest,
     ReadResponse,
+    WatchUpdate,
     WriteRequest,
     WriteResponse,
 )
@@ -114,7 +116,8 @@ class CommandGenerator:
         is_transaction = command_type is Transaction
         command = self._transaction(key) if is_transaction else self._simple(command_type, key)
         if self._random.random() < SPACE_CHANCE:
-            return in_space(self._random.choice(SPACES), Request(command)).command
+            with suppress(ValueError):  # RaiseRevision cannot be limited to a space
+                return in_space(self._random.choice(SPACES), Request(command)).command
         return command
 
     def _simple(self, command_type: type[Command], key: bytes) -> Command:
@@ -273,6 +276,11 @@ class SimulatedClerk(ClientProcess):
             assert reply.revision >= floor, message
             for operation, value in zip(operations[reply.offset :], reply.values, strict=False):
                 self._calls.check_read(operation, range(floor, reply.revision + 1), value)
+        elif isinstance(reply, WatchUpdate) and reply.values:
+            self._timeline.stats["watch updates"] += 1
+            _, (poll,) = self._reads[reply.request_id]
+            operation = (*poll[:3], reply.after, *poll[4:])
+            self._calls.check_read(operation, range(reply.revision + 1), reply.values[0])
 
     def _check_session_rate(self) -> None:
         """Check that the client does not retry OpenSession in a tight loop."""

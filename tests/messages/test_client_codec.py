@@ -38,6 +38,7 @@ from kvorum.messages.client import (
     Status,
     StatusRequest,
     WatchedRange,
+    WatchUpdate,
     Welcome,
     WriteRequest,
     WriteResponse,
@@ -100,6 +101,7 @@ REPLIES: list[ClientReply] = [
     ClientList(9, ((17, 1_000, 5),), (WatchedRange(b"", b"a", b"b", 2),)),
     Sealed(3, 5, 77, (BatchResult(5, 77, ()),)),
     PeerList(9, ((7, 65_537, 3, 2, 2, 1, 40, 900, 9, 0),)),
+    WatchUpdate(4, 9, 7, 0, ((0, 9, ((b"k", 8, 8, 1, b"v", 0),), (), 0),)),
     Busy(5, 7),
 ]
 GOLDEN = [

@@ -360,8 +360,9 @@ def test_progress_is_reported_if_the_covering_watch_fails_before_it_does_so(monk
                 send(create(key, b""))
                 await anext(responses)
             for key in (b"a", b"c", b"c"):
-                revision = await gateway.clerk.put(key, "")
+                await gateway.clerk.put(key, "")
                 await anext(responses)
+            revision = gateway.clerk.revision
             monkeypatch.setattr(covering.CoveringWatch, "_distribute", fail)
             send(PROGRESS)
             progress = await anext(responses)

@@ -43,6 +43,7 @@ from kvorum.messages.client import (
     Result,
     SessionOpened,
     StatusRequest,
+    WatchUpdate,
     Welcome,
     WriteRequest,
     WriteResponse,
@@ -819,3 +820,70 @@ def test_an_idle_session_learns_the_result_of_a_write_that_timed_out():
     client.turn()
 
     assert client.completed[-1] == ("next", Failed(ErrorCode.REGION_GONE))  # so it can be rerouted
+
+
+class StreamedWatch(Harness):
+    """A router whose watch has received its first update, which ended at revision 2."""
+
+    def __init__(self) -> None:
+        super().__init__(("a",))
+        (request,) = self.poll(1)
+        assert isinstance(request, ReadRequest)
+        self.request_id = request.request_id
+        self.update(1)
+
+    def poll(self, after: int) -> list[ClientRequest]:
+        """Submit a poll, and return the reads and cancellations that are sent."""
+        self.router.read(WAIT, ReadCall(after, encode(changes(after=after).command), NEVER))
+        return self.sent()
+
+    def sent(self, after_s: float = 0) -> list[ClientRequest]:
+        sent = self.turn(after_s)
+        return [request for _, request in sent if isinstance(request, ReadRequest | CancelRead)]
+
+    def update(self, after: int, *, is_last: bool = False) -> None:
+        result = ErrorCode.OK, after + 1, (), (), 0
+        self.receive("a", WatchUpdate(self.request_id, after + 1, after, is_last, (result,)))
+
+    def results(self) -> list[tuple[int, int]]:
+        """Return the revisions at which each completed poll started and ended."""
+        self.turn()
+        return [(token, each.value[0]) for token, each in self.completed if isinstance(each, Ok)]
+
+
+def test_polls_are_answered_by_updates_that_arrive_before_or_after_them():
+    client = StreamedWatch()
+
+    assert client.poll(2) == []
+    client.update(2)
+    client.update(3)
+    client.update(4, is_last=True)
+    assert client.poll(3) == client.poll(4) == []
+
+    assert client.results() == [(1, 2), (2, 3), (3, 4), (4, 5)]
+    assert list(map(type, client.poll(5))) == [ReadRequest]
+
+
+@pytest.mark.parametrize("fault", ["lost update", "duplicated request"])
+def test_a_response_for_other_revisions_makes_the_client_poll_again(fault):
+    client = StreamedWatch()
+    client.poll(2)
+
+    if fault == "lost update":
+        client.update(3)
+    else:
+        client.receive("a", ReadResponse(client.request_id, 9, 0, ((ErrorCode.OK, 9, (), (), 0),)))
+
+    cancellation, poll = client.sent()
+    assert cancellation == CancelRead(client.request_id)
+    assert isinstance(poll, ReadRequest) and poll.operations == (encode(changes(after=2).command),)
+    assert client.results() == [(1, 2)]
+
+
+def test_an_open_poll_that_no_watch_claims_is_cancelled():
+    client = StreamedWatch()
+    client.update(2)
+
+    assert client.sent(client.router.due(client.now)) == [CancelRead(client.request_id)]
+    assert client.router.due(client.now) == NEVER
+    assert list(map(type, client.poll(2))) == [ReadRequest]

@@ -16,7 +16,9 @@ from kvorum.kv.client.op import (
     drop_space,
     in_space,
     put,
+    txn,
 )
+from kvorum.kv.client.watch import WatchLoop
 from kvorum.kv.commands import encode
 from kvorum.kv.region import reads, watches
 from kvorum.kv.region.contention import COOLDOWN_FACTOR
@@ -28,6 +30,7 @@ from kvorum.messages.client import (
     ErrorResponse,
     ReadRequest,
     ReadResponse,
+    WatchUpdate,
     WriteRequest,
 )
 from kvorum.messages.errors import ErrorCode
@@ -311,3 +314,39 @@ def test_the_range_index_finds_exactly_the_ranges_that_contain_a_changed_key(key
             if any(poll.command.start <= each < (poll.command.end or b"\xff" * 5) for each in keys)
         ]
         assert sorted(poll.request_id for poll in index.matching(keys)) == expected
+
+
+def streaming_poll(number: int) -> ReadRequest:
+    return ReadRequest(number, WAIT, (encode(WatchLoop(after=1).next().command),))
+
+
+def test_a_streaming_poll_stays_open_for_a_limited_number_of_updates(node, writer):
+    node.send(b"watcher", streaming_poll(7))
+
+    replies = [reply for _ in range(watches.UPDATES_MAX + 5) for reply in writer.do(put("a", "1"))]
+
+    updates = [update for _, update in replies]
+    assert [update.after for update in updates] == list(range(1, watches.UPDATES_MAX + 1))
+    assert [update.values[0][1] for update in updates] == [each.after + 1 for each in updates]
+    assert [update for update in updates if update.is_last] == updates[-1:]
+    assert not node.server.system.reads.watches
+
+
+def test_the_polls_of_one_connection_share_a_limit_on_updates(node, writer):
+    polls = watches.UPDATES_PER_CLIENT_MAX // 4
+    node.send(b"watcher", *map(streaming_poll, range(polls)))
+
+    replies = [reply for _ in range(3) for reply in writer.do(put("a", "1"))]
+    assert len(replies) == 3 * polls and not any(update.is_last for _, update in replies)
+    assert writer.do(put("a", "1"))[0][1].is_last
+
+
+def test_a_large_result_ends_a_streaming_poll_without_being_sent(node, writer, monkeypatch):
+    """The client polls again, and the ordinary response counts against the response budget."""
+    monkeypatch.setattr(reads, "UPDATE_BYTES_MAX", 200)
+    node.send(b"watcher", streaming_poll(7))
+    writer.do(put("a", "1"))
+
+    replies = writer.do(txn(then=[put(key, "1") for key in "abcdefg"]))
+
+    assert replies == [(b"watcher", WatchUpdate(7, 3, after=2, is_last=1, values=()))]
