@@ -391,11 +391,11 @@ def _next_batch(calls: list[ReadCall]) -> list[ReadCall]:
 
 
 def _array_outcome(operation: Operation, value: tuple[Any, ...], revision: int) -> Outcome:
-    code, *fields = value
-    if code != ErrorCode.OK:
+    code, fields = value[0], value[1:]
+    if code:
         return rejected(code, fields[0])
     # The store may have advanced during a long read. A watch that started from the response's
     # revision would miss those changes, so report the revision that was read.
     if operation[0] in _RANGE_OPCODES and not operation[3]:
         revision = fields[0]
-    return new_ok((tuple(fields), revision))
+    return new_ok((fields, revision))

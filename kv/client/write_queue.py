@@ -17,7 +17,7 @@ from ...messages.errors import ErrorCode
 from ...messages.peer import SYSTEM_REGION
 from ..commands import COMMANDS, LARGE_RESULTS_MAX, TRANSACTION, Cost, cost_of, encode
 from ..commands.command import Noop, approximate_size
-from .outcomes import NEVER, Completion, Failed, Ok, Outcome, Token, Unknown, new_ok, rejected
+from .outcomes import NEVER, Completion, Failed, Outcome, Token, Unknown, new_ok, rejected
 
 REQUEST_BYTES = 256 * 1024
 """The target size of a request. A larger write is sent alone."""
@@ -378,6 +378,6 @@ def _outcomes(executed: Sequence[BatchResult], first: int, last: int) -> list[Ou
 
 def _outcome(result: Result) -> Outcome:
     revision, code, value = result
-    if code != ErrorCode.OK:
+    if code:
         return rejected(code, value)
-    return Ok(revision if value is None else value, revision)
+    return new_ok((revision if value is None else value, revision))

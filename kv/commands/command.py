@@ -363,10 +363,10 @@ def approximate_size(value: Any) -> int:  # noqa: ANN401 - any operation or resu
     for part in value:  # recursing into every field would dominate the cost of a scan
         if type(part) is bytes:
             size += len(part)
-        elif isinstance(part, tuple):
-            size += approximate_size(part) if part else 16
-        else:
+        elif type(part) is int or not isinstance(part, tuple):
             size += 8
+        else:
+            size += approximate_size(part) if part else 16
     return size
 
 

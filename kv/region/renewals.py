@@ -7,11 +7,10 @@ expires any lease. If the leader is deposed first, the next leader renews all le
 """
 
 from collections import deque
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 
 from ...messages.client import ReadRequest, ReadResponse
 from ...messages.errors import ErrorCode
-from ..auth import Guard
 from .host import Host
 
 if TYPE_CHECKING:
@@ -31,6 +30,8 @@ RESPONSE_DELAY_MS_MAX = 100
 
 Waiting means that later reads normally see the renewal.
 """
+
+_OK = int(ErrorCode.OK)  # looking up and packing an enum member is slow
 
 
 class _DelayedResponse(NamedTuple):
@@ -77,8 +78,13 @@ class Renewals:
             region.refuse(client, 0, request.request_id, ErrorCode.OVERLOADED)
         else:
             self._last_needed = region.proposals.last_proposed + 1
-            guard = region.machine.auth.guard(user)
-            values = [self._renew(leases, user, guard) for _, leases in request.operations]
+            guard, expired_ms = region.machine.auth.guard(user), self._latest_expired_deadline()
+            values = [
+                self._renew(leases, expired_ms)
+                if guard is None or self._are_owned_by(user, leases)
+                else (ErrorCode.PERMISSION_DENIED, 0)
+                for _, leases in request.operations
+            ]
             response = ReadResponse(request.request_id, 0, 0, tuple(values))
             due_ms = now_ms + RESPONSE_DELAY_MS_MAX
             self._responses.append(_DelayedResponse(self._last_needed, due_ms, client, response))
@@ -128,21 +134,21 @@ class Renewals:
         self._unapplied.clear()
         self._last_needed = 0
 
-    def _renew(
-        self, leases: tuple[int, ...], user: bytes | None, guard: Guard | None
-    ) -> tuple[Any, ...]:
-        table = self._region.machine.leases
-        states = list(map(table.get, leases))
-        if guard is not None and any(state and state[2] not in (None, user) for state in states):
-            return ErrorCode.PERMISSION_DENIED, 0
-        expired_ms, ttls_ms = self._latest_expired_deadline(), []
-        for lease, state in zip(leases, states, strict=True):
+    def _are_owned_by(self, user: bytes | None, leases: tuple[int, ...]) -> bool:
+        states = filter(None, map(self._region.machine.leases.get, leases))
+        return all(owner in (None, user) for _, _, owner in states)
+
+    def _renew(self, leases: tuple[int, ...], expired_ms: int) -> tuple[int, ...]:
+        """Promise to renew the leases that outlive `expired_ms`. Return OK and each one's TTL."""
+        table, result = self._region.machine.leases, [_OK]
+        for lease in leases:
+            state = table.get(lease)
             if state and (lease in self._promised or table.deadline(state) > expired_ms):
                 self._promised[lease] = self._last_needed
-                ttls_ms.append(state[0])
+                result.append(state[0])
             else:
-                ttls_ms.append(0)
-        return ErrorCode.OK, *ttls_ms
+                result.append(0)
+        return tuple(result)
 
     def _latest_expired_deadline(self) -> int:
         """Return the latest lease deadline that the proposed but unapplied entries will expire.

@@ -95,6 +95,7 @@ Clients resend the skipped operations.
 """
 
 _KEYS, _USERS, _INDEX = Revisions  # looking up an enum member would slow down a put
+_OK = ErrorCode.OK
 
 
 class LeaderSettings(NamedTuple):
@@ -594,7 +595,7 @@ class StateMachine:
             return None
         if self.auth.guard(user) is not None:  # the user needs permission for both branches
             return None
-        target, _, key, end, _, name = compare = Compare._make(compares[0])
+        target, _, key, end, _, name = compare = tuple.__new__(Compare, compares[0])
         space = self.catalog.spaces.get(name or b"")
         if space is None or target not in METADATA_TARGETS or end != key + b"\0":
             return None
@@ -697,4 +698,4 @@ class EntryBudget:
 def _result(revision: int, value: Any) -> Result:  # noqa: ANN401 - any command's result
     if type(value) is Rejected:
         return Result(revision, value.code, value.limit)
-    return Result(revision, ErrorCode.OK, value)
+    return tuple.__new__(Result, (revision, _OK, value))
