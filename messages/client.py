@@ -190,7 +190,7 @@ class ReadResponse(NamedTuple):
 
 
 class WatchUpdate(NamedTuple):
-    """A response to a long poll that has the option STREAM.
+    """A response to a long poll that has the option REPEAT.
 
     Unless this update is the last, the server keeps the poll open, as if the client had sent it
     again with the revision of this result. Updates can be lost, so the client must check `after`.
@@ -200,7 +200,7 @@ class WatchUpdate(NamedTuple):
     revision: int  # the store's revision when the events were read
     after: int  # the result has the events after this revision
     is_last: int
-    values: tuple[Any, ...]  # one result, or none if the client must poll again to get it
+    values: tuple[Any, ...]  # one result
 
 
 class CancelRead(NamedTuple):

@@ -210,6 +210,7 @@ def _read_operations(value: object) -> tuple[Operation, ...]:
 def _read_values(value: object) -> tuple[Any, ...]:
     values = _read_array(value)
     for result in values:
+        # Skip the call for an array that starts with OK, which is 0.
         if type(result) is tuple and (not result or type(result[0]) is not int or result[0]):
             _check_code(*(result or (None,)))
     return values

@@ -244,6 +244,8 @@ class Connections:
 
     def due(self) -> float:
         """Return the time of the next timeout or retry, when `step` must be called again."""
+        if self._is_closed:
+            return NEVER
         now = time.monotonic()
         return now if self._backlogged else self.router.due(now)
 

@@ -25,7 +25,7 @@ LOST_CHECK_S = 1.0
 """The minimum time between checks for lost requests. Each check visits every request in flight."""
 
 UNCLAIMED_S = 1.0
-"""How long a poll that the server keeps open, and its results, wait for a watch to claim them."""
+"""The longest that a repeated poll, and its early results, wait for a watch to claim them."""
 
 REQUEST_KEY_BYTES = 1_048_576
 """No more reads are added to a request once its keys total this many bytes."""
@@ -68,7 +68,7 @@ class SentRequest:
     abandoned: int = 0  # how many of its calls were cancelled or timed out
     values: dict[int, Any] | None = None  # by position, if the response comes in several parts
     poll: Operation = ()  # for a long poll: the operation that the next response answers
-    is_repeated: bool = False  # the server has advanced it from the operation that was sent
+    is_repeated: bool = False  # the server has kept it open after an update
 
     def add_part(self, response: ReadResponse) -> Sequence[Any]:
         """Store one part of a response that the server split into several messages.
@@ -92,7 +92,7 @@ class ReadQueue:
         pending: The number of reads that callers are waiting for.
         in_flight: The number of reads that were sent and have no response yet.
         cancelled: The IDs of the long-poll requests that the server should drop.
-        early_results: The outcomes of long polls that no watch has submitted yet, by operation.
+        early_results: The results that arrived before a watch asked for them, by operation.
         unclaimed_at: When to call `drop_unclaimed`.
     """
 
@@ -197,7 +197,7 @@ class ReadQueue:
         if request is None:
             return []  # it was resent under another ID, or cancelled
         if request.is_repeated:  # the network duplicated the request, and this answers the copy
-            self._restart(response.request_id)
+            self._cancel_and_resend(response.request_id)
             return []
         calls = request.calls
         values: Sequence[Any] = response.values * (len(calls) if request.consistency == WAIT else 1)
@@ -227,9 +227,9 @@ class ReadQueue:
         request = self._sent.get(request_id)
         if request is None or not request.poll:
             return []
-        has_result = values and type(values[0]) is tuple and len(values[0]) > 1
-        if after != request.poll[_AFTER] or not has_result:  # it was lost, or is too large
-            self._restart(request_id)
+        is_valid = values and type(values[0]) is tuple and len(values[0]) > 1
+        if after != request.poll[_AFTER] or not is_valid:  # an earlier update was lost
+            self._cancel_and_resend(request_id)
             return []
         self._remove(request_id)
         outcome = _array_outcome(request.poll, values[0], revision)
@@ -240,6 +240,7 @@ class ReadQueue:
         if not is_last:
             poll = (*request.poll[:_AFTER], values[0][1], *request.poll[_AFTER + 1 :])
             if self._waiting_requests.setdefault(poll, request_id) == request_id:
+                self.lost_at = min(self.lost_at, lost_at)
                 self._sent[request_id] = SentRequest(WAIT, [], lost_at, poll=poll, is_repeated=True)
             else:  # another watch's request has reached the same revision
                 self.cancelled.append(request_id)
@@ -278,7 +279,7 @@ class ReadQueue:
         """Resend the long-poll reads that a server should have answered by now."""
         for request_id, request in list(self._sent.items()):
             if request.lost_at <= now:
-                self.resend(request_id)
+                self._cancel_and_resend(request_id)
         earliest = min((request.lost_at for request in self._sent.values()), default=NEVER)
         self.lost_at = max(earliest, now + LOST_CHECK_S)
 
@@ -338,7 +339,7 @@ class ReadQueue:
         self.pending -= len(completed)
         return completed
 
-    def _restart(self, request_id: int) -> None:
+    def _cancel_and_resend(self, request_id: int) -> None:
         self.cancelled.append(request_id)
         self.resend(request_id)
 

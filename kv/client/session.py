@@ -876,8 +876,10 @@ class Session:
             self._selector.on_result(self._now)  # a partial response must not widen the window
 
     def _on_watch_update(self, _: str, reply: WatchUpdate) -> None:
-        now = self._now
-        self._completed += self._watches.on_update(reply, now, now + self._shared.watch_lost_s)
+        # The connection may break unnoticed while the application handles these events. The next
+        # poll would then join a request that no longer exists, so it must not wait for long.
+        lost_at = self._now + min(PROBE_S, self._shared.watch_lost_s)
+        self._completed += self._watches.on_update(reply, self._now, lost_at)
         self.revision = max(self.revision, reply.revision)
 
     def _on_sealed(self, _: str, reply: Sealed) -> None:

@@ -12,7 +12,7 @@ from collections.abc import Callable
 from functools import partial
 from typing import Any
 
-from ..commands.watch import NOW, STREAM, Changes
+from ..commands.watch import NOW, REPEAT, Changes
 from .op import Event, Request, Text, WatchResponse, changes, key_range, to_bytes
 
 WatchRequest = Request[WatchResponse]
@@ -65,7 +65,7 @@ class WatchLoop:
             "large_revisions": large_revisions,
         }
         self._changes: Callable[..., WatchRequest] = partial(changes, *self.range, **self._options)
-        self._poll = self._changes(consistency="wait", timeout=math.inf)  # a template for `next`
+        self._poll_template = self._changes(consistency="wait", timeout=math.inf)
         self.progress_s = progress or math.inf
         self._waiting_request: WatchRequest | None = None
         self._progress_request: WatchRequest | None = None
@@ -126,8 +126,8 @@ class WatchLoop:
         """
         if self.after == NOW:
             return self._changes(NOW)
-        start, end, _, options, *_ = self._poll.command
-        return Request(Changes(start, end, self.after, options | STREAM), *self._poll[1:])
+        start, end, _, options, *_ = self._poll_template.command
+        return Request(Changes(start, end, self.after, options | REPEAT), *self._poll_template[1:])
 
     def take(self, response: WatchResponse) -> list[Event]:
         """Return the new events in a response, and move the watch past the response's revision.

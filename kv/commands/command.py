@@ -363,7 +363,7 @@ def approximate_size(value: Any) -> int:  # noqa: ANN401 - any operation or resu
     for part in value:  # recursing into every field would dominate the cost of a scan
         if type(part) is bytes:
             size += len(part)
-        elif type(part) is int or not isinstance(part, tuple):
+        elif type(part) is int or not isinstance(part, tuple):  # the first test is faster
             size += 8
         else:
             size += approximate_size(part) if part else 16

@@ -24,7 +24,7 @@ PAGED = 8
 Servers ignore it.
 """
 
-STREAM = 16
+REPEAT = 16
 """An option bit that lets the server answer a long poll several times (see `WatchUpdate`)."""
 
 NOW = INTEGER_MAX

@@ -386,21 +386,28 @@ class Reads:
     ) -> None:
         """Send a long poll its result, and keep the poll open for further events if possible."""
         client, request_id, after = watch.client, watch.request_id, watch.requested_after
-        machine, is_small = self._region.machine, size < UPDATE_BYTES_MAX
-        has_whole_revisions = value[0] == _OK and value[2] and not value[4]
-        # A closed watch may leave its poll open for a moment, which must not use up a quota.
-        may_repeat = is_small and not (machine.is_sealed or self._host.limits.watches_per_user)
-        is_last = not (has_whole_revisions and may_repeat and self.watches.may_repeat(watch))
+        is_small = size < UPDATE_BYTES_MAX
+        is_last = not (is_small and self._should_repeat(watch, value))
         if is_last:
             self.watches.remove(watch)
         else:
-            self.watches.repeat(watch, value[1], revision, self._now_ms)
-        if watch.updates:
-            values = (value,) if is_small else ()
-            update = WatchUpdate(request_id, machine.revision, after, int(is_last), values)
-            self._host.outbox.replies.append((client, update))
-        else:
+            self.watches.repeat(watch, value[1], revision)
+        if is_last and not watch.repeats:
             self._respond(client, request_id, (value,), size)
+            return
+        if not is_small:  # only skip the revisions without events; the next poll gets the rest
+            value = _OK, watch.command.after, (), (), 0
+        update = WatchUpdate(
+            request_id, self._region.machine.revision, after, int(is_last), (value,)
+        )
+        self._host.outbox.replies.append((client, update))
+
+    def _should_repeat(self, watch: WaitingWatch, value: tuple[Any, ...]) -> bool:
+        # With a quota, never: a closed watch leaves its poll open for a moment, which would count.
+        if value[0] != _OK or self._region.machine.is_sealed or self._host.limits.watches_per_user:
+            return False
+        _, _, events, _, offset = value
+        return bool(events) and not offset and self.watches.may_repeat(watch, self._now_ms)
 
     def _redirect_watches(self) -> None:
         for watch in self.watches.oldest(WATCHES_PER_TURN):

@@ -81,7 +81,7 @@ class Renewals:
             guard, expired_ms = region.machine.auth.guard(user), self._latest_expired_deadline()
             values = [
                 self._renew(leases, expired_ms)
-                if guard is None or self._are_owned_by(user, leases)
+                if guard is None or self._may_renew(user, leases)
                 else (ErrorCode.PERMISSION_DENIED, 0)
                 for _, leases in request.operations
             ]
@@ -134,7 +134,7 @@ class Renewals:
         self._unapplied.clear()
         self._last_needed = 0
 
-    def _are_owned_by(self, user: bytes | None, leases: tuple[int, ...]) -> bool:
+    def _may_renew(self, user: bytes | None, leases: tuple[int, ...]) -> bool:
         states = filter(None, map(self._region.machine.leases.get, leases))
         return all(owner in (None, user) for _, _, owner in states)
 

@@ -18,7 +18,7 @@ from ...messages.codec import CodecError
 from ...messages.history import KeyRange, position_of
 from ...messages.meta import Space
 from ..commands import OPCODES, decode
-from ..commands.watch import STREAM, Changes
+from ..commands.watch import REPEAT, Changes
 from ..state.machine import StateMachine
 from ..state.system import Revisions
 
@@ -32,11 +32,17 @@ WATCHES_PER_CLIENT_MAX = 8_192
 POLL_MS_MAX = 60_000
 """A poll is answered after this long even without events, because its client may be gone."""
 
-UPDATES_MAX, UPDATES_PER_CLIENT_MAX, UPDATE_BYTES_MAX = 32, 256, 16_384
-"""How many responses one poll may get, how many all polls of a connection may get, and their size.
+REPEAT_MS = 2_000
+"""A poll is repeated only this long after it has arrived, so a quiet watch uses plain polls."""
 
-These limits bound what a client that has stopped reading leaves in the socket's queue.
+UPDATES_MAX, UPDATES_PER_CLIENT = 32, 256
+"""A poll gets at most UPDATES_MAX responses, and at most its share of UPDATES_PER_CLIENT.
+
+This limits what a client that has stopped reading leaves in the socket's queue.
 """
+
+UPDATE_BYTES_MAX = 16_384
+"""A poll is not repeated after a result of this size."""
 
 WATCHES_PER_TURN = 1_000
 """The most watch requests run in one event loop iteration, so that others are not starved."""
@@ -60,7 +66,7 @@ class WaitingWatch:
     stem: bytes  # a prefix of every key in its range
     account: bytes  # whose share of the node it uses
     user: bytes | None = None  # whose quota it counts against
-    updates: int = 0  # the responses that it has had
+    repeats: int = 0  # how often it has been kept open after a response
 
     @property
     def space(self) -> bytes:
@@ -184,21 +190,21 @@ class Watches:
             self._indexes[space] = RangeIndex(revision)
         self._indexes[space].add(watch)
 
-    def may_repeat(self, watch: WaitingWatch) -> bool:
+    def may_repeat(self, watch: WaitingWatch, now_ms: int) -> bool:
         """Return whether a long poll may stay open after its next response."""
-        if not watch.command.options & STREAM or watch.command.offset:
+        if not watch.command.options & REPEAT or watch.command.offset:
             return False
-        share = UPDATES_PER_CLIENT_MAX // self._count_by_client[watch.client]
-        return watch.updates + 1 < min(UPDATES_MAX, share)
+        share = UPDATES_PER_CLIENT // self._count_by_client[watch.client]
+        arrived_ms = watch.deadline_ms - POLL_MS_MAX
+        return watch.repeats + 1 < min(UPDATES_MAX, share) and now_ms - arrived_ms < REPEAT_MS
 
-    def repeat(self, watch: WaitingWatch, after: int, revision: int, now_ms: int) -> None:
+    def repeat(self, watch: WaitingWatch, after: int, revision: int) -> None:
         """Keep an answered long poll open for the events that follow revision `after`.
 
         `revision` is the store's current revision.
         """
         watch.command, watch.requested_after = _starting_after(watch.command, after), after
-        watch.deadline_ms = now_ms + POLL_MS_MAX
-        watch.updates += 1
+        watch.repeats += 1
         if after == revision:
             self.suspend(watch, revision)
         else:

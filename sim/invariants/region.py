@@ -12,7 +12,7 @@ from ...kv.region.region import MachineFactory
 from ...kv.state.machine import EntryBudget, Response, StateMachine
 from ...kv.state.sessions import Session
 from ...kv.state.stores import Keyspaces
-from ...messages.client import ClientReply, Operation, ReadResponse, Result
+from ...messages.client import ClientReply, Operation, ReadResponse, Result, WatchUpdate
 from ...messages.errors import ErrorCode
 from ...messages.history import position_of
 from ...messages.meta import Alarm, Members
@@ -58,7 +58,7 @@ class RegionInvariants(SystemInvariants):
 
         `commit_at_start` is the commit index that the node loaded from disk at its last restart.
         """
-        if isinstance(reply, ReadResponse):
+        if isinstance(reply, ReadResponse | WatchUpdate):
             revision = self.revisions.get(commit_at_start)
             is_current = revision is not None and reply.revision >= revision
             assert is_current, f"stale read: revision {revision} was committed at startup: {reply}"

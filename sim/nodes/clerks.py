@@ -276,7 +276,7 @@ class SimulatedClerk(ClientProcess):
             assert reply.revision >= floor, message
             for operation, value in zip(operations[reply.offset :], reply.values, strict=False):
                 self._calls.check_read(operation, range(floor, reply.revision + 1), value)
-        elif isinstance(reply, WatchUpdate) and reply.values:
+        elif isinstance(reply, WatchUpdate):
             self._timeline.stats["watch updates"] += 1
             _, (poll,) = self._reads[reply.request_id]
             operation = (*poll[:3], reply.after, *poll[4:])

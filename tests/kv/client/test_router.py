@@ -12,6 +12,7 @@ from kvorum.kv.client.router import Router
 from kvorum.kv.client.session import (
     ACKNOWLEDGE_S,
     MEMBERS_S,
+    PROBE_S,
     SESSION_BITS,
     WATCH_LOST_S,
     Action,
@@ -822,7 +823,7 @@ def test_an_idle_session_learns_the_result_of_a_write_that_timed_out():
     assert client.completed[-1] == ("next", Failed(ErrorCode.REGION_GONE))  # so it can be rerouted
 
 
-class StreamedWatch(Harness):
+class RepeatedPoll(Harness):
     """A router whose watch has received its first update, which ended at revision 2."""
 
     def __init__(self) -> None:
@@ -852,7 +853,7 @@ class StreamedWatch(Harness):
 
 
 def test_polls_are_answered_by_updates_that_arrive_before_or_after_them():
-    client = StreamedWatch()
+    client = RepeatedPoll()
 
     assert client.poll(2) == []
     client.update(2)
@@ -864,13 +865,15 @@ def test_polls_are_answered_by_updates_that_arrive_before_or_after_them():
     assert list(map(type, client.poll(5))) == [ReadRequest]
 
 
-@pytest.mark.parametrize("fault", ["lost update", "duplicated request"])
-def test_a_response_for_other_revisions_makes_the_client_poll_again(fault):
-    client = StreamedWatch()
+@pytest.mark.parametrize("fault", ["lost update", "duplicated request", "silence"])
+def test_the_client_polls_again_if_the_next_update_does_not_arrive(fault):
+    client = RepeatedPoll()
     client.poll(2)
 
     if fault == "lost update":
         client.update(3)
+    elif fault == "silence":
+        client.now += PROBE_S
     else:
         client.receive("a", ReadResponse(client.request_id, 9, 0, ((ErrorCode.OK, 9, (), (), 0),)))
 
@@ -881,7 +884,7 @@ def test_a_response_for_other_revisions_makes_the_client_poll_again(fault):
 
 
 def test_an_open_poll_that_no_watch_claims_is_cancelled():
-    client = StreamedWatch()
+    client = RepeatedPoll()
     client.update(2)
 
     assert client.sent(client.router.due(client.now)) == [CancelRead(client.request_id)]

@@ -316,12 +316,12 @@ def test_the_range_index_finds_exactly_the_ranges_that_contain_a_changed_key(key
         assert sorted(poll.request_id for poll in index.matching(keys)) == expected
 
 
-def streaming_poll(number: int) -> ReadRequest:
-    return ReadRequest(number, WAIT, (encode(WatchLoop(after=1).next().command),))
+def repeated_poll(number: int) -> ReadRequest:
+    return ReadRequest(number, WAIT, (encode(WatchLoop(end="h", after=1).next().command),))
 
 
-def test_a_streaming_poll_stays_open_for_a_limited_number_of_updates(node, writer):
-    node.send(b"watcher", streaming_poll(7))
+def test_a_repeated_poll_stays_open_for_a_limited_number_of_updates(node, writer):
+    node.send(b"watcher", repeated_poll(7))
 
     replies = [reply for _ in range(watches.UPDATES_MAX + 5) for reply in writer.do(put("a", "1"))]
 
@@ -333,20 +333,30 @@ def test_a_streaming_poll_stays_open_for_a_limited_number_of_updates(node, write
 
 
 def test_the_polls_of_one_connection_share_a_limit_on_updates(node, writer):
-    polls = watches.UPDATES_PER_CLIENT_MAX // 4
-    node.send(b"watcher", *map(streaming_poll, range(polls)))
+    polls = watches.UPDATES_PER_CLIENT // 4
+    node.send(b"watcher", *map(repeated_poll, range(polls)))
 
     replies = [reply for _ in range(3) for reply in writer.do(put("a", "1"))]
     assert len(replies) == 3 * polls and not any(update.is_last for _, update in replies)
     assert writer.do(put("a", "1"))[0][1].is_last
 
 
-def test_a_large_result_ends_a_streaming_poll_without_being_sent(node, writer, monkeypatch):
+def test_a_large_result_ends_a_repeated_poll_without_being_sent(node, writer, monkeypatch):
     """The client polls again, and the ordinary response counts against the response budget."""
     monkeypatch.setattr(reads, "UPDATE_BYTES_MAX", 200)
-    node.send(b"watcher", streaming_poll(7))
+    node.send(b"watcher", repeated_poll(7))
     writer.do(put("a", "1"))
+    writer.do(put("unwatched", "1"))
 
     replies = writer.do(txn(then=[put(key, "1") for key in "abcdefg"]))
 
-    assert replies == [(b"watcher", WatchUpdate(7, 3, after=2, is_last=1, values=()))]
+    assert replies == [(b"watcher", WatchUpdate(7, 4, 2, 1, ((ErrorCode.OK, 3, (), (), 0),)))]
+
+
+def test_a_poll_that_waited_long_is_not_repeated(node, writer):
+    node.send(b"watcher", repeated_poll(7))
+    node.now_ms += watches.REPEAT_MS
+
+    ((_, response),) = writer.do(put("a", "1"))
+
+    assert isinstance(response, ReadResponse) and not node.server.system.reads.watches
