@@ -11,6 +11,7 @@ from queue import SimpleQueue
 import pytest
 
 from kvorum import ClerkClosed, Compacted, Event
+from kvorum.kv.client.outcomes import NEVER
 from tests.client.conftest import run_in_fork
 from tests.cluster.harness.cluster import until
 
@@ -236,3 +237,14 @@ def test_some_children_do_not_run_callbacks(clerk):
         assert subprocess.call(["/bin/false"], preexec_fn=exit_with_thread_count) == 0
         clerk.put("spawn", "")
         assert codes.get(timeout=DEADLINE_S) == 1  # only the thread that forked
+
+
+def test_a_closed_async_clerk_has_no_timer_for_its_open_polls(cluster):
+    async def main():
+        async with cluster.async_clerk(DEADLINE_S) as other, other.watch("timer") as watch:
+            await other.put("timer", "")
+            await anext(watch)
+            (runner,) = other._transport._runners.values()
+        return runner.connections.due()
+
+    assert asyncio.run(main()) == NEVER
