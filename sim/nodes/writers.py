@@ -45,11 +45,11 @@ Respond = Callable[[list[Any]], None]
 
 UNITS_PER_S = 100_000
 
-CHUNKS_MAX = 64
+CHUNKS_MAX = 32
 """The approximate maximum number of chunks per snapshot. Larger snapshots use larger chunks.
 
-On a network that reorders messages, each chunk can take a retry timeout to arrive, so a transfer of
-hundreds of chunks would make the liveness checks time out.
+On a network that reorders messages, each chunk can take a retry timeout to arrive, and one recovery
+can need several transfers in a row. With more chunks, the liveness checks would time out.
 """
 
 VERIFY_INTERVAL_S, VERIFY_STEP_BYTES = 2.0, 500
