@@ -12,6 +12,7 @@ import pytest
 
 from kvorum import ClerkClosed, Compacted, Event
 from kvorum.kv.client.outcomes import NEVER
+from kvorum.kv.region.watches import UPDATES_MAX
 from tests.client.conftest import run_in_fork
 from tests.cluster.harness.cluster import until
 
@@ -24,15 +25,15 @@ def test_a_watch_that_falls_behind_reports_the_last_delivered_revision(clerk):
     watch = space.watch()
     space.put("a", "")
     next(watch)
-    revision = watch.revision
-    for _ in range(4):
+    revisions = [watch.revision]
+    for _ in range(UPDATES_MAX + 4):  # the server sends the first few without being asked
         space.put("a", "")
 
-    watch.each(print, errors.put)
+    watch.each(lambda event: revisions.append(event.revision), errors.put)
 
     error = errors.get(timeout=DEADLINE_S)
     clerk.drop_space("slow")
-    assert isinstance(error, Compacted) and error.revision == revision < error.limit
+    assert isinstance(error, Compacted) and error.revision == revisions[-1] < error.limit
     unpickled = pickle.loads(pickle.dumps(error))  # as from a worker of a process pool
     assert (type(unpickled), str(unpickled), vars(unpickled)) == (
         Compacted,

@@ -4,7 +4,6 @@ import io
 import os
 from contextlib import closing
 
-import msgpack
 import pytest
 
 from kvorum import Clerk, op
@@ -14,10 +13,8 @@ from kvorum.messages.hello import DAMAGED_ROLE
 from kvorum.messages.meta import SHARD_DATABASES
 from kvorum.storage.directory import open_node
 from kvorum.storage.identity import Identity
-from kvorum.storage.mvcc.database import LongKeys
-from kvorum.storage.mvcc.table import Table
 from kvorum.storage.mvcc.tables import Tables
-from kvorum.storage.mvcc.version import POSITION, VALUE
+from kvorum.storage.mvcc.version import VALUE
 from kvorum.storage.peers import PeerDirectory
 from kvorum.storage.saved import read_slot
 from kvorum.storage.state import LAYOUT, LmdbDatabase, StateStore
@@ -229,7 +226,7 @@ def test_a_node_with_diverged_state_replaces_it(make_cluster):
     cluster = make_cluster(3, flush_ms=100)
     write_values(cluster)
     cluster.stop(1)
-    alter_value(cluster, 1, b"key0000", b"wrong")
+    alter_value(cluster, 1, b"key0000", b"wrong0")
     cluster.start(1)
 
     def is_repaired():
@@ -248,8 +245,7 @@ def alter_value(cluster, node_id, key, value):
     with closing(node), closing(StateStore(node.state)) as state, state.disk.transaction() as txn:
         database = LmdbDatabase(txn, state.slots[read_slot(txn)][0])
         tables = Tables(database, LAYOUT)
-        head = tables.head(tables.live, key)
-        assert head is not None
-        version = tables.version(head[POSITION])
-        altered = msgpack.packb((*version[:VALUE], value, *version[VALUE + 1 :]))
-        Table(LongKeys(database), b"v", LAYOUT.segment, set()).put([head[POSITION]], [altered])
+        head, body = tables.head(tables.live, key), tables.live.get(key)
+        assert head is not None and body is not None
+        assert len(head[VALUE]) == len(value), "reads take a short value from the key's head"
+        tables.live.put([key], [body.removesuffix(head[VALUE]) + value])
