@@ -4,7 +4,7 @@ from collections.abc import Collection
 
 from ...kv.client import op
 from ...kv.commands.command import Key, Name
-from ...kv.commands.regions import MovePeer, SetRegionLeader, SplitRegion
+from ...kv.commands.regions import CreateShardedSpace, MovePeer, SetRegionLeader, SplitRegion
 from ...messages import access
 from ...messages.hello import node_of, server_of
 from ...messages.regions import RegionPeer, RegionRecord, RegionState
@@ -17,6 +17,9 @@ from .clerks import SEPARATOR, USER_SECRET, ShardClerk
 from .swarm import RegionPlan
 
 ROLE = b"writer"
+
+TOLERANT_REPLICAS = 3
+"""A region with fewer replicas has no quorum if one is placed on a node that was just wiped."""
 
 
 class RegionOperator(Operator):
@@ -73,6 +76,9 @@ class RegionOperator(Operator):
         lost = [only] if only else peers
         if any(record.state is RegionState.PENDING and not record.peers for record in records):
             return False  # its placement may be in the log already, with no peer to spare
+        for command in self._invariants.pending_commands():
+            if type(command) is CreateShardedSpace and command.replicas < TOLERANT_REPLICAS:
+                return False
         return all(self._has_quorum(record, lost) for record in records if record.peers)
 
     def create_space(self) -> None:
@@ -87,6 +93,8 @@ class RegionOperator(Operator):
             self._put_users({access.USER_PREFIX + USER: user, access.AUTH_ENABLED: b""})
         elif SPACE not in invariants.catalog.regions.spaces:
             replicas = self._random.choice(self._plan.replicas)
+            if not self._roster.is_complete():
+                replicas = max(replicas, TOLERANT_REPLICAS)
             request = op.create_space(
                 SPACE, sharded=True, shard_separator=SEPARATOR, replicas=replicas
             )
