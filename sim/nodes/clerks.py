@@ -43,6 +43,7 @@ from ...messages.client import (
     WriteRequest,
     WriteResponse,
 )
+from ...messages.errors import ErrorCode
 from ..invariants.calls import ClientCall, ClientCalls
 from ..swarm import units_until
 from .client import ClientProcess
@@ -279,6 +280,8 @@ class SimulatedClerk(ClientProcess):
         elif isinstance(reply, WatchUpdate):
             self._timeline.stats["watch updates"] += 1
             _, (poll,) = self._reads[reply.request_id]
+            if reply.is_last and reply.values == ((ErrorCode.OK, reply.after, (), (), 0),):
+                return  # it only ends the poll, because the next result is too large for an update
             operation = (*poll[:3], reply.after, *poll[4:])
             self._calls.check_read(operation, range(reply.revision + 1), reply.values[0])
 
