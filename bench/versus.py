@@ -88,7 +88,7 @@ def _save(report: str, notes: list[str], results: Results) -> None:
     except ModuleNotFoundError:
         print("the chart needs matplotlib: pip install 'kvorum[bench]'")
     else:
-        draw(results, "; ".join(notes[2:]), OUTPUT_DIRECTORY / "versus.svg")
+        draw(results, "\n".join(notes[2:]), OUTPUT_DIRECTORY / "versus.svg")
     print(f"saved in {OUTPUT_DIRECTORY}")
 
 
