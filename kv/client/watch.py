@@ -12,7 +12,7 @@ from collections.abc import Callable
 from functools import partial
 from typing import Any
 
-from ..commands.watch import NOW, REPEAT, Changes
+from ..commands.watch import ESTABLISHED, NOW, Changes
 from .op import Event, Request, Text, WatchResponse, changes, key_range, to_bytes
 
 WatchRequest = Request[WatchResponse]
@@ -72,6 +72,7 @@ class WatchLoop:
         self.is_progress_requested = False
         self._requested_revision = 0  # from request_progress, which any thread may call
         self._progress_revision = 0  # the next notification must reach it; 0 if not yet known
+        self._is_established = False  # a server has accepted the starting revision
         self._is_compacted = False  # only the waiting read can still report what changed
 
     @property
@@ -127,14 +128,15 @@ class WatchLoop:
         if self.after == NOW:
             return self._changes(NOW)
         start, end, _, options, *_ = self._poll_template.command
-        return Request(Changes(start, end, self.after, options | REPEAT), *self._poll_template[1:])
+        options |= ESTABLISHED * self._is_established
+        return Request(Changes(start, end, self.after, options), *self._poll_template[1:])
 
     def take(self, response: WatchResponse) -> list[Event]:
         """Return the new events in a response, and move the watch past the response's revision.
 
         Events that an earlier response already contained are left out.
         """
-        after, events = self.after, response.events
+        after, events, self._is_established = self.after, response.events, True
         if response.revision > after or after == NOW:
             self.after = response.revision
         if events and events[0].revision <= after:

@@ -124,10 +124,13 @@ class KeyReader(Protocol):
         Return the count, the range that is still uncounted, and roughly the number of rows visited.
         """
 
-    def events(self, keys: KeyRange, after: int, offset: int, *, previous: bool) -> EventChunk:
+    def events(
+        self, keys: KeyRange, after: int, offset: int, *, previous: bool, compacted: bool = False
+    ) -> EventChunk:
         """Read a bounded number of committed changes to a range, oldest first.
 
         Start after revision `after`, and skip the first `offset` changes of the next revision.
+        With `compacted`, a read may return compacted changes that have not been deleted yet.
         """
 
 

@@ -24,8 +24,12 @@ PAGED = 8
 Servers ignore it.
 """
 
-REPEAT = 16
-"""An option bit that lets the server answer a long poll several times (see `WatchUpdate`)."""
+ESTABLISHED = 16
+"""An option bit that marks the long polls of a watch that has already received a response.
+
+The server may answer such a poll several times (see `WatchUpdate`). It also returns compacted
+events that it has not deleted yet, so that a compaction between two polls does not end the watch.
+"""
 
 NOW = INTEGER_MAX
 """A special value for `Changes.after` that requests the current revision and no events."""
@@ -57,8 +61,11 @@ class Changes(NamedTuple):
         rows: list[Row] = []
         previous: list[Row | None] = []
         size, steps_max = 0, view.steps + PAGE_STEPS
+        has_previous, is_established = bool(options & PREVIOUS), bool(options & ESTABLISHED)
         while len(rows) < PAGE_EVENTS and size < PAGE_BYTES and view.steps < steps_max:
-            chunk = keys.events((start, end), after, offset, previous=bool(options & PREVIOUS))
+            chunk = keys.events(
+                (start, end), after, offset, previous=has_previous, compacted=is_established
+            )
             view.steps += chunk.work
             rows += chunk.rows
             previous += chunk.previous

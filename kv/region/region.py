@@ -607,6 +607,7 @@ class Region:
         if is_needed and not is_busy and not self._flush.is_wanted:
             self.unflushed_log_bytes, self._flush.is_requested = 0, True
             state.freeze(machine.meta(), machine.applied, machine.retention_by_database())
+            machine.on_flush_started()
             self._host.outbox.to_state_writer.append(FlushState(self.id))
 
     def on_flushed(self) -> None:

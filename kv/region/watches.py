@@ -18,7 +18,7 @@ from ...messages.codec import CodecError
 from ...messages.history import KeyRange, position_of
 from ...messages.meta import Space
 from ..commands import OPCODES, decode
-from ..commands.watch import REPEAT, Changes
+from ..commands.watch import ESTABLISHED, Changes
 from ..state.machine import StateMachine
 from ..state.system import Revisions
 
@@ -192,7 +192,7 @@ class Watches:
 
     def may_repeat(self, watch: WaitingWatch, now_ms: int) -> bool:
         """Return whether a long poll may stay open after its next response."""
-        if not watch.command.options & REPEAT or watch.command.offset:
+        if not watch.command.options & ESTABLISHED or watch.command.offset:
             return False
         share = UPDATES_PER_CLIENT // self._count_by_client[watch.client]
         arrived_ms = watch.deadline_ms - POLL_MS_MAX

@@ -158,7 +158,7 @@ class StateMachine:
         self.applied_index = applied.last_included_index
         self.feature_level = INITIAL_FEATURE_LEVEL
         self.revision = self.users_revision = self.index_revision = INITIAL_REVISION
-        self.compacted = self._history_start = 0
+        self.compacted = self._history_start = self._deleted_below = 0
         self.settings = LeaderSettings()
         self.catalog = Catalog()
         self.shard: Shard | None = None
@@ -182,6 +182,7 @@ class StateMachine:
         self.feature_level = meta.feature_level
         self.revision, self.users_revision, self.index_revision = meta.revisions
         self.compacted, self._history_start = meta.compacted, meta.history_start
+        self._deleted_below = meta.history_start
         self.shard = meta.shard
         default = () if meta.shard else (DEFAULT_SPACE,)
         spaces = {space.name: space for space in (*default, *meta.spaces)}
@@ -278,6 +279,11 @@ class StateMachine:
         """
         return max(self._retention(space), space.create_revision)
 
+    def has_events(self, space: Space, after: int) -> bool:
+        """Return whether this replica still stores the events after a revision."""
+        oldest = max(self._deleted_below, self.revision - space.history, space.create_revision)
+        return space.name != USERS and after >= oldest
+
     def oldest_readable(self, space: Space, offset: int = 0) -> int:
         """Return the oldest revision at which clients can read a keyspace.
 
@@ -307,6 +313,10 @@ class StateMachine:
         spaces = self.catalog.spaces.values()
         retention = {space.database: self._retention(space) for space in spaces}
         return retention | {INDEX_DATABASE: self.index_revision}
+
+    def on_flush_started(self) -> None:
+        """Record that the history that is compacted by now may be deleted from storage."""
+        self._deleted_below = self._history_start
 
     def hash_at(self, index: int) -> int | None:
         """Return the state hash after a log index, or None if it is not available."""
@@ -488,6 +498,7 @@ class StateMachine:
         """Skip ahead to `revision` and discard all history."""
         self.revision = max(self.revision, revision)
         self.compact(self.revision, keep_events=False)
+        self._deleted_below = self.revision
 
     def seal(self) -> None:
         """Make the region read-only after the current log entry, for a split or a drop."""

@@ -340,10 +340,16 @@ class SpaceReader:
         self._check_range(READ, keys)
         return self._keyspace.count(*keys, self._position(revision, offset))
 
-    def events(self, keys: KeyRange, after: int, offset: int, *, previous: bool) -> EventChunk:
+    def events(
+        self, keys: KeyRange, after: int, offset: int, *, previous: bool, compacted: bool = False
+    ) -> EventChunk:
         self._check_range(READ, keys)
-        oldest = self._view.machine.oldest_retained(self._space)
-        if after < oldest:
+        machine = self._view.machine
+        oldest = machine.oldest_retained(self._space)
+        # Replicas flush at different times, so a write must not depend on what is still stored.
+        if after < oldest and not (
+            compacted and type(self._view) is ReadView and machine.has_events(self._space, after)
+        ):
             raise Rejected(ErrorCode.COMPACTED, oldest + 1)
         since, before = self._checked_position(after, offset), position_of(self.revision + 1, 0)
         return self._keyspace.events(*keys, since, before, previous=previous)

@@ -435,7 +435,10 @@ class ModelKeys:
     def count(self, keys: KeyRange, revision: int, offset: int) -> tuple[int, None, int]:
         return len(self.scan(keys, revision, offset).rows), None, 1
 
-    def events(self, keys: KeyRange, after: int, offset: int, *, previous: bool) -> EventChunk:
+    def events(
+        self, keys: KeyRange, after: int, offset: int, *, previous: bool, compacted: bool = False
+    ) -> EventChunk:
+        del compacted  # only long polls set it, and the model does not serve them
         model = self._model
         if after < self._oldest_retained() and model.enforces_retention:
             raise Rejected(ErrorCode.COMPACTED, self._oldest_retained() + 1)

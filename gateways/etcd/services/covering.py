@@ -30,8 +30,7 @@ RETRY_S = 30.0
 QUIET_S = 10.0
 """A feed resumes its own watch after a whole interval of this length without events.
 
-A long poll that waits at a node survives a compaction. A covering watch is often between two polls,
-and if a compaction overtakes it, nobody can tell any more which of its ranges had events.
+A quiet range then does not depend on a covering watch that other ranges may overload.
 """
 
 
@@ -99,6 +98,12 @@ class CoveringWatch:
         self._credit = CREDIT_MAX
         self._task = asyncio.create_task(self._run())
         asyncio.get_running_loop().call_later(QUIET_S, self._release_quiet_members)
+
+    @property
+    def revision(self) -> int:
+        """The revision up to which the events of all members have been read."""
+        self._update_revision()
+        return self._revision
 
     def add(self, feed: Member) -> bool:
         """Start serving a feed. Return False if it lags or overlaps another, or after giving up."""

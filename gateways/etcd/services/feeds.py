@@ -226,7 +226,8 @@ class Feed:
 
         A watcher that needs earlier events cannot join the feed.
         """
-        return max(self.after, self._watch.revision) if self._watch else self.after
+        source = self._cover or self._watch
+        return max(self.after, source.revision) if source else self.after
 
     def request_progress(self, revision: int) -> None:
         """Ask this shared watch to notify its watchers once it has read up to `revision`.

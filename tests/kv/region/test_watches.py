@@ -9,7 +9,9 @@ import pytest
 from kvorum.kv.client.op import (
     Request,
     Text,
+    WatchResponse,
     changes,
+    compact,
     count,
     create_space,
     delete,
@@ -177,6 +179,20 @@ def test_a_compacted_revision_is_an_error(node, writer):
     assert responses == [(b"clerk", ReadResponse(1, 2, 0, ((ErrorCode.COMPACTED, 3),)))]
 
 
+def test_an_established_watch_reads_compacted_events_until_a_flush_deletes_them(node, writer):
+    for key in "abc":
+        writer.do(put(key, "1"))
+    writer.do(compact(node.machine.revision))
+
+    assert keys_of(node.send(b"watcher", repeated_poll(1))) == [
+        (b"watcher", key) for key in (b"a", b"b", b"c")
+    ]
+
+    node.server.system.flush()
+    ((_, response),) = node.send(b"watcher", repeated_poll(2))
+    assert response.values == ((ErrorCode.COMPACTED, 4),)
+
+
 def test_polls_continue_after_a_snapshot_is_installed(node, writer):
     writer.do(put("a", "1"))
     writer.do(put("a", "2"))
@@ -317,7 +333,9 @@ def test_the_range_index_finds_exactly_the_ranges_that_contain_a_changed_key(key
 
 
 def repeated_poll(number: int) -> ReadRequest:
-    return ReadRequest(number, WAIT, (encode(WatchLoop(end="h", after=1).next().command),))
+    loop = WatchLoop(end="h")
+    loop.take(WatchResponse(1, []))
+    return ReadRequest(number, WAIT, (encode(loop.next().command),))
 
 
 def test_a_repeated_poll_stays_open_for_a_limited_number_of_updates(node, writer):
