@@ -155,13 +155,16 @@ class Query(NamedTuple):
         """Iterate over all matching keys in key order."""
         return clerk.scan(limit=self.limit or None, **self._arguments())
 
-    def count(self, clerk: Clerk) -> int:
+    def count(self, clerk: Clerk) -> op.WithRevision[int]:
         """Count the matching keys, ignoring the limit."""
-        if self.has_filters:  # the count request has no revision filters
-            return sum(1 for _ in self._replace(limit=0, keys_only=True).scan(clerk))
-        return clerk.count(
+        request = op.count(
             start=self.start, end=self.end, revision=self.revision, consistency=self.consistency
         )
+        counted = clerk.call(op.with_revision(request))
+        if self.has_filters:  # the count request has no revision filters
+            matches = self._replace(limit=0, keys_only=True).scan(clerk)
+            return op.WithRevision(counted.revision, sum(1 for _ in matches))
+        return counted
 
     def sorted(self) -> Request[list[Item]]:
         """Build a request that reads the matching keys in the selected order."""

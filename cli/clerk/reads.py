@@ -146,8 +146,8 @@ def ttl(session: Session, key: bytes, consistency: Consistency) -> None:
 
 
 def _print_count(session: Session, query: Query) -> None:
-    keys = query.count(session.clerk)
-    session.finish(Result({"count": keys, "revision": session.clerk.revision}, b"%d\n" % keys))
+    revision, keys = query.count(session.clerk)
+    session.finish(Result({"count": keys, "revision": revision}, b"%d\n" % keys))
 
 
 def _print_range(session: Session, query: Query) -> None:

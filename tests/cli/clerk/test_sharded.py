@@ -87,3 +87,12 @@ def test_watch_of_several_regions_resumes_at_the_event_that_failed(cluster, orde
             assert {next(events).split()[-1] for _ in range(2)} == {b"first", b"second"}
         finally:
             watch.kill()
+
+
+def test_count_prints_the_revision_of_its_region(run, orders):
+    orders.put("counted/0", "x")
+    revision = orders.put("counted/1", "x")
+
+    printed = json.loads(run("count", "counted/", "--json", *ORDERS)[1])
+
+    assert printed == {"count": 2, "revision": revision}
