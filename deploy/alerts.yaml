@@ -36,7 +36,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Node {{ $labels.instance }} is running but cannot serve clients."
-          action: "Its /ready endpoint gives the reason."
+          action: "Its /readyz endpoint gives the reason."
 
       - alert: KvorumFrequentElections
         expr: max by (job) (changes(kvorum_raft_term[15m])) > 3

@@ -68,14 +68,14 @@ spec:
             - {name: peer, containerPort: 7201}
             - {name: web, containerPort: 7301}
           startupProbe: # a node with a lot of data takes a while to load it
-            httpGet: {path: /health, port: web}
+            httpGet: {path: /livez, port: web}
             periodSeconds: 2
             failureThreshold: 300
           livenessProbe:
-            httpGet: {path: /health, port: web}
+            httpGet: {path: /livez, port: web}
             timeoutSeconds: 3
           readinessProbe:
-            httpGet: {path: /ready, port: web}
+            httpGet: {path: /readyz, port: web}
             periodSeconds: 2
           resources:
             requests: {cpu: 500m, memory: 512Mi}

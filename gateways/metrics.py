@@ -80,7 +80,7 @@ COUNTERS = (
 )
 
 GAUGES = (
-    Definition("kvorum_ready", "1 if the node can serve clients, as reported by /ready.", "ready"),
+    Definition("kvorum_ready", "1 if the node can serve clients, as reported by /readyz.", "ready"),
     Definition("kvorum_raft_is_leader", "1 if this node is the leader.", "is_leader"),
     Definition("kvorum_raft_has_leader", "1 if this node knows of a leader.", "has_leader"),
     Definition("kvorum_raft_term", "Current Raft term.", "term"),

@@ -1,4 +1,4 @@
-"""The monitoring endpoints: /metrics, /health and /ready.
+"""The monitoring endpoints: /metrics, /livez and /readyz.
 
 They require no token and accept any Host header, because Prometheus, Kubernetes and load balancers
 cannot supply either.
@@ -16,7 +16,7 @@ TIMEOUT_S = 0.8
 """The timeout for requests to the node. Kubernetes probes time out after one second by default."""
 
 REGIONS_TIMEOUT_S = 0.4
-"""How long /health waits for the region counts, which never affect its status code."""
+"""How long /livez waits for the region counts, which never affect its status code."""
 
 PLAIN_TEXT = "text/plain; charset=utf-8"
 
@@ -29,16 +29,16 @@ class Monitoring:
         self._clerk = AsyncClerk(target)
 
     async def handle(self, request: HttpRequest) -> HttpResponse | None:
-        """Serve /metrics, /health or /ready. Return None for any other path."""
-        if request.path not in {"/metrics", "/health", "/ready"}:
+        """Serve /metrics, /livez or /readyz. Return None for any other path."""
+        if request.path not in {"/metrics", "/livez", "/readyz"}:
             return None
         status, deadline = None, _now() + TIMEOUT_S
         with suppress(NotApplied):
             status = await self._clerk.admin.status(self._endpoint, timeout=TIMEOUT_S)
-        if request.path == "/health":
+        if request.path == "/livez":
             regions = await self._describe_regions(status, deadline) if status else ""
             return _probe_response(health_problem(status), regions)
-        if request.path == "/ready" or status is None:
+        if request.path == "/readyz" or status is None:
             return _probe_response(readiness_problem(status))
         counters: dict[str, int] = {}
         with suppress(NotApplied):
@@ -50,7 +50,7 @@ class Monitoring:
         self._clerk.close()
 
     async def _describe_regions(self, status: Status, deadline: float) -> str:
-        """Return the line of /health that counts the regions without a leader or enough replicas.
+        """Return the line of /livez that counts the regions without a leader or enough replicas.
 
         Only the cluster's leader has these counts. They are shown as unknown if it has not
         responded by `deadline`.

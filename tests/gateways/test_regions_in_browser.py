@@ -162,7 +162,7 @@ def test_regions_with_problems_are_counted_and_shown_without_a_quorum(cluster, c
     with paused(cluster, first):
         line = f"ok\nregions: {len(regions)}, without a leader: 0, short of replicas: {short}\n"
         up = [node for node in NODES if node != first]
-        until(lambda: all(get(cluster, node, "/health") == line for node in up), what=line)
+        until(lambda: all(get(cluster, node, "/livez") == line for node in up), what=line)
         exported = "".join(get(cluster, node, "/metrics") for node in up)
         assert {*re.findall(r"^kvorum_\w+", exported, re.MULTILINE)} >= REGION_NAMES
         expect(page.locator("#figures")).to_contain_text(f"{short} short of replicas")

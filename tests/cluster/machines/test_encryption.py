@@ -58,7 +58,7 @@ while True:
         response = urllib.request.urlopen(url, *map(str.encode, body))
         break
     except urllib.error.HTTPError as error:
-        if not (url.endswith("/ready") and error.code == 503):  # `up` waits only for a majority
+        if not (url.endswith("/readyz") and error.code == 503):  # `up` waits only for a majority
             raise
         time.sleep(0.05)
 sys.exit(not any(expected in line.decode() for line in response))
@@ -200,7 +200,7 @@ def test_admin_commands_need_only_the_cluster_key(tmp_path, machines):
 def test_gateways_work_with_encrypted_nodes(tmp_path, machines):
     with RemoteCluster(tmp_path, machines) as cluster:
         for port in (7301, 7302, 7303):
-            cluster.find(f"http://{SERVERS}:{port}/ready", "ok")
+            cluster.find(f"http://{SERVERS}:{port}/readyz", "ok")
         cluster.find(f"http://{SERVERS}:7301/metrics", "kvorum_")
         etcd = f"http://{SERVERS}:2379/v3"
         cluster.find(f"{etcd}/kv/put", "revision", '{"key": "YQ==", "value": "Yg=="}')

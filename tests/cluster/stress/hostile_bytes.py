@@ -63,7 +63,7 @@ SERVICES = {
 """The methods of etcd's API, except administrative ones."""
 
 PATHS = (
-    *("/", "/index.html", "/metrics", "/health", "/ready", "/api/live", "/api/keys", "/api/key"),
+    *("/", "/index.html", "/metrics", "/livez", "/readyz", "/api/live", "/api/keys", "/api/key"),
     *(
         "/../../etc/passwd",
         "/%2e%2e/%2e%2e/cluster.key",

@@ -85,19 +85,19 @@ def test_monitoring_needs_no_token_and_explains_unreadiness(cluster):
             response = connection.getresponse()
             return response.status, response.read().decode()
 
-    until(lambda: request("/ready") == request("/health") == (200, "ok\n"), what="node1 is ready")
+    until(lambda: request("/readyz") == request("/livez") == (200, "ok\n"), what="node1 is ready")
     assert "\nkvorum_disk_used_bytes " in request("/metrics")[1]
     assert request("/")[0] == 403
 
     for name in ("node2", "node3"):
         run("fault", "pause", name, "--data", str(data))
-    until(lambda: request("/ready")[0] == 503, what="node1 knows no leader")
-    assert "no leader" in request("/ready")[1]
-    assert request("/health") == (200, "ok\n")
+    until(lambda: request("/readyz")[0] == 503, what="node1 knows no leader")
+    assert "no leader" in request("/readyz")[1]
+    assert request("/livez") == (200, "ok\n")
     assert "\nkvorum_ready 0.0\n" in request("/metrics")[1]
     for name in ("node2", "node3"):
         run("fault", "resume", name, "--data", str(data))
-    until(lambda: request("/ready")[0] == 200, what="node1 is ready again")
+    until(lambda: request("/readyz")[0] == 200, what="node1 is ready again")
 
 
 def test_frames_match_status_and_show_a_failover(cluster):
