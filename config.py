@@ -1,13 +1,16 @@
 """Typed settings for config.yaml, with their defaults and validation.
 
-config.yaml documents each setting; a test keeps its values equal to the defaults here.
+config.yaml documents each setting; a test keeps its values equal to the defaults here. Each can
+be overridden by a KVORUM_* environment variable.
 """
 
 import difflib
 import json
+import os
 import re
 import sys
 from collections.abc import Collection, Hashable, Iterable, Mapping
+from contextlib import suppress
 from ipaddress import IPv4Address
 from pathlib import Path
 from typing import Annotated, Any, Literal, NamedTuple, Self
@@ -55,7 +58,7 @@ class ConfigError(Exception):
 
 
 class NodeAddress(NamedTuple):
-    """A node's name, ID and listening ports."""
+    """A node's name, ID and advertised address, which clients and other nodes connect to."""
 
     name: str
     node_id: int
@@ -85,6 +88,10 @@ Name = Annotated[
     str, _pattern(r"[A-Za-z0-9][A-Za-z0-9_-]{0,62}", "1 to 63 letters, digits, - or _")
 ]
 Host = Annotated[str, _pattern(r"[A-Za-z0-9]([A-Za-z0-9.-]{0,251}[A-Za-z0-9])?", _HOST)]
+_OCTET = "(25[0-5]|2[0-4][0-9]|1[0-9][0-9]|[1-9]?[0-9])"
+ListenAddress = Annotated[
+    str, _pattern(rf"({_OCTET}\.){{3}}{_OCTET}", "an IPv4 address without a port, such as 0.0.0.0,")
+]
 PublicKey = Annotated[
     str, _pattern("[0-9a-f]{64}", "the 64 hex digits printed by `kvorum key show`")
 ]
@@ -195,8 +202,13 @@ class EtcdSettings(Struct, frozen=True):
 
 
 class HostSettings(Struct, frozen=True):
-    """Operating system settings for a node's process, such as CPU affinity."""
+    """How a node uses its machine: where it listens, and its CPU affinity."""
 
+    listen_address: ListenAddress | None = None
+    listen_client_port: Port | None = None
+    listen_peer_port: Port | None = None
+    listen_web_port: Port | None = None
+    listen_etcd_port: Port | None = None
     cpu_affinity: bool = True
 
 
@@ -282,13 +294,33 @@ class Config(Struct, frozen=True):
         }
         return {purpose: port for purpose, port in ports.items() if port}
 
+    def listen_address(self, node: NodeAddress, purpose: str) -> tuple[str, int]:
+        """Return the host and port that the node binds for one of the purposes in `ports`."""
+        port = getattr(self.host, f"listen_{purpose}_port") or self.ports(node)[purpose]
+        return self.host.listen_address or node.host, port
+
+    @property
+    def _listens_on_network(self) -> bool:
+        return not is_loopback(self.host.listen_address or "localhost")
+
+    @property
+    def client_encryption(self) -> str:
+        """The effective value of `security.client_encryption`.
+
+        "auto" exempts loopback addresses because other machines cannot reach them. That no longer
+        holds if a node advertises such an address but listens on the network.
+        """
+        mode = self.security.client_encryption
+        return "always" if mode == "auto" and self._listens_on_network else mode
+
     def has_page(self, node: NodeAddress) -> bool:
         """Return whether the node serves the web UI.
 
-        The UI can show every key, so `web.access` can disable it or limit it to nodes that listen
-        on a loopback address.
+        The UI can show every key, so `web.access` can disable it or limit it to nodes that both
+        advertise and listen on a loopback address.
         """
-        allowed = {"loopback": is_loopback(node.host), "network": True}
+        is_private = is_loopback(node.host) and not self._listens_on_network
+        allowed = {"loopback": is_private, "network": True}
         return allowed.get(self.web.access, False) and self.web_port(node) is not None
 
     def page_address(self, node: NodeAddress) -> str:
@@ -312,6 +344,30 @@ SECTION_BY_SETTING = {
 }
 """Maps each setting's name to its section. Setting names are unique across sections."""
 
+PREFIX = "KVORUM_"
+
+VARIABLES: dict[str, tuple[str, str]] = {
+    PREFIX + f"{section}_{setting}".lstrip("_").upper(): (section, setting)
+    for setting, section in (
+        dict.fromkeys(Config.__struct_fields__, "") | SECTION_BY_SETTING
+    ).items()
+    if setting not in SECTIONS
+}
+"""Maps each environment variable to its section ("" for the top level) and its setting."""
+
+_SERVICE_LINK = re.compile(
+    r"\w+_SERVICE_(HOST|PORT)\w*=|\w+_PORT_\d+_(TCP|UDP|SCTP)\w*=|\w+_PORT=(tcp|udp|sctp)://"
+)
+"""Matches the `NAME=value` pairs that Kubernetes sets for each service.
+
+For a service named kvorum-etcd, one of them is even called KVORUM_ETCD_PORT.
+"""
+
+_DISTINCTIVE_SETTINGS = {key for key in SECTION_BY_SETTING if "_" in key} - {
+    "public_key",
+    "client_ca",
+}
+
 
 def load(
     path: Path | None,
@@ -321,8 +377,9 @@ def load(
     base_port: int | None = None,
     log_format: str | None = None,
     etcd_port: int | None = None,
+    environment: Mapping[str, str] = os.environ,
 ) -> Config:
-    """Read and validate a config file, then apply overrides from the command line.
+    """Read and validate a config file, then apply overrides from variables and the command line.
 
     Args:
         path: The file, `-` for standard input, or None for the defaults. Paths in the file are
@@ -332,11 +389,12 @@ def load(
         base_port: Replaces `nodes` with local nodes whose client ports start at `base_port + 1`.
         log_format: Overrides `logging.format`.
         etcd_port: Overrides `etcd.port`.
+        environment: Its `VARIABLES` override the file, and the other arguments override them.
 
     Raises:
-        ConfigError: The file cannot be read, or a value is invalid.
+        ConfigError: The file cannot be read, a value is invalid, or a variable is misspelled.
     """
-    config = _read(path) if path else Config()
+    config = _override(_read(path) if path else Config(), path, setting_variables(environment))
     if data is not None:
         config = config.with_data_directory(data)
     if log_format is not None:
@@ -354,6 +412,37 @@ def load(
     return config
 
 
+def setting_variables(environment: Mapping[str, str]) -> dict[str, str]:
+    """Return the variables in `environment` that override a setting. Empty ones do not.
+
+    Raises:
+        ConfigError: The name of a variable is almost that of a setting.
+    """
+    variables = _own_variables(environment)
+    for name in sorted(variables.keys() - VARIABLES.keys()):
+        setting = name.removeprefix(PREFIX).lower()
+        if setting in _DISTINCTIVE_SETTINGS:
+            intended = f"{PREFIX}{SECTION_BY_SETTING[setting]}_{setting}".upper()
+        else:
+            intended = _similar_variable(name, 0.8)
+        # The top-level names are too short to tell a typo from a name such as KVORUM_NODE.
+        if intended and VARIABLES[intended][0]:
+            raise ConfigError(f"unknown variable {name}: did you mean {intended}?")
+    return {name: value for name, value in variables.items() if name in VARIABLES}
+
+
+def variable_warnings(environment: Mapping[str, str]) -> list[str]:
+    """Return a warning for each variable that is ignored, but may be meant as a setting."""
+    warnings = []
+    for name in sorted(_own_variables(environment).keys() - VARIABLES.keys()):
+        section, _, setting = name.removeprefix(PREFIX).lower().partition("_")
+        if intended := _similar_variable(name, 0.75):
+            warnings.append(f"ignoring {name}, which is not a setting: did you mean {intended}?")
+        elif section in SECTIONS and setting:
+            warnings.append(f"ignoring {name}: the {section} section has no setting {setting}")
+    return warnings
+
+
 def find_config() -> Path | None:
     """Return the path ./config.yaml, or None if it is missing or belongs to another program.
 
@@ -367,10 +456,7 @@ def find_config() -> Path | None:
     try:
         _read(CONFIG_FILE)
     except ConfigError:
-        distinctive = {key for key in SECTION_BY_SETTING if "_" in key} - {
-            "public_key",
-            "client_ca",
-        }
+        distinctive = _DISTINCTIVE_SETTINGS - {"listen_address"}
         if not {"data_directory", "peer_port", *distinctive} & set(re.findall(r"(\w+):", text)):
             return None
     return CONFIG_FILE
@@ -443,6 +529,15 @@ def check_ports(config: Config) -> None:
                 raise ConfigError(
                     f"the {owner[1]} port of {owner[0]} and the {purpose} port of {node.name}"
                     f" are both {port}: {fix}"
+                )
+    for node in config.nodes:
+        purposes: dict[int, str] = {}
+        for purpose in config.ports(node):
+            port = config.listen_address(node, purpose)[1]
+            if purposes.setdefault(port, purpose) != purpose:
+                raise ConfigError(
+                    f"{node.name} would listen on {port} for both its {purposes[port]} port and its"
+                    f" {purpose} port: change host.listen_{purpose}_port"
                 )
 
 
@@ -546,8 +641,6 @@ def _parse(text: str, directory: Path) -> Config:
     if not isinstance(document, dict):
         raise ConfigError("the top level must be a mapping of `key: value` lines")
     config = Config(**_parse_fields(Config, "", document))
-    _check_dependent_settings(config)
-    check_ports(config)
     etcd = config.etcd
     return replace(
         config,
@@ -595,6 +688,68 @@ def _parse_nodes(raw: object) -> tuple[NodeAddress, ...]:
                     f"{owner.name} and {node.name} have the same {key}, {value}: change one of them"
                 )
     return nodes
+
+
+def _own_variables(environment: Mapping[str, str]) -> dict[str, str]:
+    return {
+        name: value
+        for name, value in environment.items()
+        if name.startswith(PREFIX) and value and not _SERVICE_LINK.match(f"{name}={value}")
+    }
+
+
+def _similar_variable(name: str, cutoff: float) -> str:
+    names = [variable.removeprefix(PREFIX) for variable in VARIABLES]
+    similar = difflib.get_close_matches(name.removeprefix(PREFIX).upper(), names, 1, cutoff)
+    return PREFIX + similar[0] if similar else ""
+
+
+def _override(config: Config, path: Path | None, variables: Mapping[str, str]) -> Config:
+    """Apply variables to the settings from the file at `path`, and check that they fit together."""
+    values = {name: _parse_variable(name, text) for name, text in variables.items()}
+
+    def apply(without: str = "") -> Config:
+        result = config
+        for name in values.keys() - {without}:
+            section, setting = VARIABLES[name]
+            change = {setting: values[name]}
+            if section:
+                change = {section: replace(getattr(result, section), **change)}
+            result = replace(result, **change)
+        return result
+
+    if conflict := _conflict(apply()):
+        causes = [name for name in sorted(values) if _conflict(apply(without=name)) != conflict]
+        raise ConfigError(f"{', '.join(causes) or path or ', '.join(values)}: {conflict}")
+    return apply()
+
+
+def _conflict(config: Config) -> str:
+    try:
+        _check_dependent_settings(config)
+        check_ports(config)
+    except ConfigError as error:
+        return str(error)
+    return ""
+
+
+def _parse_variable(name: str, text: str) -> object:
+    section, setting = VARIABLES[name]
+    annotation = {each.name: each.type for each in fields(SECTIONS.get(section, Config))}[setting]
+    # A string needs no quotes, even if YAML would read it as a number or cut it off at a `#`.
+    for value in (None, text) if text == "null" else (text,):
+        with suppress(ConfigError):
+            return _convert(name, value, annotation)
+    try:
+        document = _Loader(text).get_single_data()
+    except (yaml.YAMLError, ValueError, RecursionError, ConfigError) as error:
+        raise ConfigError(f"{name} is not valid YAML: {_one_line(error)}") from None
+    if setting != "nodes":
+        return _convert(name, text if document is None else document, annotation)
+    try:
+        return _parse_nodes(document)
+    except ConfigError as error:
+        raise ConfigError(f"{name}: {error}") from None
 
 
 def _check_dependent_settings(config: Config) -> None:

@@ -1,6 +1,7 @@
 # Configuration of a Kvorum cluster. Every value shown is the default, so any line can be omitted.
 # Names end in their unit: _ms for milliseconds, _bytes for bytes.
-# Use the same file on every host. See docs/operating.md for how to change it.
+# Use the same file on every host. A variable such as KVORUM_RAFT_TICK_MS overrides a setting;
+# see docs/configuration.md.
 
 cluster: kvorum       # the name shown in status output and metrics; must be the same on all hosts
 data_directory: data  # holds one subdirectory per node; relative to this file
@@ -66,7 +67,7 @@ quotas:  # 0: no quota; exceeding one fails with QuotaExceeded; see docs/securit
   watches_per_user: 0   # watches of one user on each node
 
 security:  # encryption between clients and nodes; see docs/security.md
-  client_encryption: auto  # auto (encrypt all but loopback connections), always or never
+  client_encryption: auto  # auto (encrypt unless a node uses only loopback), always or never
   public_key: null         # for clients that do not have cluster.key; printed by `kvorum key show`
 
 web:  # each node's metrics and web page; the page shows every key until `kvorum auth enable`
@@ -82,7 +83,12 @@ etcd:  # the etcd gateway; needs kvorum[etcd]; clients have full access until `k
   txn_ops_max: 128  # compares, or operations per branch, in a transaction; at most 1024
 
 host:  # how a node uses its machine
-  cpu_affinity: true  # pin a node's threads to one core, which lowers latency (Linux only)
+  listen_address: null      # the address to bind, for example 0.0.0.0; null: the node's host
+  listen_client_port: null  # the port to bind behind a port mapping; null: the node's client_port
+  listen_peer_port: null    # ... null: the node's peer_port
+  listen_web_port: null     # ... null: the node's client_port + web.port_offset
+  listen_etcd_port: null    # ... null: the node's port according to the etcd section
+  cpu_affinity: true        # pin a node's threads to one core, which lowers latency (Linux only)
 
 supervisor:  # how `kvorum up` manages node processes
   stop_timeout_ms: 10000       # kill a node that has not stopped after this long; no data is lost

@@ -64,7 +64,7 @@ class BootstrapActor(Actor):
         self._port = StandbyPort(process, bootstrap.state.stage)
         self._names = {node.node_id: node.name for node in config.nodes}
         others = {node.name: node.client for node in config.nodes if node is not address}
-        encryption = Encryption(config.security.client_encryption, client_port_keys(key).public)
+        encryption = Encryption(config.client_encryption, client_port_keys(key).public)
         self._probe = ClusterProbe(context, others, encryption)
         self._encrypted = {
             endpoint: name for name, endpoint in others.items() if encryption.covers(endpoint)
@@ -132,7 +132,7 @@ class MemberSearch:
 
     def __init__(self, context: Context, config: Config, key: ClusterKey) -> None:
         endpoints = {node.name: node.client for node in config.nodes}
-        encryption = Encryption(config.security.client_encryption, client_port_keys(key).public)
+        encryption = Encryption(config.client_encryption, client_port_keys(key).public)
         self._probe = ClusterProbe(context, endpoints, encryption)
         self._cluster_id = key.cluster
 

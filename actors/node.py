@@ -357,7 +357,7 @@ class Node:
         return KVServerActor(
             self._context,
             Server(info, limits, flush_at, [system, *regions], time.monotonic(), probe, store),
-            (address.host, address.client_port),
+            config.listen_address(address, "client"),
             port_keys(config, address, self._key),
             config.raft.transfer_timeout_ms / 1000,
             self._log,

@@ -43,7 +43,7 @@ class StandbyPort:
         self._role = role
         self.reason = self._latest_reason = reason
         address = process.address
-        bind = (address.host, address.client_port)
+        bind = process.config.listen_address(address, "client")
         keys = port_keys(process.config, address, process.key)
         self.listener = Listener(process.context, *bind, REQUEST_BYTES_MIN, CLIENT_DOMAIN, keys)
         self._process = process
@@ -117,7 +117,7 @@ def open_peer_port(process: NodeProcess, keys: CurveKeys, bootstrap: Bootstrap) 
     """Listen for the other nodes, and connect to them at their configured addresses."""
     address, partitioned = process.address, process.partitioned
     others = {node.node_id: node.peer for node in process.config.nodes if node is not address}
-    bind = (address.host, address.peer_port)
+    bind = process.config.listen_address(address, "peer")
     return PeerTransport(
         process.context, process.key, keys, address.node_id, bind, others, bootstrap, partitioned
     )

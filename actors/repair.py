@@ -171,7 +171,7 @@ class LogRepairActor(Actor):
         self._damage = f"the log of {process.address.name} is damaged"
         self._port = StandbyPort(process, DAMAGED_ROLE, self._damage)
         public_key = client_port_keys(process.key).public
-        self._encryption = Encryption(process.config.security.client_encryption, public_key)
+        self._encryption = Encryption(process.config.client_encryption, public_key)
         self._endpoints = {node.name: node.client for node in process.config.nodes}
         self._probe = ClusterProbe(process.context, self._endpoints, self._encryption)
 

@@ -202,7 +202,7 @@ def _local_endpoints() -> str:
 
     Return `DEFAULT_ENDPOINTS` if no `kvorum up` process is running for the local data directory.
     """
-    data = Path(os.environ.get("KVORUM_DATA") or "data")
+    data = Path(os.environ.get("KVORUM_DATA") or os.environ.get("KVORUM_DATA_DIRECTORY") or "data")
     with suppress(OSError, ValueError, TypeError, KeyError):
         record = json.loads((data / LAUNCHER_RECORD).read_text())
         os.kill(record["pid"], 0)  # raises if that supervisor has exited

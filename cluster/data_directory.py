@@ -9,7 +9,7 @@ import os
 import shutil
 import tempfile
 import time
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 from typing import NamedTuple
@@ -44,6 +44,7 @@ class LauncherRecord(NamedTuple):
     base_port: int | None
     etcd_port: int | None
     client_endpoints: Sequence[str] = ()  # where a `Clerk()` without arguments connects
+    variables: Mapping[str, str] | None = None  # the KVORUM_* variables that overrode settings
 
 
 def acquire_supervisor_lock(data: Path) -> bool:

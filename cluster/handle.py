@@ -1,12 +1,14 @@
 """Locates a cluster from its config file and data directory, and talks to its supervisor."""
 
+import os
+from collections.abc import Mapping
 from pathlib import Path
 from typing import NamedTuple, Self
 
 from ..actors.host.members_file import KnownMembers, read_members_file
 from ..actors.net.keys import FILE as KEY_FILE
 from ..actors.net.keys import make_key, read_cluster_id, read_key
-from ..config import Config, ConfigError, NodeAddress, find_config, load
+from ..config import Config, ConfigError, NodeAddress, find_config, load, setting_variables
 from .control import Report, send_request
 from .data_directory import LauncherRecord, has_supervisor, read_record
 from .network import is_local
@@ -32,8 +34,11 @@ class Selector(NamedTuple):
     log_format: str | None = None
     etcd_port: int | None = None
 
-    def load(self) -> Config:
-        """Load the config file, and override its settings with these command-line options."""
+    def load(self, recorded: Mapping[str, str] | None = None) -> Config:
+        """Load the config file, and override its settings with variables and these options.
+
+        `recorded` has the variables of the last `kvorum up`, which this process's own override.
+        """
         return load(
             self.config,
             data=self.data,
@@ -41,6 +46,7 @@ class Selector(NamedTuple):
             base_port=self.base_port,
             log_format=self.log_format,
             etcd_port=self.etcd_port,
+            environment={**(recorded or {}), **setting_variables(os.environ)},
         )
 
 
@@ -85,7 +91,7 @@ class ClusterHandle(NamedTuple):
                 base_port=record.base_port,
                 etcd_port=record.etcd_port,
             )
-            config = selector.load()
+            config = selector.load(record.variables)
         config = config.with_data_directory(data)
         return cls(config.with_nodes(read_members_file(data).nodes(config.nodes)), selector)
 
@@ -116,9 +122,8 @@ class ClusterHandle(NamedTuple):
         selector = self.selector
         file = str(selector.config) if selector.config else None
         clients = [node.client for node in self.config.nodes]
-        return LauncherRecord(
-            pid, endpoint, file, selector.nodes, selector.base_port, selector.etcd_port, clients
-        )
+        options = (selector.nodes, selector.base_port, selector.etcd_port)
+        return LauncherRecord(pid, endpoint, file, *options, clients, setting_variables(os.environ))
 
     def request(self, action: str, node: str = "") -> Report:
         """Send a command to the supervisor. Return a dict from node name to process state.

@@ -22,7 +22,7 @@ from ..client.clerk import Clerk
 from ..client.errors import KvorumError
 from ..client.status import leadership, poll_once
 from ..client.target import TIMEOUT_S
-from ..config import ConfigError, load, local_nodes
+from ..config import PREFIX, ConfigError, load, local_nodes
 from .child import REFUSED_CODE
 from .logs import log_path
 from .network import is_free
@@ -41,7 +41,8 @@ class Cluster:
     """Runs real nodes as subprocesses, on free ports and in a temporary directory.
 
     Use it as a context manager, or call `stop`. Unlike under `kvorum up`, a node that is killed
-    stays down until you call `start`.
+    stays down until you call `start`. KVORUM_* variables have no effect on the nodes, so a test
+    behaves the same in every shell.
     """
 
     def __init__(
@@ -87,7 +88,7 @@ class Cluster:
     def _target(self) -> Target:
         """The connection settings for a client that does not log in."""
         try:
-            config = load(self._config, data=self.directory)
+            config = load(self._config, data=self.directory, environment={})
         except ConfigError as error:
             raise ClusterFailed(f"the nodes refused to start: {error}") from None
         return Target(self.endpoints, None, configured_encryption(config))
@@ -217,9 +218,15 @@ class Cluster:
 
 
 def _start(command: list[str], log: Path) -> subprocess.Popen[bytes]:
+    environment = {name: value for name, value in os.environ.items() if not name.startswith(PREFIX)}
     with log.open("ab") as output:
         return subprocess.Popen(  # noqa: S603 - our own command
-            command, stdin=subprocess.DEVNULL, stdout=output, stderr=output, start_new_session=True
+            command,
+            stdin=subprocess.DEVNULL,
+            stdout=output,
+            stderr=output,
+            env=environment,
+            start_new_session=True,
         )
 
 

@@ -1,15 +1,19 @@
-"""Loading and validating config.yaml."""
+"""Loading and validating config.yaml and the KVORUM_* variables."""
 
 import re
 from pathlib import Path
+from typing import Any
 
 import pytest
+import yaml
 from hypothesis import given
 from hypothesis import strategies as st
+from msgspec.structs import asdict
 
 from kvorum.config import (
     SECTION_BY_SETTING,
     SECTIONS,
+    VARIABLES,
     Config,
     ConfigError,
     NodeAddress,
@@ -19,6 +23,7 @@ from kvorum.config import (
     load,
     local_nodes,
     raft_config,
+    variable_warnings,
 )
 from tests import ROOT
 
@@ -209,9 +214,11 @@ def test_find_config_ignores_the_file_of_another_program(tmp_path, monkeypatch, 
 @given(st.data())
 def test_every_accepted_config_passes_the_assertions_of_raft(data):
     timers = ("tick_ms", "heartbeat_ms", "election_timeout_ms_min", "election_timeout_ms_max")
-    lines = [f"  {name}: {data.draw(st.integers(1, 400))}" for name in timers]
+    variables = {
+        f"KVORUM_RAFT_{name.upper()}": str(data.draw(st.integers(1, 400))) for name in timers
+    }
     try:
-        config = _parse("\n".join(["raft:", *lines]), Path())
+        config = load(None, environment=variables)
     except ConfigError:
         return
     raft_config(config).check()
@@ -222,3 +229,121 @@ def test_election_timeouts_grow_with_very_large_values(mebibytes, timeout_ms):
     config = _parse(f"limits: {{value_bytes_max: {mebibytes * 2**20}}}", Path())
 
     assert raft_config(config).election_ticks_min * config.raft.tick_ms == timeout_ms
+
+
+def settings_of(config: Config) -> dict[str, Any]:
+    """Return every setting's value by its dotted name."""
+    settings = {key: value for key, value in asdict(config).items() if key not in SECTIONS}
+    for name in SECTIONS:
+        settings |= {f"{name}.{key}": value for key, value in asdict(getattr(config, name)).items()}
+    return settings
+
+
+OTHER_VALUES = {
+    "cluster": "shop",
+    "data_directory": "/srv/kvorum",
+    "nodes": f"[{NODE}, {OTHER}]",
+    "security.client_encryption": "never",
+    "security.public_key": "ab" * 32,
+    "web.access": "none",
+    "etcd.node_ports": "{node2: 2479}",
+    "etcd.cert": "/etc/server.pem",
+    "etcd.key": "/etc/server.key",
+    "etcd.client_ca": "/etc/ca.pem",
+    "host.listen_address": "0.0.0.0",
+    "logging.level": "debug",
+    "logging.format": "json",
+}
+
+
+@pytest.mark.parametrize("key", settings_of(Config()))
+def test_variable_has_the_same_effect_as_the_setting_in_the_file(tmp_path, key):
+    default = settings_of(Config())[key]
+    if isinstance(default, bool):
+        text = str(not default).lower()
+    else:
+        text = OTHER_VALUES.get(key) or str((default or 9_000) - 1)
+    section, _, setting = key.rpartition(".")
+    entry = {setting: yaml.safe_load(text)}
+    file = tmp_path / "cluster.yaml"
+    file.write_text(yaml.safe_dump({section: entry} if section else entry))
+    name = f"KVORUM_{key.replace('.', '_').upper()}"
+
+    settings = settings_of(load(None, environment={name: text}))
+
+    assert settings[key] != default
+    assert settings == settings_of(Config()) | {key: settings_of(load(file))[key]}
+    with pytest.raises(ConfigError, match=f"^{name}"):
+        load(file, environment={name: "[\0"})
+
+
+def test_option_overrides_variable_overrides_file(tmp_path):
+    file = tmp_path / "cluster.yaml"
+    file.write_text("cluster: a\nraft: {heartbeat_ms: 200}\netcd: {port: 1000, cert: a.pem}")
+    environment = {
+        "KVORUM_CLUSTER": "",
+        "KVORUM_ETCD_PORT": "2000",
+        "KVORUM_ETCD_CERT": "null",
+        "KVORUM_DATA_DIRECTORY": "here #1",
+        "KVORUM_SECURITY_PUBLIC_KEY": "1" * 64,
+        "KVORUM_RAFT_ELECTION_TIMEOUT_MS_MIN": "600",  # without these, the file is invalid
+        "KVORUM_RAFT_ELECTION_TIMEOUT_MS_MAX": "1200",
+    }
+    config = load(file, environment=environment)
+    assert (config.cluster, config.etcd.port, config.etcd.cert) == ("a", 2000, None)
+    assert (config.data_directory, config.security.public_key) == (Path("here #1"), "1" * 64)
+    assert load(file, etcd_port=3000, environment=environment).etcd.port == 3000
+
+
+@pytest.mark.parametrize(
+    ("variable", "message"),
+    [
+        ("RAFT_TICK_MS=0", f"KVORUM_RAFT_TICK_MS is 0: {TICK}"),
+        ("RAFT_TICK_MS=5ms", f"KVORUM_RAFT_TICK_MS is '5ms': {TICK}"),
+        ("RAFT_PRE_VOTE=1", "KVORUM_RAFT_PRE_VOTE is 1: it must be true or false"),
+        ("RAFT_HEARTBEAT_MS=150", "KVORUM_RAFT_HEARTBEAT_MS: raft.election_timeout_ms_min is 150"),
+        ("ETCD_PORT=7101", "KVORUM_ETCD_PORT: the client port of node1 and the etcd port of"),
+        ("NODES=[{name: a}]", "KVORUM_NODES: nodes[0] is missing id"),
+        ("HOST_LISTEN_ADDRESS=0.0.0.0:1", "KVORUM_HOST_LISTEN_ADDRESS is '0.0.0.0:1': it must be"),
+        ("HOST_LISTEN_PEER_PORT=7101", "KVORUM_HOST_LISTEN_PEER_PORT: node1 would listen on 7101"),
+        ("RAFT_HEARTBEAT=5", "KVORUM_RAFT_HEARTBEAT: did you mean KVORUM_RAFT_HEARTBEAT_MS?"),
+        ("LISTEN_ADDRESS=0.0.0.0", "did you mean KVORUM_HOST_LISTEN_ADDRESS?"),
+        ("LOG_LEVEL=debug", "unknown variable KVORUM_LOG_LEVEL: did you mean KVORUM_LOGGING_LEVEL"),
+    ],
+)
+def test_error_names_the_variable_that_caused_it(variable, message):
+    name, _, value = variable.partition("=")
+    with pytest.raises(ConfigError, match=re.escape(message)) as raised:
+        load(None, environment={"KVORUM_CLUSTER": "shop", f"KVORUM_{name}": value})
+    assert "KVORUM_CLUSTER" not in str(raised.value)
+
+
+def test_unrelated_variables_are_ignored():
+    sources = [file for name in ("cli", "client") for file in (ROOT / name).rglob("*.py")]
+    used = {name for file in sources for name in re.findall(r"KVORUM_\w+", file.read_text())}
+    environment = dict.fromkeys(used - VARIABLES.keys(), "x")
+    for service in ("KVORUM", "KVORUM_CLIENTS", "KVORUM_ETCD", "KVORUM_WEB"):  # set by Kubernetes
+        environment |= {
+            f"{service}_PORT": "tcp://10.96.0.7:7101",
+            f"{service}_PORT_7101_TCP_PORT": "7101",
+            f"{service}_SERVICE_HOST": "10.96.0.7",
+            f"{service}_SERVICE_PORT_CLIENT": "7101",
+        }
+    assert load(None, environment=environment) == Config()
+    assert variable_warnings(environment) == []
+
+    doubtful = {"KVORUM_NODE": "node1", "KVORUM_WEB_URL": "http://a"}
+    assert load(None, environment=doubtful) == Config()
+    assert variable_warnings(doubtful) == [
+        "ignoring KVORUM_NODE, which is not a setting: did you mean KVORUM_NODES?",
+        "ignoring KVORUM_WEB_URL: the web section has no setting url",
+    ]
+
+
+@pytest.mark.parametrize(
+    ("address", "encryption", "has_page"),
+    [("127.0.0.1", "auto", True), ("0.0.0.0", "always", False), ("10.0.0.1", "always", False)],
+)
+def test_loopback_node_that_listens_on_the_network_is_protected(address, encryption, has_page):
+    config = load(None, environment={"KVORUM_HOST_LISTEN_ADDRESS": address})
+    assert (config.client_encryption, config.has_page(config.nodes[0])) == (encryption, has_page)

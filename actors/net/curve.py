@@ -87,7 +87,7 @@ WITHOUT_KEY = Encryption()
 def port_keys(config: Config, node: NodeAddress, key: ClusterKey) -> CurveKeys | None:
     """Return the encryption keys for a node's client port, or None if it is not encrypted."""
     keys = client_port_keys(key)
-    encryption = Encryption(config.security.client_encryption, keys.public)
+    encryption = Encryption(config.client_encryption, keys.public)
     return keys if encryption.covers(node.client) else None
 
 
@@ -101,7 +101,7 @@ def configured_encryption(config: Config) -> Encryption:
         public_key = client_port_keys(read_key(config.data_directory)).public
     except ConfigError:
         public_key = bytes.fromhex(config.security.public_key or "")
-    return Encryption(config.security.client_encryption, public_key)
+    return Encryption(config.client_encryption, public_key)
 
 
 def encryption_with_key(public_key: str) -> Encryption:

@@ -61,13 +61,15 @@ def run(selector: Selector, name: str, supervisor_pid: int | None) -> None:
     )
     record = read_record(cluster.data) if supervisor_pid else None
     gateways = []
-    if port := config.web_port(address):
+    if config.web_port(address):
         supervisor = partial(send_request, record.endpoint) if record else None
         settings = PageSettings(config, address, supervisor)
-        gateways.append(Gateway("web", address.host, port, "kvorum.gateways.web.server", settings))
-    if port := config.etcd_port(address):
+        bind = config.listen_address(address, "web")
+        gateways.append(Gateway("web", *bind, "kvorum.gateways.web.server", settings))
+    if config.etcd_port(address):
         command = [*subprocess_command(cluster, "etcd", "sidecar", name), "--"]
-        gateways.append(Gateway("etcd", address.host, port, sidecar.__name__, command, lazy=False))
+        bind = config.listen_address(address, "etcd")
+        gateways.append(Gateway("etcd", *bind, sidecar.__name__, command, lazy=False))
     if supervisor_pid:
         listen_to_parent(partitioned, log)
     else:

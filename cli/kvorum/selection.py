@@ -3,6 +3,7 @@
 This module also passes those options on to subprocesses, such as the nodes.
 """
 
+import os
 import sys
 from collections.abc import Callable
 from functools import wraps
@@ -14,7 +15,7 @@ import click
 
 from ...actors.net.keys import FILE as KEY_FILE
 from ...cluster.handle import ClusterHandle, Selector
-from ...config import BASE_PORT, CONFIG_FILE, ConfigError, NodeAddress
+from ...config import BASE_PORT, CONFIG_FILE, ConfigError, NodeAddress, variable_warnings
 from ..files import FILE, STANDARD_STREAM
 from ..output import report, wants_json, warn
 
@@ -102,7 +103,9 @@ def select_to_start(selector: Selector) -> ClusterHandle:
 
 
 def warn_if_config_ignored(cluster: ClusterHandle) -> None:
-    """Print a warning if ./config.yaml exists but was not recognized as a Kvorum config."""
+    """Warn if ./config.yaml or a KVORUM_* variable exists, but was not recognized."""
+    for warning in variable_warnings(os.environ):
+        warn(warning)
     if cluster.selector.config is None and CONFIG_FILE.exists():
         warn(f"ignoring {CONFIG_FILE}, which is not a Kvorum config; pass --config to see why")
 

@@ -34,7 +34,7 @@ def page_token(secret: bytes, node: str) -> str:
 
 def allowed_hosts(host: str, port: int) -> frozenset[str]:
     """Return the Host header values that a gateway on this address accepts."""
-    names = {host, "localhost", "127.0.0.1"}
+    names = {host.lower(), "localhost", "127.0.0.1"} - {"0.0.0.0"}  # noqa: S104 - not bound
     return frozenset(f"{name}:{port}" for name in names) | (names if port == 80 else frozenset())
 
 

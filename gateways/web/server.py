@@ -82,7 +82,8 @@ class PageServer:
         config, node, self._supervisor = settings
         key = read_key(config.data_directory)
         self._token = page_token(key.secret, node.name)
-        self._hosts = allowed_hosts(node.host, config.web_port(node) or 0)
+        self._hosts = allowed_hosts(node.host, config.ports(node)["web"])
+        self._hosts |= allowed_hosts(*config.listen_address(node, "web"))
         self._has_page = config.has_page(node)
         # The page has no login, so it must never act with the operator's credentials.
         local = operator_target(config)._replace(endpoints=[node.client], credentials=None)
