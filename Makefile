@@ -16,7 +16,7 @@ PYTEST := $(BIN)/python -m pytest --numprocesses=$(WORKERS) --dist=worksteal
 NEEDED := Kvorum needs Python 3.11 or newer with its venv module: \
 	install python3.11 and python3.11-venv, or choose another one with make PYTHON=...
 
-.PHONY: help env up test sim lint coverage check clean
+.PHONY: help env up test sim lint coverage docs check clean
 
 help:
 	@echo 'make up        Install into .venv and run a three-node cluster'
@@ -25,7 +25,8 @@ help:
 	@echo 'make sim       Run the node simulation: make sim SEEDS=1000 FROM=0'
 	@echo 'make lint      Check formatting, lint and types'
 	@echo 'make coverage  Check that the tests cover every branch of Raft and the messages'
-	@echo 'make check     Run lint and all tests, with coverage and mutants (what CI runs)'
+	@echo 'make docs      Build the documentation site into build/site'
+	@echo 'make check     Run lint, the docs build and all tests, with mutants (what CI runs)'
 	@echo 'make clean     Remove .venv and the caches'
 
 env: $(TOOLS)
@@ -41,7 +42,7 @@ $(NODES): pyproject.toml
 
 $(TOOLS): $(NODES)
 	@echo 'make: installing the development tools into .venv'
-	@$(INSTALL) '.[etcd,dev,bench]'
+	@$(INSTALL) '.[etcd,dev,bench,docs]'
 	@touch $@
 
 up: $(NODES)
@@ -63,8 +64,12 @@ coverage: env
 	@$(PYTEST) --quiet --cov --cov-report=term \
 		tests/messages tests/paper tests/raft tests/raftstore tests/scenarios
 
+docs: env
+	@$(BIN)/mkdocs build --strict
+	@echo 'make: built build/site; to browse and search it, run .venv/bin/mkdocs serve'
+
 # Simulations and mutants run inside pytest, so that its summary is the last line of output.
-check: lint coverage
+check: lint docs coverage
 	@$(PYTEST) --slow --seeds=$(SEEDS)
 
 clean:

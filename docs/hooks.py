@@ -1,0 +1,96 @@
+"""MkDocs hooks that add the files outside docs/ and the command reference to the site.
+
+The pages are written to be read in the repository, so they link to source files with relative
+paths. The site gets a plain-text copy of each file that a page links to.
+"""
+
+import posixpath
+import re
+from collections.abc import Iterator
+from pathlib import Path
+from tempfile import TemporaryDirectory
+
+import click
+from mkdocs.config.defaults import MkDocsConfig
+from mkdocs.plugins import event_priority
+from mkdocs.structure.files import File, Files
+from mkdocs.structure.pages import Page
+
+from kvorum.cli.clerk.main import root as clerk
+from kvorum.cli.kvorum.main import root as kvorum
+
+ROOT = Path(__file__).resolve().parent.parent
+ROOT_PAGES = ("CHANGELOG.md", "CONTRIBUTING.md", "SECURITY.md")
+API_SOURCES = ("__init__.py", "config.py", "client", "cluster", "kv", "messages", "recipes")
+RELATIVE_LINK = re.compile(r"(?<=\]\()([\w.@/-]+)(#[\w-]*)?(?=\))")
+
+_package_parent = TemporaryDirectory()
+
+
+@event_priority(100)
+def on_config(config: MkDocsConfig) -> None:
+    """Give mkdocstrings a package without the tests and .venv, which are in the same directory."""
+    package = Path(_package_parent.name, "kvorum")
+    if not package.exists():
+        package.mkdir()
+        for name in API_SOURCES:
+            (package / name).symlink_to(ROOT / name)
+    config.plugins["mkdocstrings"].config.handlers["python"]["paths"] = [_package_parent.name]
+
+
+def on_files(files: Files, config: MkDocsConfig) -> None:
+    """Add the pages in the repository root, the command reference and the linked source files."""
+    for name in ROOT_PAGES:
+        files.append(File.generated(config, name, abs_src_path=str(ROOT / name)))
+    for name, command in {"kvorum": kvorum, "clerk": clerk}.items():
+        content = "\n\n".join(_help_sections(click.Context(command, info_name=name)))
+        files.append(File.generated(config, f"commands/{name}.md", content=content))
+    linked = {
+        _repository_path(page, target)
+        for page in files.documentation_pages()
+        for target, _ in RELATIVE_LINK.findall(page.content_string)
+    }
+    for path in sorted(linked):
+        if _site_path(path).startswith("source/") and (ROOT / path).exists():
+            files.append(File.generated(config, _site_path(path), content=_as_text(ROOT / path)))
+
+
+def on_page_markdown(markdown: str, page: Page, **_: object) -> str:
+    """Point each relative link at its target's location in the site."""
+
+    def relocate(link: re.Match[str]) -> str:
+        target = _site_path(_repository_path(page.file, link[1]))
+        directory = posixpath.dirname(page.file.src_uri) or "."
+        return posixpath.relpath(target, directory) + (link[2] or "")
+
+    return RELATIVE_LINK.sub(relocate, markdown)
+
+
+def _repository_path(page: File, target: str) -> str:
+    directory = "" if page.src_uri in ROOT_PAGES else posixpath.dirname(f"docs/{page.src_uri}")
+    return posixpath.normpath(posixpath.join(directory, target))
+
+
+def _site_path(path: str) -> str:
+    if path.startswith("docs/") or path in ROOT_PAGES:
+        return path.removeprefix("docs/")
+    return f"source/{path}.txt"
+
+
+def _as_text(path: Path) -> bytes:
+    """Return a file's contents, or the names in a directory, marked as UTF-8 for browsers."""
+    if path.is_file():
+        return path.read_text(encoding="utf-8").encode("utf-8-sig")
+    names = sorted(child.name for child in path.iterdir() if child.name != "__pycache__")
+    return "\n".join(names).encode("utf-8-sig")
+
+
+def _help_sections(context: click.Context, level: int = 1) -> Iterator[str]:
+    """Yield the `--help` output of a command and of all its subcommands, under headings."""
+    command = context.command
+    yield f"{'#' * level} {context.command_path}\n\n```text\n{command.get_help(context)}\n```"
+    if isinstance(command, click.Group):
+        for name in command.list_commands(context):
+            subcommand = command.get_command(context, name)
+            if subcommand and not subcommand.hidden:
+                yield from _help_sections(click.Context(subcommand, context, name), level + 1)

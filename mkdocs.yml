@@ -1,0 +1,127 @@
+site_name: Kvorum
+site_description: A replicated key-value store in Python, built on Raft
+site_dir: build/site
+strict: true
+use_directory_urls: false  # so that pages also open from disk
+extra_css: [site.css]
+hooks: [docs/hooks.py]
+exclude_docs: |
+  hooks.py
+  __pycache__
+not_in_nav: /decisions/0*.md
+validation:
+  omitted_files: warn
+  unrecognized_links: warn
+  anchors: warn
+
+theme:
+  name: material
+  font: false
+  icon: {logo: material/database-check}
+  features:
+    - content.code.copy
+    - navigation.footer
+    - navigation.tabs
+    - navigation.top
+    - search.highlight
+    - toc.follow
+  palette:
+    - media: "(prefers-color-scheme: light)"
+      scheme: default
+      primary: blue grey
+      toggle: {icon: material/weather-night, name: Switch to dark mode}
+    - media: "(prefers-color-scheme: dark)"
+      scheme: slate
+      primary: blue grey
+      toggle: {icon: material/weather-sunny, name: Switch to light mode}
+
+plugins:
+  - search
+  - mkdocstrings:
+      handlers:
+        python:
+          options:
+            filters: ["!^_"]
+            heading_level: 2
+            inherited_members: true
+            members_order: source
+            merge_init_into_class: true
+            separate_signature: true
+            show_bases: false
+            show_if_no_docstring: false
+            show_root_full_path: false
+            show_root_heading: true
+            show_signature_annotations: true
+            show_source: false
+            docstring_section_style: list
+            docstring_options: {warn_missing_types: false}
+
+markdown_extensions:
+  - admonition
+  - sane_lists
+  - tables
+  - toc:
+      permalink: true
+      slugify: !!python/object/apply:pymdownx.slugs.slugify {kwds: {case: lower}}  # as on GitHub
+  - pymdownx.highlight
+  - pymdownx.superfences:
+      custom_fences:
+        - name: mermaid
+          class: mermaid
+          format: !!python/name:pymdownx.superfences.fence_code_format
+
+nav:
+  - Home:
+      - Overview: index.md
+      - Guarantees: guarantees.md
+      - Compared with other systems: comparison.md
+      - Changelog: CHANGELOG.md
+  - Tutorials:
+      - tutorials/elect-a-leader.md
+      - tutorials/python-service.md
+      - tutorials/sharded-cluster.md
+  - How-to guides:
+      - Applications:
+          - Use the Python client: client.md
+          - Use locks, elections and queues: recipes.md
+          - Shard a space: scaling.md
+          - Serve etcd clients: etcd.md
+      - Operations:
+          - Run in Kubernetes: kubernetes.md
+          - Operate a cluster: operating.md
+          - Secure a cluster: security.md
+          - Use the web page: web.md
+  - Reference:
+      - Python API:
+          - api/clerk.md
+          - api/async-clerk.md
+          - api/op.md
+          - api/recipes.md
+          - api/admin.md
+          - api/errors.md
+          - api/testing.md
+      - Commands:
+          - kvorum: commands/kvorum.md
+          - clerk: commands/clerk.md
+      - Metrics: metrics.md
+      - Limits: limits.md
+      - Features compared with etcd: features.md
+      - Benchmarks:
+          - Running benchmarks: benchmarks/README.md
+          - Compared with etcd: benchmarks/versus.md
+          - Production sizes: benchmarks/production.md
+      - Security policy: SECURITY.md
+  - Internals:
+      - architecture.md
+      - storage.md
+      - regions.md
+      - wire.md
+      - internal-limits.md
+      - Testing:
+          - invariants.md
+          - papermap.md
+          - scenarios.md
+          - simulation.md
+      - Contributing: CONTRIBUTING.md
+      - adding-an-operation.md
+      - Decision records: decisions/README.md
