@@ -1,0 +1,44 @@
+"""Follows a tutorial as a reader would: `python follow.py PAGE`.
+
+Each command in a `console` block must print what the page shows, where `...` matches any text. It
+must succeed, unless the page shows an error message. The `python` blocks share one namespace.
+"""
+
+import re
+import subprocess
+import sys
+from pathlib import Path
+
+BLOCK = re.compile(r"^```(console|python)\n(.*?)^```", re.MULTILINE | re.DOTALL)
+
+
+def check_command(command: str, shown: str) -> None:
+    result = subprocess.run(
+        command,
+        shell=True,
+        stdout=subprocess.PIPE,
+        stderr=subprocess.STDOUT,
+        text=True,
+        check=False,
+    )
+    print(f"$ {command}\n{result.stdout}", flush=True)
+    pattern = ".*?".join(re.escape(part.strip()) for part in shown.split("..."))
+    assert re.fullmatch(pattern, result.stdout.strip(), re.DOTALL), f"the page shows:\n{shown}"
+    assert (result.returncode != 0) == shown.startswith(("clerk:", "kvorum:"))
+
+
+def follow(page: Path) -> None:
+    namespace: dict[str, object] = {}
+    blocks = BLOCK.findall(page.read_text())
+    assert blocks
+    for language, text in blocks:
+        if language == "python":
+            exec(compile(text, page.name, "exec"), namespace)
+            continue
+        for step in re.split(r"^\$ ", text, flags=re.MULTILINE)[1:]:
+            command, _, shown = step.partition("\n")
+            check_command(command, shown)
+
+
+if __name__ == "__main__":
+    follow(Path(sys.argv[1]))
