@@ -14,6 +14,7 @@ from ..client import (
     Item,
     NoSuchSpace,
     Page,
+    PermissionDenied,
     Request,
     op,
 )
@@ -62,6 +63,10 @@ class Backup:
 
     Sharded keyspaces are the exception, because each of their regions has its own revisions. Each
     region is read from its leader, as of the moment when the backup starts reading that region.
+
+    Attributes:
+        header: Which cluster is backed up, and when.
+        lacks_users: Whether users and roles are left out, because the client cannot read them.
     """
 
     def __init__(
@@ -93,8 +98,13 @@ class Backup:
             SpaceSummary(row[0], *row[2:4]) for row in spaces if row[0] not in excluded
         ]
         self._users_revision = 0  # the users space has its own revisions
-        if any(space.name == USERS for space in self._spaces):
+        self.lacks_users = False
+        try:
             self._users_revision = clerk.call(op.in_space(USERS, op.page(limit=0))).revision
+        except NoSuchSpace:
+            pass
+        except PermissionDenied:
+            self.lacks_users = True
         nodes = {address: status for address, status in clerk.admin.statuses().items() if status}
         if not nodes:
             raise BackupError("no node reported its status in time: try again")
@@ -131,6 +141,10 @@ class Backup:
                     writer.add(BackupBlock(name, None, entries))
                     on_progress(len(entries))
         return writer.finish(self._leased, self._sharded)
+
+    def record(self, clerk: Clerk) -> None:
+        """Record in the cluster that this backup has succeeded. This changes no key or revision."""
+        clerk.call(op.record_backup((self.header.created_at_us or 0) // 1000))
 
     def _revision_of(self, space: bytes) -> int:
         return self._users_revision if space == USERS else self.header.revision

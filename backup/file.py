@@ -9,6 +9,7 @@ reordered blocks does not match the digest.
 """
 
 from collections.abc import Iterator, Mapping
+from datetime import datetime
 from hashlib import blake2b
 from struct import Struct
 from typing import Any, BinaryIO, NamedTuple
@@ -44,6 +45,14 @@ class BackupHeader(NamedTuple):
     cluster: str  # the cluster's name
     revision: int
     created_at: str  # ISO 8601, UTC
+
+    @property
+    def created_at_us(self) -> int | None:
+        """`created_at` in Unix microseconds, or None if it is malformed."""
+        try:
+            return round(datetime.fromisoformat(self.created_at).timestamp() * 1e6)
+        except ValueError:
+            return None
 
 
 class BackupBlock(NamedTuple):

@@ -1,13 +1,13 @@
 """Restores a backup into a running cluster.
 
-The restore first raises the store's revision to a base value that is unique to the backup. It then
-writes the n-th batch of keys (block) at revision base + n. The revision therefore shows how far an
-interrupted restore has come, and whether another client has written.
+The restore first raises the store's revision to a base value that no earlier cluster has reached
+(see client/revisions.py), and records that value in the cluster. It then writes the n-th batch of
+keys (block) at revision base + n. The revision therefore shows how far an interrupted restore has
+come, and whether another client has written.
 
 Three kinds of data would break this numbering: keys with a TTL advance the revision when they
 expire, and writes of users and of sharded spaces (see sharded.py) do not advance it at all. They
-are restored in an idempotent second pass. A final increase of the revision marks that pass as
-complete.
+are restored in an idempotent second pass. The restore then records that it has finished.
 """
 
 from collections import deque
@@ -18,6 +18,7 @@ from itertools import islice
 from typing import Any, TypeVar
 
 from ..client import USERS, Clerk, NoSuchSpace, Request, op
+from ..client.revisions import fresh_revision
 from .create import LIST_SPACES, OnProgress
 from .file import DEFAULT_SPACE, BackupBlock, BackupError, BackupReader, Entry
 from .sharded import OTHER_WRITER, ShardedRestore
@@ -28,19 +29,6 @@ BLOCKS_IN_FLIGHT = 16
 
 BLOCK_TIMEOUT_S = 60.0
 """The timeout for writing a block, which may have to wait behind several large values."""
-
-REVISION_GAP = 10**9
-"""How far a restore advances the cluster's revision beyond the backup's revision.
-
-The original cluster may have reached higher revisions after the backup was taken. The gap keeps
-clients of the restored cluster from seeing the revision go backwards.
-"""
-
-SECOND_PASS_REVISIONS = 10**9
-"""The number of revisions reserved for the restore's second pass, which creates keys with a TTL.
-
-Keys that expire during that pass also consume revisions.
-"""
 
 NOT_EMPTY = (
     "the cluster is not empty: restore into a new cluster, or use --force to merge the backup into"
@@ -74,7 +62,10 @@ class Restore:
         self._clerk = clerk
         self._backup = backup
         self._force = force
-        self._base = backup.header.revision + REVISION_GAP + backup.fingerprint
+        record = clerk.call(op.backup_record())
+        is_repeated = record.restore_fingerprint == backup.fingerprint and not force
+        self._base = record.restore_revision if is_repeated else 0  # 0 until the restore has begun
+        self._is_finished = bool(self._base and record.is_restore_finished)
         has_users = any(space.name == USERS for space in backup.summary.spaces)
         self._sharded = {
             space.name: ShardedRestore(clerk, backup, space)
@@ -86,7 +77,6 @@ class Restore:
         self.block_count = backup.block_count
         if self._has_second_pass or self._sharded:
             self.block_count = sum(1 for _ in self._numbered_blocks())
-        self._final_revision = self._base + self.block_count + SECOND_PASS_REVISIONS
         self.blocks_done = 0 if force else self._count_restored_blocks()
         self._check_sharded_spaces()
 
@@ -103,22 +93,36 @@ class Restore:
         Raises:
             BackupError: Another client wrote to the cluster during the restore.
         """
-        self._clerk.space("").admin.raise_revision(self._base)
+        if self._is_finished:  # repeating it would bring back the users that were deleted since
+            return
+        self._base = self._base or self._raise_revision(is_finished=False)
         blocks = islice(self._numbered_blocks(), self.blocks_done, None)
         writes = ((block, _write_block(block, force=self._force)) for block in blocks)
         revisions = self._send(writes, on_progress)
         for expected, revision in enumerate(revisions, self._base + self.blocks_done + 1):
             if revision != expected and not self._force:
                 raise BackupError(OTHER_WRITER)
-        # Repeating a completed pass would bring back the keys and users that were deleted since.
-        is_due = self._has_second_pass and self._clerk.revision < self._final_revision
-        for space in self._sharded.values() if is_due or self._force else ():
-            space.run(on_progress, REVISION_GAP, force=self._force)
-        if is_due:
+        # All are created before any is split, or their revisions could be far ahead of the clock.
+        created = [space for space in self._sharded.values() if space.create()]
+        for space in self._sharded.values():
+            space.run(on_progress, split=space in created or not self._force, force=self._force)
+        if self._has_second_pass:
             creates = ((block, _create_keys(block)) for block in self._second_pass_blocks())
             for _ in self._send(creates, on_progress):
                 pass
-            self._clerk.space("").admin.raise_revision(self._final_revision)
+        if not self._force:
+            # While this restore was interrupted, another one may have finished and served clients.
+            self._raise_revision(is_finished=True)
+
+    def _raise_revision(self, *, is_finished: bool) -> int:
+        """Raise the revision above that of all earlier clusters, record it, and return it."""
+        header = self._backup.header
+        current = self._clerk.call(op.page(limit=0)).revision
+        revision = max(fresh_revision(header.revision, header.created_at_us), current + 1)
+        fingerprint = 0 if self._force else self._backup.fingerprint  # a merge cannot be resumed
+        record = op.record_restore(fingerprint, revision, is_finished=is_finished)
+        self._clerk.space("").txn(then=[op.raise_revision(revision), record])
+        return revision
 
     def _check_sharded_spaces(self) -> None:
         """Raise `BackupError` if the cluster's sharded spaces conflict with the backup.
@@ -180,11 +184,18 @@ class Restore:
             yield wait_for_oldest()
 
     def _count_restored_blocks(self) -> int:
-        page, spaces = self._clerk.call(op.page(limit=1)), self._clerk.spaces()
-        if not page.items and not spaces and page.revision <= self._base:
+        page = self._clerk.call(op.page(limit=1))
+        if page.revision == self._base:
+            return self.block_count if self._is_finished else 0
+        # A new cluster may have users, since authentication is enabled before the restore.
+        is_empty = not page.items and all(row[0] == USERS for row in self._clerk.call(LIST_SPACES))
+        if self._is_finished and self._matches_backup():
+            return self.block_count
+        if is_empty:
+            self._base, self._is_finished = 0, False
             return 0
-        if page.revision == self._base:  # nothing but users can have been written
-            return 0
+        if self._is_finished or not self._base:
+            raise BackupError(NOT_EMPTY)
         done = page.revision - self._base
         with suppress(NoSuchSpace):
             if 0 < done <= self.block_count:
@@ -219,8 +230,8 @@ class Restore:
                     return False
                 permanent += not item.deadline_ms
         expected = sum(len(block.items) for block in self._numbered_blocks())
-        is_plausible = self._clerk.revision <= self._final_revision + summary.expiring
-        return is_plausible and permanent == expected
+        is_changed = self._is_finished and self._clerk.revision > self._base + summary.expiring
+        return not is_changed and permanent == expected
 
 
 def _ttl(entry: Entry) -> float | None:

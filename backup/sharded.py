@@ -10,6 +10,7 @@ from collections.abc import Iterator, Sequence
 from typing import Any
 
 from ..client import Clerk, ErrorCode, NotApplied, Request, op
+from ..client.revisions import fresh_revision
 from .create import OnProgress
 from .file import BackupBlock, BackupError, BackupReader, Entry, SpaceSummary
 
@@ -65,26 +66,8 @@ class ShardedRestore:
                 break
         return item is None
 
-    def run(self, on_progress: OnProgress, revision_gap: int, *, force: bool) -> None:
-        """Create the sharded space, split it as in the backup, and write the missing keys.
-
-        Args:
-            on_progress: Called after each block, with its number of keys.
-            revision_gap: If the space is created, its first revision is its highest revision in the
-                backup plus this number.
-            force: Overwrite existing keys, and leave the regions of an existing space as they are.
-
-        Raises:
-            BackupError: Another client wrote one of the keys.
-        """
-        if self._create(self._sharding.revision + revision_gap) or not force:
-            self._split()
-        for index, block in enumerate(self.blocks()):
-            if index not in self.blocks_done:
-                self._write(block.items, force=force)
-            on_progress(len(block.items))
-
-    def _create(self, revision: int) -> bool:
+    def create(self) -> bool:
+        """Create the space, above any revision that it has had. Return False if it exists."""
         request = op.create_space(
             self.name,
             history=self._space.history,
@@ -95,7 +78,26 @@ class ShardedRestore:
             splittable=self._sharding.splittable,
         )
         command: Any = request.command
+        revision = fresh_revision(self._sharding.revision, self._backup.header.created_at_us)
         return self._clerk.call(request._replace(command=command._replace(revision=revision)))
+
+    def run(self, on_progress: OnProgress, *, split: bool, force: bool) -> None:
+        """Write the missing keys. Call `create` first.
+
+        Args:
+            on_progress: Called after each block, with its number of keys.
+            split: Split the space as in the backup first.
+            force: Overwrite existing keys.
+
+        Raises:
+            BackupError: Another client wrote one of the keys.
+        """
+        if split:
+            self._split()
+        for index, block in enumerate(self.blocks()):
+            if index not in self.blocks_done:
+                self._write(block.items, force=force)
+            on_progress(len(block.items))
 
     def _split(self) -> None:
         try:

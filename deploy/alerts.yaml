@@ -86,6 +86,23 @@ groups:
           summary: "Cluster {{ $labels.job }} is overloaded and is rejecting requests."
           action: "Use the dashboard to find the slowest stage, or find the busiest client."
 
+      - alert: KvorumBackupTooOld
+        # For daily backups. Adjust the limit to your schedule. A lagging node reports an older one.
+        expr: min by (job) (kvorum_backup_age_seconds) > 26 * 3600
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The last backup of {{ $labels.job }} is {{ $value | humanizeDuration }} old."
+          action: "Read the log of `kvorum backup run`, and check that it is still scheduled."
+
+      - alert: KvorumNoBackup
+        expr: max by (job) (kvorum_backup_timestamp_seconds) == 0
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: "Cluster {{ $labels.job }} has never been backed up."
+          action: "Run `kvorum backup run DIRECTORY --keep 7`, and schedule it."
+
   # These can fire only in a cluster that has a sharded space.
   - name: kvorum-regions
     rules:

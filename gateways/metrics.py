@@ -1,5 +1,6 @@
 """Converts a node's status and counters to Prometheus metrics. docs/metrics.md lists them."""
 
+import time
 from collections.abc import Iterator, Mapping
 from typing import NamedTuple
 
@@ -113,6 +114,16 @@ GAUGES = (
     Definition("kvorum_disk_used_bytes", "Disk space used by the node's data.", "disk_bytes"),
     Definition("kvorum_disk_free_bytes", "Free space on the data file system.", "disk_free_bytes"),
     Definition("kvorum_disk_size_bytes", "Size of the data file system.", "disk_size_bytes"),
+    Definition(
+        "kvorum_backup_timestamp_seconds",
+        "Start of the cluster's last successful backup as a Unix time, or 0 if there is none.",
+        "backup_time_s",
+    ),
+    Definition(
+        "kvorum_backup_age_seconds",
+        "Age of the cluster's last successful backup. Absent if there is none.",
+        "backup_age_s",
+    ),
     Definition("process_resident_memory_bytes", "Resident memory of the process.", "memory_bytes"),
     Definition("process_open_fds", "Open file descriptors.", "open_files"),
     Definition("process_start_time_seconds", "Process start time as a Unix time.", "started_s"),
@@ -232,6 +243,8 @@ def exposition(status: Status, counters: Counters, accept: str) -> tuple[str, by
 def node_metrics(status: Status, counters: Counters) -> "NodeMetrics":
     """Return a Prometheus collector for a node's status and counters."""
     node = status.cluster, status.name, __version__
+    if backup_time_s := counters.get("backup_time_s"):
+        counters = {**counters, "backup_age_s": max(0, int(time.time()) - backup_time_s)}
     return NodeMetrics(node, {**_status_counters(status), **counters})
 
 

@@ -82,6 +82,15 @@ Nodes that are not listed have the addresses in config.yaml.
 """
 
 
+class BackupRecord(NamedTuple):
+    """The cluster's latest backup and restore. Backups do not include this record."""
+
+    backup_time_ms: int = 0  # the Unix time at which the backup was started; 0 if there is none
+    restore_fingerprint: int = 0  # identifies the backup that was restored
+    restore_revision: int = 0  # at which the restore began or finished; 0 if there is none
+    is_restore_finished: int = 0
+
+
 class Meta(NamedTuple):
     """All replicated state except the keys."""
 
@@ -101,6 +110,7 @@ class Meta(NamedTuple):
     sessions: tuple[Any, ...]
     regions: RegionCatalog = NO_REGIONS  # only in the system region
     shard: Shard | None = None  # only in the other regions
+    backups: BackupRecord = BackupRecord()
 
 
 def encode_meta(meta: Meta) -> bytes:
@@ -119,6 +129,7 @@ def decode_meta(data: bytes) -> Meta:
         spaces=tuple(map(Space._make, meta.spaces)),
         members={node: fields and MemberAddress(*fields) for node, fields in meta.members.items()},
         alarms=tuple(map(Alarm._make, meta.alarms)),
+        backups=BackupRecord._make(meta.backups),
         regions=decode_catalog(meta.regions),
         shard=shard and shard._replace(sharding=Sharding._make(shard.sharding)),
     )

@@ -1,41 +1,62 @@
-"""`kvorum backup`: create, restore, inspect and verify backup files."""
+"""`kvorum backup`: create, schedule, restore, inspect and verify backups."""
 
 import os
+import signal
 import time
-from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import AbstractContextManager, contextmanager, suppress
+from functools import partial
 from pathlib import Path
 from threading import Thread
+from typing import BinaryIO
 
 import click
 
 from ...backup.create import Backup
+from ...backup.directory import BackupDirectory
 from ...backup.file import BackupError, BackupHeader, BackupReader, BackupSummary, SpaceSummary
 from ...backup.restore import Restore
+from ...client import Target
 from ...client.clerk import Clerk
 from ...client.errors import KvorumError
 from ...cluster.handle import OperationError, Selector
+from ...config import ConfigError
 from ...messages.codec import INTEGER_MAX
-from ..commands import Group
-from ..files import FILE, atomic_output, is_standard_output, seekable_input
+from ..commands import Group, describe_error
+from ..durations import parse_duration
+from ..files import FILE, STANDARD_STREAM, atomic_output, is_standard_output, seekable_input
 from ..options import ConnectionOptions, connection_options
-from ..output import ExitCode, format_table, report, warn
+from ..output import ExitCode, format_table, print_json, report, wants_json, warn
 from ..progress import KeyCounter
 from .connection import client_target
 from .selection import cluster_options
 
+RETRY_S_MIN, RETRY_S_MAX = 5.0, 600.0
+"""The delay before a failed backup is retried. It doubles after each consecutive failure."""
+
+_fast_option = click.option(
+    "--fast", is_flag=True, help="Do not throttle the backup while clients are writing."
+)
+_without_option = click.option(
+    "--without", multiple=True, metavar="SPACE", help="Exclude a space. Repeatable."
+)
+
+
+class _Terminated(BaseException):
+    """The process received SIGTERM."""
+
 
 @click.group(cls=Group)
 def backup() -> None:
-    """Create, restore, inspect and verify backups."""
+    """Create, schedule, restore, inspect and verify backups."""
 
 
 @backup.command(
     examples=["kvorum backup create monday.kvorum", "kvorum backup create - | ssh vault 'cat > b'"]
 )
 @click.argument("file", type=FILE)
-@click.option("--fast", is_flag=True, help="Do not throttle the backup while clients are writing.")
-@click.option("--without", multiple=True, metavar="SPACE", help="Exclude a space. Repeatable.")
+@_fast_option
+@_without_option
 @cluster_options
 @connection_options
 def create(
@@ -52,27 +73,80 @@ def create(
     consistent only within each region. FILE can be - for standard output.
     """
     started = time.monotonic()
-    with _as_failure(), Clerk(client_target(selector, connection)) as clerk, KeyCounter() as bar:
+    with _as_failure(), Clerk(client_target(selector, connection)) as clerk:
         job = Backup(clerk, [os.fsencode(space) for space in without], fast=fast)
-
-        def count_keys() -> None:
-            with suppress(KvorumError):  # the bar works without a total
-                bar.set_total(job.count())
-
-        if bar.is_visible:  # in the background, since counting a million keys takes a while
-            Thread(target=count_keys, daemon=True).start()
-        try:
-            with atomic_output(file) as output:
-                summary = job.write(output, bar.advance)
-        except OSError as error:  # includes a closed pipe, which other commands ignore
-            raise OperationError(f"cannot write {file}: {error.strerror}") from None
+        summary = _write(job, atomic_output(file), file)
+        _record(job, clerk)
     _report("backed up", job.header, summary, started, stderr=is_standard_output(file))
-    if sharded := [_name(space) for space in summary.spaces if space.sharding]:
-        warn(
-            f"there is no consistent cut across the regions of {', '.join(sharded)}: each region"
-            " was read at its own revision, so only keys with the same shard key are consistent"
-            " with each other, unless all writers were stopped"
-        )
+    _warn_of_limits(job, summary)
+
+
+@backup.command(
+    examples=[
+        "kvorum backup run /var/backups/kvorum --keep 7              # from a timer or a CronJob",
+        "kvorum backup run /var/backups/kvorum --keep 28 --every 6h",
+    ],
+    exit_codes={
+        ExitCode.OK: "Success. With --every: stopped by SIGTERM.",
+        ExitCode.FAILED: "The backup failed, or an old one could not be deleted.",
+    },
+)
+@click.argument("directory", type=click.Path(path_type=Path, file_okay=False, readable=False))
+@click.option(
+    "--keep",
+    type=click.IntRange(min=1),
+    metavar="N",
+    help="Delete all but the newest N backups. Default: keep all.",
+)
+@click.option(
+    "--every",
+    callback=parse_duration,
+    metavar="DURATION",
+    help="Repeat at this interval, such as 30m, 6h or 1d, and retry failures. Default: run once.",
+)
+@_fast_option
+@_without_option
+@cluster_options
+@connection_options
+def run(
+    selector: Selector,
+    connection: ConnectionOptions,
+    directory: Path,
+    keep: int | None,
+    every: float | None,
+    without: tuple[str, ...],
+    *,
+    fast: bool,
+) -> None:
+    """Add a verified backup to DIRECTORY, and delete old ones.
+
+    Only backups that this command made of the same cluster are deleted, and only after the new one
+    has been verified.
+    """
+    if directory == STANDARD_STREAM:
+        raise ConfigError("DIRECTORY cannot be `-`: use `kvorum backup create -` for a pipe")
+    start = partial(Backup, without=[os.fsencode(space) for space in without], fast=fast)
+    is_interactive = (
+        connection.user
+        or connection.password_stdin
+        or STANDARD_STREAM in (connection.login, selector.config)
+    )
+
+    def back_up_again() -> None:
+        # The members and the keys may have changed, but a password can be asked for only once.
+        current = target if is_interactive else client_target(selector, connection)
+        _add_backup(current, start, directory, keep)
+
+    try:
+        with _raise_on_sigterm():
+            target = client_target(selector, connection)
+            if every is None:
+                _add_backup(target, start, directory, keep)
+            else:
+                _repeat(back_up_again, every)
+    except _Terminated:
+        if every is None:
+            raise OperationError("stopped by SIGTERM before the backup had finished") from None
 
 
 @backup.command(examples=["kvorum backup restore monday.kvorum --data /srv/new"])
@@ -90,6 +164,11 @@ def restore(selector: Selector, connection: ConnectionOptions, file: Path, *, fo
         for _ in reader.blocks():
             pass  # verify first, so that a corrupt backup changes nothing
         job = Restore(clerk, reader, force=force)
+        if (reader.header.created_at_us or 0) > time.time() * 1e6:
+            warn(
+                f"the backup is dated {reader.header.created_at}, so a clock is wrong. If it is"
+                " this machine's, restart the clients that used an earlier restore"
+            )
         if job.blocks_done:
             warn(f"resuming: {job.blocks_done:,} of {job.block_count:,} blocks already restored")
         if job.sharded_blocks_done:
@@ -141,6 +220,99 @@ def verify(file: Path) -> None:
     _report("verified", reader.header, reader.summary, started)
 
 
+def _write(job: Backup, output: AbstractContextManager[BinaryIO], path: Path) -> BackupSummary:
+    with KeyCounter() as bar:
+
+        def count_keys() -> None:
+            with suppress(KvorumError):  # the bar works without a total
+                bar.set_total(job.count())
+
+        if bar.is_visible:  # in the background, since counting a million keys takes a while
+            Thread(target=count_keys, daemon=True).start()
+        try:
+            with output as file:
+                return job.write(file, bar.advance)
+        except OSError as error:  # includes a closed pipe, which other commands ignore
+            raise OperationError(f"cannot write {path}: {error.strerror}") from None
+
+
+def _record(job: Backup, clerk: Clerk) -> None:
+    try:
+        job.record(clerk)
+    except KvorumError as error:
+        warn(f"the backup is complete, but may not be recorded in the cluster's metrics: {error}")
+
+
+def _warn_of_limits(job: Backup, summary: BackupSummary) -> None:
+    if job.lacks_users:
+        warn(
+            "the backup has no users or roles, and will not enable authentication when it is"
+            " restored: log in as an administrator to include them"
+        )
+    if sharded := [_name(space) for space in summary.spaces if space.sharding]:
+        warn(
+            f"there is no consistent cut across the regions of {', '.join(sharded)}: each region"
+            " was read at its own revision, so only keys with the same shard key are consistent"
+            " with each other, unless all writers were stopped"
+        )
+
+
+def _add_backup(
+    target: Target, start: Callable[[Clerk], Backup], path: Path, keep: int | None
+) -> None:
+    started = time.monotonic()
+    with _as_failure(), Clerk(target) as clerk:
+        job = start(clerk)
+        directory = BackupDirectory(path, job.header)
+        summary = _write(job, directory.add(), path)
+        _record(job, clerk)
+    try:
+        deleted, unreadable = directory.prune(keep) if keep else ([], [])
+    except OSError as error:
+        raise OperationError(
+            f"created {directory.file}, but cannot delete old backups: {describe_error(error)}"
+        ) from None
+    details = f"\ncreated and verified {directory.file}"
+    details += "".join(f"\ndeleted {file}" for file in deleted)
+    files = {"file": str(directory.file), "deleted": list(map(str, deleted))}
+    _report("backed up", job.header, summary, started, details, files)
+    _warn_of_limits(job, summary)
+    for reason in unreadable:
+        warn(f"{reason}. It does not count toward --keep: repair or delete it")
+
+
+def _repeat(back_up: Callable[[], None], interval_s: float) -> None:
+    """Back up now and at every interval. The schedule does not depend on the wall clock."""
+    retry_s = RETRY_S_MIN
+    while True:
+        started = time.monotonic()
+        try:
+            back_up()
+        except (OperationError, KvorumError, ConfigError, OSError) as error:
+            delay_s, retry_s = min(retry_s, interval_s), min(2 * retry_s, RETRY_S_MAX)
+            if wants_json():
+                print_json({"done": False, "message": describe_error(error)})
+            warn(f"backup failed, retrying in {delay_s:g} s: {describe_error(error)}")
+        else:
+            delay_s, retry_s = max(0, started + interval_s - time.monotonic()), RETRY_S_MIN
+        time.sleep(delay_s)
+
+
+@contextmanager
+def _raise_on_sigterm() -> Iterator[None]:
+    """Make SIGTERM unwind the stack, so that a partial file is deleted."""
+
+    def terminate(*_: object) -> None:
+        signal.signal(signal.SIGTERM, signal.SIG_IGN)
+        raise _Terminated
+
+    previous = signal.signal(signal.SIGTERM, terminate)
+    try:
+        yield
+    finally:
+        signal.signal(signal.SIGTERM, previous)
+
+
 @contextmanager
 def _as_failure() -> Iterator[None]:
     try:
@@ -160,6 +332,8 @@ def _report(
     header: BackupHeader,
     summary: BackupSummary,
     started: float,
+    details: str = "",
+    files: Mapping[str, object] | None = None,
     *,
     stderr: bool = False,
 ) -> None:
@@ -170,7 +344,8 @@ def _report(
     )
     if summary.leased:
         message += f"; {summary.leased:,} keys attached to leases are not included"
-    report(message, done=True, stderr=stderr, seconds=round(elapsed, 3), **_fields(header, summary))
+    fields = {**_fields(header, summary), **(files or {})}
+    report(message + details, done=True, stderr=stderr, seconds=round(elapsed, 3), **fields)
 
 
 def _name(space: SpaceSummary) -> str:

@@ -20,7 +20,7 @@ from ...messages.client import LEASE as LEASE_READ
 from ...messages.client import LINEARIZABLE, RENEW, STALE, VALUE_BYTES_LIMIT, WAIT
 from ...messages.codec import INTEGER_MAX
 from ...messages.history import KeyRange, Row
-from ...messages.meta import Alarm
+from ...messages.meta import Alarm, BackupRecord
 from ...messages.regions import (
     REPLICAS_MAX,
     SEPARATOR_BYTES_MAX,
@@ -31,6 +31,7 @@ from ...messages.regions import (
     intersection,
 )
 from ..commands.alarms import ListAlarms, SetAlarm
+from ..commands.backups import GetBackupRecord, RecordBackup, RecordRestore
 from ..commands.command import NAME_BYTES_MAX, Bound, Command, Key, Name, Signed, Value
 from ..commands.compact import Compact, RaiseRevision
 from ..commands.delete import Delete, DeleteRange
@@ -1077,6 +1078,22 @@ def raise_revision(revision: int, *, timeout: float | None = None) -> Request[bo
     a named space raises ValueError.
     """
     return Request(RaiseRevision(revision), timeout)
+
+
+def record_backup(time_ms: int) -> Request[bool]:
+    """Record the Unix time of a successful backup, for the metrics and `kvorum doctor`."""
+    return Request(RecordBackup(time_ms))
+
+
+def record_restore(fingerprint: int, revision: int, *, is_finished: bool) -> Request[bool]:
+    """Record that the restore of a backup began, or finished, at `revision`."""
+    return Request(RecordRestore(fingerprint, revision, int(is_finished)))
+
+
+def backup_record() -> Request[BackupRecord]:
+    """Read what `record_backup` and `record_restore` last recorded."""
+    level = consistency_code("linearizable")
+    return Request(GetBackupRecord(), None, level, lambda row, _: BackupRecord(*row))
 
 
 def set_member(

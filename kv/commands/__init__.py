@@ -11,6 +11,7 @@ from typing import Any, NamedTuple
 from ...messages.client import Operation
 from ...messages.payload import UnsupportedFeatureLevel
 from .alarms import ListAlarms, SetAlarm
+from .backups import GetBackupRecord, RecordBackup, RecordRestore
 from .command import Command, Noop
 from .compact import Compact, RaiseRevision
 from .delete import Delete, DeleteRange
@@ -123,6 +124,9 @@ COMMANDS: dict[int, Spec] = {
     41: Spec(DropRegion, Kind.WRITE, on_full_disk=True, needs_admin=True),
     42: Spec(SetSpaceFull, Kind.WRITE, on_full_disk=True, needs_admin=True),
     43: Spec(Seal, Kind.WRITE, on_full_disk=True, needs_admin=True),
+    44: Spec(RecordBackup, Kind.WRITE, on_full_disk=True),
+    45: Spec(RecordRestore, Kind.WRITE, needs_admin=True),
+    46: Spec(GetBackupRecord, Kind.READ, on_full_disk=True),
 }
 """All commands by opcode. Opcodes are part of the wire and log formats: never reuse one."""
 

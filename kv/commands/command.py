@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple, NewType, Protocol, TypeVar
 
 from ...messages.errors import ErrorCode
 from ...messages.history import Chunk, EventChunk, KeyRange, Record, rows_bytes
-from ...messages.meta import Alarm, MemberAddress, Space
+from ...messages.meta import Alarm, BackupRecord, MemberAddress, Space
 from ...messages.regions import RegionCatalog, ShardedSpace
 
 if TYPE_CHECKING:
@@ -216,6 +216,9 @@ class Admin(Protocol):
         If `node` is 0, the leader picks its successor.
         """
 
+    def record_restore(self, fingerprint: int, revision: int, is_finished: int) -> None:
+        """Record the progress of a restore."""
+
     def set_alarm(self, alarm: Alarm, *, active: bool) -> bool:
         """Raise or disarm an alarm. Return False if it was already in that state."""
 
@@ -248,6 +251,10 @@ class View(Protocol):
     @property
     def alarms(self) -> tuple[Alarm, ...]:
         """The active alarms."""
+
+    @property
+    def backups(self) -> BackupRecord:
+        """The cluster's latest backup and restore."""
 
     @property
     def regions(self) -> RegionCatalog:
@@ -286,6 +293,9 @@ class Txn(View, Protocol):
 
     def admin(self) -> Admin:
         """Return the administrative operations, or reject the command for an ordinary user."""
+
+    def record_backup(self, time_ms: int) -> None:
+        """Record a backup, or reject the command if the user cannot read the default space."""
 
 
 class Command(Protocol):

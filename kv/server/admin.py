@@ -269,6 +269,8 @@ class Admin:
             ("waiting_reads", sum(region.reads.waiting for region in regions)),
             ("waiting_for_leader", sum(region.parked for region in regions)),
             ("disk_full", int(not self._host.disk.has_space)),
+            ("backup_time_s", machine.catalog.backups.backup_time_ms // 1000),
+            ("auth_enabled", int(machine.auth.is_enabled)),
             *((f"refused_{ErrorCode(code).name.lower()}", count) for code, count in refusals),
             *self._probe.counters(),
             *self._metrics.counters(),

@@ -186,7 +186,9 @@ class StateMachine:
         self.shard = meta.shard
         default = () if meta.shard else (DEFAULT_SPACE,)
         spaces = {space.name: space for space in (*default, *meta.spaces)}
-        self.catalog = Catalog(spaces, meta.last_space_id, meta.members, meta.alarms, meta.regions)
+        self.catalog = Catalog(
+            spaces, meta.last_space_id, meta.members, meta.alarms, meta.regions, meta.backups
+        )
         if self._last_positions() != meta.last_positions:
             raise CorruptRecord(
                 "the stored keys and the state's metadata are at different revisions"
@@ -203,7 +205,7 @@ class StateMachine:
 
         A flush writes this metadata and the keys to disk in one transaction.
         """
-        spaces, last_space_id, members, alarms, regions = self.catalog
+        spaces, last_space_id, members, alarms, regions, backups = self.catalog
         return encode_meta(
             Meta(
                 feature_level=self.feature_level,
@@ -222,6 +224,7 @@ class StateMachine:
                 sessions=self.sessions.dump(),
                 regions=regions,
                 shard=self.shard,
+                backups=backups,
             )
         )
 

@@ -101,13 +101,16 @@ class CatalogEditor:
     def create_space(self, space: ShardedSpace, revision_min: int) -> None:
         """Add a sharded space with one region, which has no peers yet.
 
-        The space's first revision is at least `revision_min`.
+        The space's first revision is at least `revision_min`. It is no higher than that if no space
+        can have been dropped, so that a restored space does not get ahead of a later restore.
         """
-        revision = max(self.catalog.next_revision, revision_min)
+        catalog = self.catalog
+        is_exact = revision_min and len(catalog.regions) == catalog.last_region
+        revision = revision_min if is_exact else max(catalog.next_revision, revision_min)
         if revision > REVISION_MAX:
             raise Rejected(ErrorCode.FUTURE_REVISION, REVISION_MAX)
         self._set_space(space)
-        self._change(next_revision=revision + SPACE_REVISIONS)
+        self._change(next_revision=max(catalog.next_revision, revision + SPACE_REVISIONS))
         self._add(space.name, b"", b"", (), revision_offset=revision)
 
     def drop_space(self, name: bytes) -> bool:

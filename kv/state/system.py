@@ -16,6 +16,7 @@ from ...messages.meta import (
     NOSPACE,
     SPACES_MAX,
     Alarm,
+    BackupRecord,
     MemberAddress,
     Members,
     Space,
@@ -55,6 +56,7 @@ class Catalog(NamedTuple):
     members: Members = {}  # noqa: RUF012 - never mutated
     alarms: tuple[Alarm, ...] = ()
     regions: RegionCatalog = NO_REGIONS
+    backups: BackupRecord = BackupRecord()
 
     @property
     def is_out_of_space(self) -> bool:

@@ -22,7 +22,15 @@ from ...messages.history import (
     Record,
     position_of,
 )
-from ...messages.meta import DEFAULT_SPACE, INDEX_DATABASE, Alarm, MemberAddress, Space, expiry_key
+from ...messages.meta import (
+    DEFAULT_SPACE,
+    INDEX_DATABASE,
+    Alarm,
+    BackupRecord,
+    MemberAddress,
+    Space,
+    expiry_key,
+)
 from ...messages.regions import RegionCatalog, ShardedSpace
 from ..auth import Guard
 from ..commands.command import (
@@ -79,6 +87,10 @@ class ReadView:
     @property
     def alarms(self) -> tuple[Alarm, ...]:
         return self.catalog.alarms
+
+    @property
+    def backups(self) -> BackupRecord:
+        return self.catalog.backups
 
     @property
     def regions(self) -> RegionCatalog:
@@ -210,6 +222,11 @@ class WriteTxn(ReadView):
         if self.guard is not None:
             raise Rejected(ErrorCode.PERMISSION_DENIED)
         return AdminWriter(self)
+
+    def record_backup(self, time_ms: int) -> None:
+        if self.guard is not None:
+            self.guard.check(READ, DEFAULT_SPACE.name, b"", b"")
+        self.catalog = self.catalog._replace(backups=self.backups._replace(backup_time_ms=time_ms))
 
     def lease(self, lease: int) -> Lease | None:
         if self._leases is not None and lease in self._leases.changes:
@@ -595,6 +612,8 @@ class AdminWriter:
             return False
         value_bytes_max = min(space.value_bytes_max, DEFAULT_SPACE.value_bytes_max)
         with self.edit_regions() as catalog:
+            # Clients may remember a space of this name from before a restore.
+            revision_min = max(revision_min, self._txn.backups.restore_revision)
             catalog.create_space(space._replace(value_bytes_max=value_bytes_max), revision_min)
         return True
 
@@ -641,6 +660,10 @@ class AdminWriter:
 
     def transfer_leadership(self, node: int) -> None:
         self._txn.defer(partial(self._machine.request_leader_transfer, node))
+
+    def record_restore(self, fingerprint: int, revision: int, is_finished: int) -> None:
+        record = BackupRecord(self._txn.backups.backup_time_ms, fingerprint, revision, is_finished)
+        self._txn.update_catalog(self._txn.catalog._replace(backups=record))
 
     def set_alarm(self, alarm: Alarm, *, active: bool) -> bool:
         catalog = self._txn.catalog

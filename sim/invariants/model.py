@@ -22,6 +22,7 @@ from ...messages.meta import (
     NOSPACE,
     SPACES_MAX,
     Alarm,
+    BackupRecord,
     MemberAddress,
     Members,
     Space,
@@ -55,6 +56,7 @@ class Contents:
         self.orphans: tuple[Expiry, ...] = ()  # the leased and expiring keys of dropped spaces
         self.members: Members = {}
         self.alarms: tuple[Alarm, ...] = ()
+        self.backups = BackupRecord()
         self.leader_transfer: int | None = None
         self.regions = NO_REGIONS
 
@@ -215,6 +217,10 @@ class Model:
         return self.contents.alarms
 
     @property
+    def backups(self) -> BackupRecord:
+        return self.contents.backups
+
+    @property
     def regions(self) -> RegionCatalog:
         return self.contents.regions
 
@@ -310,6 +316,7 @@ class Model:
             return False
         value_bytes_max = min(space.value_bytes_max, DEFAULT_SPACE.value_bytes_max)
         with self.edit_regions() as catalog:
+            revision_min = max(revision_min, self.backups.restore_revision)
             catalog.create_space(space._replace(value_bytes_max=value_bytes_max), revision_min)
         return True
 
@@ -357,6 +364,13 @@ class Model:
 
     def transfer_leadership(self, node: int) -> None:
         self.contents.leader_transfer = node
+
+    def record_backup(self, time_ms: int) -> None:
+        self.contents.backups = self.backups._replace(backup_time_ms=time_ms)
+
+    def record_restore(self, fingerprint: int, revision: int, is_finished: int) -> None:
+        time_ms = self.backups.backup_time_ms
+        self.contents.backups = BackupRecord(time_ms, fingerprint, revision, is_finished)
 
     def set_alarm(self, alarm: Alarm, *, active: bool) -> bool:
         before = set(self.alarms)

@@ -15,6 +15,7 @@ from ...kv.client.reads import ReadCall
 from ...kv.commands import COMMANDS, Kind
 from ...kv.commands import encode as encode_operation
 from ...kv.commands.alarms import ListAlarms, SetAlarm
+from ...kv.commands.backups import GetBackupRecord, RecordBackup, RecordRestore
 from ...kv.commands.command import Bound, Command, Key, Name, Noop, Signed, SpaceName, Value
 from ...kv.commands.delete import Delete
 from ...kv.commands.increment import Increment
@@ -49,7 +50,16 @@ from ..swarm import units_until
 from .client import ClientProcess
 from .node import Environment
 
-OPERATOR_COMMANDS = (SetMember, SetLearner, RemoveMember, MoveLeader, SetAlarm)
+OPERATOR_COMMANDS = (
+    SetMember,
+    SetLearner,
+    RemoveMember,
+    MoveLeader,
+    SetAlarm,
+    RecordBackup,
+    RecordRestore,
+    GetBackupRecord,
+)
 
 UNSHARDED_COMMANDS = [
     spec for spec in COMMANDS.values() if spec.command.__module__ != ListRegions.__module__
@@ -71,7 +81,7 @@ WRITE_COMMANDS = [
 READ_COMMANDS = [
     spec.command
     for spec in UNSHARDED_COMMANDS
-    if spec.kind is not Kind.WRITE and spec.command not in UNVERSIONED_READS
+    if spec.kind is not Kind.WRITE and spec.command not in (*UNVERSIONED_READS, *OPERATOR_COMMANDS)
 ]
 TRANSACTION_COMMANDS = [
     spec.command

@@ -66,3 +66,19 @@ tests:
           - {labels: '{alertname="KvorumPeerDamaged", job="kvorum-sick"}', value: 1}
           - {labels: '{alertname="KvorumRegionTooLarge", job="kvorum-sick"}', value: 1}
           - {labels: '{alertname="KvorumTooManyPeers", job="kvorum-sick"}', value: 1}
+
+  - interval: 1m
+    input_series:
+      # Node b is lagging, and has not seen the first or the latest backup.
+      - {series: 'kvorum_backup_timestamp_seconds{job="kvorum-first", instance="a"}', values: 9x70}
+      - {series: 'kvorum_backup_timestamp_seconds{job="kvorum-first", instance="b"}', values: 0x70}
+      - {series: 'kvorum_backup_age_seconds{job="kvorum-daily", instance="a"}', values: 86400+60x70}
+      - {series: 'kvorum_backup_age_seconds{job="kvorum-daily", instance="b"}', values: 200000x70}
+      - {series: 'kvorum_backup_age_seconds{job="kvorum-old", instance="a"}', values: 93000+60x70}
+      - {series: 'kvorum_backup_timestamp_seconds{job="kvorum-never", instance="a"}', values: 0x70}
+    promql_expr_test:
+      - expr: count by (alertname, job) (ALERTS{alertstate="firing"})
+        eval_time: 65m
+        exp_samples:
+          - {labels: '{alertname="KvorumBackupTooOld", job="kvorum-old"}', value: 1}
+          - {labels: '{alertname="KvorumNoBackup", job="kvorum-never"}', value: 1}

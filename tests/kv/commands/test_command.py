@@ -74,6 +74,9 @@ GOLDEN = [
     (op.Request(regions.DropRegion(7)), (41, 7)),
     (op.Request(regions.SetSpaceFull(Name(b"s"), 1)), (42, b"s", 1)),
     (op.Request(regions.Seal()), (43,)),
+    (op.record_backup(7), (44, 7)),
+    (op.record_restore(5, 7, is_finished=True), (45, 5, 7, 1)),
+    (op.backup_record(), (46,)),
 ]
 """An example of every command. Logs on disk and clients in other languages rely on this format."""
 

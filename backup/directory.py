@@ -1,0 +1,136 @@
+"""A directory of scheduled backups: their names, and which of them to keep.
+
+A name has the cluster's ID, so that clusters can share a directory, and a sequence number, so that
+the order of the backups does not depend on any clock.
+"""
+
+import fcntl
+import os
+import re
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from datetime import datetime
+from pathlib import Path
+from typing import BinaryIO, NamedTuple
+
+from .file import BackupError, BackupHeader, BackupReader
+
+
+class Pruned(NamedTuple):
+    """The outcome of applying the retention limit."""
+
+    deleted: list[Path]
+    unreadable: list[str]  # why each file that was neither counted nor deleted was skipped
+
+
+class BackupDirectory:
+    """The scheduled backups of the cluster that `header` describes.
+
+    Attributes:
+        file: The path of the new backup, once `add` has completed.
+    """
+
+    def __init__(self, path: Path, header: BackupHeader) -> None:
+        self._path = path
+        self._header = header
+        self._prefix = re.sub(r"[^\w-]", "_", f"{header.cluster}-{header.cluster_id}")
+        self.file = path / f"{self._prefix}.part"
+
+    @contextmanager
+    def add(self) -> Iterator[BinaryIO]:
+        """Open a file for the new backup. It gets its name only once it is synced and verified.
+
+        Raises:
+            BackupError: Another backup is in progress, or the file is corrupt when read back.
+        """
+        self._path.mkdir(mode=0o700, parents=True, exist_ok=True)
+        partial = self.file
+        flags = os.O_WRONLY | os.O_CREAT | os.O_NOFOLLOW
+        with os.fdopen(os.open(partial, flags, 0o600), "wb") as output:
+            self._lock(output)
+            try:
+                output.truncate(0)  # a killed run may have left it
+                yield output
+                output.flush()
+                os.fsync(output.fileno())
+                _verify(partial)
+                sequence = max((number for number, _ in self._listing()), default=0) + 1
+                name = f"{self._prefix}-{sequence:06}-{_timestamp(self._header)}.kvorum"
+                self.file = partial.replace(self._path / name)
+            except BaseException:
+                with suppress(OSError):
+                    if _is_named(output, partial):
+                        partial.unlink()
+                raise
+        # Otherwise a power failure could undo the rename, but not the deletions that follow it.
+        directory = os.open(self._path, os.O_RDONLY | os.O_DIRECTORY)
+        try:
+            os.fsync(directory)
+        finally:
+            os.close(directory)
+
+    def prune(self, keep: int) -> Pruned:
+        """Delete all older backups but `keep - 1`. Call this after `add`.
+
+        A file that is truncated or unreadable is not deleted, and does not count as a backup.
+        """
+        files = [file for _, file in self._listing()]
+        older = files[: files.index(self.file)] if self.file in files else []
+        pruned, kept = Pruned([], []), 1
+        for file in reversed(older):
+            try:
+                with file.open("rb") as content:
+                    header = BackupReader(content).header
+            except FileNotFoundError:  # a concurrent run has deleted it
+                continue
+            except (BackupError, OSError) as error:
+                pruned.unreadable.append(str(error))
+                continue
+            if not self._was_named_for(file, header):
+                continue
+            if kept < keep:
+                kept += 1
+            else:
+                file.unlink(missing_ok=True)
+                pruned.deleted.append(file)
+        return pruned
+
+    def _was_named_for(self, file: Path, header: BackupHeader) -> bool:
+        is_same_cluster = header.cluster_id == self._header.cluster_id
+        return is_same_cluster and file.stem.endswith(_timestamp(header))
+
+    def _listing(self) -> list[tuple[int, Path]]:
+        """Return the sequence number and the path of each backup, oldest first."""
+        pattern = re.compile(rf"{self._prefix}-([0-9]{{6,18}})-[0-9]{{8}}T[0-9]{{6}}Z\.kvorum")
+        with os.scandir(self._path) as entries:
+            return sorted(
+                (int(match[1]), self._path / entry.name)
+                for entry in entries
+                if (match := pattern.fullmatch(entry.name)) and entry.is_file(follow_symlinks=False)
+            )
+
+    def _lock(self, output: BinaryIO) -> None:
+        """Lock the partial file. Only the holder of the lock may write, rename or delete it."""
+        with suppress(BlockingIOError, FileNotFoundError):
+            fcntl.flock(output, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            if _is_named(output, self.file):
+                return
+        raise BackupError(
+            f"another backup of this cluster is being written to {self._path}: wait for it"
+        )
+
+
+def _is_named(file: BinaryIO, path: Path) -> bool:
+    return os.path.samestat(os.fstat(file.fileno()), path.stat())
+
+
+def _timestamp(header: BackupHeader) -> str:
+    return f"{datetime.fromisoformat(header.created_at):%Y%m%dT%H%M%SZ}"
+
+
+def _verify(path: Path) -> None:
+    with path.open("rb") as file:
+        if advise := getattr(os, "posix_fadvise", None):  # read the disk, not the page cache
+            advise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
+        for _ in BackupReader(file).blocks():
+            pass

@@ -1,0 +1,30 @@
+"""Chooses the first revision of a cluster that replaces another, after a restore or a recovery.
+
+A client may remember any revision of the original cluster, or of an earlier replacement that the
+new one knows nothing about. Only the wall clock orders them all, so a replacement starts at the
+Unix time in microseconds. No Raft group commits a million revisions per second, so it is then
+ahead of all its predecessors. That time stays below 2**53, where floats are exact, until 2255.
+"""
+
+import time
+
+REVISION_GAP = 10**9
+"""The fewest revisions that are skipped if the clock cannot be relied on."""
+
+_CYCLE_US = 10**12
+
+
+def fresh_revision(saved: int, saved_at_us: int | None = None) -> int:
+    """Return a revision above any that a cluster can have reached from revision `saved`.
+
+    Args:
+        saved: The revision of the backup, or of the node to recover from.
+        saved_at_us: The Unix time at which the cluster had that revision, if known.
+    """
+    now_us = time.time_ns() // 1000
+    if saved_at_us is not None and saved_at_us < now_us:
+        # A revision that was ahead of the clock, because it had been raised, stays as far ahead.
+        return max(now_us, saved + now_us - saved_at_us)
+    if saved_at_us is None and saved < now_us:
+        return now_us
+    return max(now_us, saved + REVISION_GAP + now_us % _CYCLE_US)

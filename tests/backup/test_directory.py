@@ -1,0 +1,68 @@
+"""The directory of scheduled backups."""
+
+import pytest
+
+from kvorum.backup.directory import BackupDirectory
+from kvorum.backup.file import BackupError, BackupHeader, BackupWriter
+
+
+def header(year=2030, cluster_id="aa"):
+    return BackupHeader(cluster_id, "kvorum", 1, f"{year}-01-01T00:00:00.000+00:00")
+
+
+def add(path, year=2030, cluster_id="aa"):
+    directory = BackupDirectory(path, header(year, cluster_id))
+    with directory.add() as output:
+        BackupWriter(output, header(year, cluster_id)).finish(0)
+    return directory
+
+
+def test_the_newest_backups_are_kept_although_the_clock_jumps_back(tmp_path):
+    added = [add(tmp_path, year) for year in (2040, 2030, 2030, 2020)]
+
+    added[-1].prune(2)
+
+    assert sorted(tmp_path.iterdir()) == [each.file for each in added[2:]]
+
+
+def test_only_intact_backups_of_the_same_cluster_are_counted_or_deleted(tmp_path):
+    oldest, intact, truncated, replaced = (add(tmp_path).file for _ in range(4))
+    truncated.write_bytes(truncated.read_bytes()[:-1])
+    replaced.write_bytes(add(tmp_path, 2030, "bb").file.read_bytes())
+    (tmp_path / "monday.kvorum").write_bytes(intact.read_bytes())
+    (tmp_path / oldest.name.replace("000001", "000000")).symlink_to(intact)
+    newest, before = add(tmp_path), set(tmp_path.iterdir())
+
+    deleted, (reason,) = newest.prune(2)
+
+    assert deleted == [oldest]
+    assert set(tmp_path.iterdir()) == before - {oldest}
+    assert truncated.name in reason
+
+
+def test_a_backup_that_fails_verification_leaves_no_file(tmp_path):
+    with pytest.raises(BackupError, match="not a backup"):  # noqa: SIM117
+        with BackupDirectory(tmp_path, header()).add() as output:
+            output.write(b"garbage")
+
+    assert list(tmp_path.iterdir()) == []
+
+
+def test_the_partial_file_of_a_killed_run_is_replaced(tmp_path):
+    BackupDirectory(tmp_path, header()).file.write_bytes(b"x" * 10_000)
+
+    assert [add(tmp_path).file] == list(tmp_path.iterdir())
+
+
+def test_concurrent_runs_do_not_disturb_each_other(tmp_path):
+    first = BackupDirectory(tmp_path, header())
+    with first.add() as output:
+        BackupWriter(output, header()).finish(0)
+        output.flush()
+        with pytest.raises(BackupError, match="another backup"):
+            add(tmp_path)
+    second = add(tmp_path)
+
+    assert first.prune(1).deleted == []
+    assert second.prune(1).deleted == [first.file]
+    assert first.prune(1).deleted == []

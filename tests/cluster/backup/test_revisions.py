@@ -1,0 +1,51 @@
+"""The revisions at which restored clusters start."""
+
+import pytest
+
+from kvorum import Clerk, Compacted, op
+from tests.cluster.backup.test_backup import run
+from tests.cluster.harness.cluster import DEADLINE_S
+
+
+def test_revisions_of_all_earlier_clusters_are_compacted(make_cluster, tmp_path):
+    """The third restore goes back to the first backup, after a restore of a backup of a restore."""
+    original, *replacements = (make_cluster(1) for _ in range(4))
+    names, (older, newer) = ("", "a", "b", "later"), (tmp_path / "older", tmp_path / "newer")
+    older.mkdir()
+    newer.mkdir()
+    remembered: list[tuple[str, int]] = []
+    for cluster, backup in zip((original, *replacements), (None, older, newer, older), strict=True):
+        with Clerk(cluster.endpoints(), timeout=DEADLINE_S) as clerk:
+            assert clerk.count() == 0
+            if backup:
+                assert run("restore", cluster, backup) == 0
+            for name in names[1:3]:
+                clerk.create_space(name, sharded=True, splittable=False)
+            if cluster in (original, replacements[0]):
+                for name in names[:3]:
+                    clerk.space(name).put("key", "saved")
+                assert run("create", cluster, newer if backup else older) == 0
+            clerk.create_space("later", sharded=True, splittable=False)
+
+            for name, revision in remembered:
+                with pytest.raises(Compacted):
+                    clerk.space(name).call(op.changes(after=revision))
+
+            remembered += [(name, clerk.space(name).put("key", "lost")) for name in names]
+    assert max(revision for _, revision in remembered) < 2**53
+
+
+def test_a_revision_ahead_of_the_clock_is_restored_into_a_secured_cluster(make_cluster, tmp_path):
+    original, *replacements = (make_cluster(1) for _ in range(3))
+    with Clerk(original.endpoints(), timeout=DEADLINE_S) as clerk:
+        clerk.admin.raise_revision(2**55)
+        clerk.put("key", "saved")
+        assert run("create", original, tmp_path) == 0
+        revision = clerk.put("key", "lost")
+    for cluster in replacements:
+        with Clerk(cluster.endpoints(), timeout=DEADLINE_S) as clerk:
+            clerk.admin.add_user("ann", "password")
+            assert run("restore", cluster, tmp_path) == 0
+            with pytest.raises(Compacted):
+                clerk.call(op.changes(after=revision))
+            revision = clerk.put("key", "lost")

@@ -1,0 +1,92 @@
+"""`kvorum backup run`, and the record of backups in the cluster."""
+
+import json
+import resource
+import subprocess
+import sys
+
+import pytest
+
+from kvorum import Clerk, PermissionDenied, op
+from kvorum.cli.kvorum import main as launcher
+from kvorum.cluster.testing import LAUNCHER
+from tests.cluster.backup.test_backup import run
+from tests.cluster.harness.cluster import DEADLINE_S, until
+
+
+def selected(cluster):
+    return ["--config", str(cluster.config_file(1)), "--data", str(cluster.directory)]
+
+
+def test_a_backup_is_recorded_invisibly_and_the_record_is_not_restored(make_cluster, tmp_path):
+    old, new = make_cluster(1), make_cluster(1)
+    with (
+        Clerk(old.endpoints(), timeout=DEADLINE_S) as clerk,
+        Clerk(new.endpoints(), timeout=DEADLINE_S) as restored,
+    ):
+        revision = clerk.put("a", "1")
+        assert restored.count() == 0
+        assert run("create", new, tmp_path) == run("create", old, tmp_path) == 0
+        own = restored.call(op.backup_record()).backup_time_ms
+        assert run("create", old, tmp_path) == 0
+        assert (clerk.count(), clerk.spaces(), clerk.revision) == (1, [], revision)
+        old.stop()
+        old.start()
+        assert clerk.call(op.backup_record()).backup_time_ms > own > 0
+
+        assert run("restore", new, tmp_path) == 0
+
+        assert restored.call(op.backup_record()).backup_time_ms == own
+
+
+def test_a_reader_can_take_and_record_backups(make_cluster, tmp_path, capsys):
+    cluster, keys = make_cluster(1), {name: str(tmp_path / name) for name in ("all", "some")}
+    cluster.leader()
+    for words in (
+        ("role", "grant-permission", "all", "read"),
+        ("role", "grant-permission", "some", "read", "--prefix", "a"),
+        *(("user", "add", name, "--role", name, "--key", key) for name, key in keys.items()),
+        ("auth", "enable"),
+    ):
+        assert launcher.main([*words, *selected(cluster)]) == 0
+    command = ["backup", "run", str(tmp_path / "backups"), "--keep", "1", "--json"]
+    capsys.readouterr()
+
+    assert (
+        launcher.main([*command, "--endpoints", *cluster.endpoints(), "--login", keys["all"]]) == 0
+    )
+
+    first = capsys.readouterr()
+    assert "no users or roles" in first.err
+    with Clerk(cluster.endpoints(), login=keys["some"], timeout=DEADLINE_S) as clerk:
+        assert clerk.admin.counters(cluster.endpoints()[0], timeout=DEADLINE_S)["backup_time_s"]
+        with pytest.raises(PermissionDenied):
+            clerk.call(op.record_backup(1))
+    assert launcher.main([*command, *selected(cluster)]) == 0
+    second = capsys.readouterr()
+    assert (json.loads(second.out)["deleted"], second.err) == ([json.loads(first.out)["file"]], "")
+
+
+def test_a_schedule_survives_a_full_disk_and_stops_on_sigterm(make_cluster, tmp_path):
+    cluster, directory = make_cluster(1), tmp_path / "backups"
+    cluster.leader()
+    command = [sys.executable, str(LAUNCHER), "backup", "run", str(directory), *selected(cluster)]
+    command += ["--keep", "1", "--every", "0.05s", "--json"]
+    with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL) as process:
+        assert process.stdout is not None
+        results = map(json.loads, process.stdout)
+        try:
+            until(lambda: next(results)["done"], what="a backup")
+            limits = resource.prlimit(process.pid, resource.RLIMIT_FSIZE)
+            resource.prlimit(process.pid, resource.RLIMIT_FSIZE, (10, limits[1]))
+            until(lambda: "cannot write" in next(results)["message"], what="a failure")
+            (survivor,) = directory.glob("*.kvorum")
+            assert launcher.main(["backup", "verify", str(survivor)]) == 0
+            resource.prlimit(process.pid, resource.RLIMIT_FSIZE, limits)
+            until(lambda: next(results)["done"], what="a retry")
+            process.terminate()
+            assert process.wait(DEADLINE_S) == 0
+        finally:
+            process.kill()
+    assert {file.suffix for file in directory.iterdir()} == {".kvorum"}
+    assert not survivor.exists()
