@@ -32,6 +32,9 @@ FOREIGN_PEER = (
 CHECK_TICKS = 100
 """The number of ticks between checks for misbehaving peers and their memory use."""
 
+RESOLVE_TICKS = 20
+"""The number of ticks between checks for host names that have a new address."""
+
 SLEEP_MS_MAX = 250
 """How long the idle Raft actor may sleep beyond its next tick. This bounds the shutdown delay."""
 
@@ -117,6 +120,8 @@ class RaftActor(Actor):
         self._store.tick()
         self._to_kvserver.tick()
         self._ticks += 1
+        if self._ticks % RESOLVE_TICKS == 0:
+            self._transport.follow_addresses()
         if self._ticks % CHECK_TICKS == 0:
             self.has_new_sockets |= self._transport.listener.enforce_limits()
             self._log_problems()

@@ -30,6 +30,7 @@ from ...messages.codec import CodecError
 from ...messages.errors import ErrorCode
 from ..net.curve import WITHOUT_KEY, ConnectionProbe, Encryption, NoPublicKey
 from ..net.keys import CurveKeys
+from ..net.resolver import REFRESH_S, resolve
 from ..net.sockets import (
     Context,
     context_for_many_sockets,
@@ -120,8 +121,9 @@ class Connection:
 
     def __init__(self, context: Context, endpoint: str, keys: CurveKeys | None, now: float) -> None:
         self.endpoint = endpoint
+        self.address = resolve(endpoint)  # empty until the host name has been resolved
         self.socket = tcp_dealer(
-            context, endpoint, REPLY_BYTES_MAX, keys, frames_max=UNSENT_FRAMES_MAX
+            context, self.address, REPLY_BYTES_MAX, keys, frames_max=UNSENT_FRAMES_MAX
         )
         self.descriptor = get_option(self.socket, zmq.FD)
         self.created_at = now
@@ -132,6 +134,17 @@ class Connection:
 
     def events(self) -> int:
         return get_option(self.socket, EVENTS)
+
+    def has_moved(self) -> bool:
+        """Return whether the server's host name no longer has the address of this connection.
+
+        If the name has just been resolved for the first time, the socket is connected instead.
+        """
+        address = resolve(self.endpoint, self.address if self.is_up else "")
+        if address and not self.address:
+            self.address = address
+            self.socket.connect(f"tcp://{address}")
+        return address != self.address
 
     def needs_attention(self) -> bool:
         """Return whether the socket has an unread message or a new connect or disconnect."""
@@ -185,6 +198,7 @@ class Connections:
         self._by_endpoint: dict[str, Connection] = {}
         self._by_descriptor: dict[int, Connection] = {}
         self._is_closed = False
+        self._maintain_at = 0.0
         self._backlogged: list[int] = []  # descriptors with more frames than one turn receives
         self._outgoing: list[tuple[str, bytes]] = []
         self._unchecked: set[Connection] = set()  # used since the last check; signals may be lost
@@ -196,9 +210,6 @@ class Connections:
     def receive(self, descriptors: Iterable[int] | None) -> list[Completion]:
         """Read responses from these sockets (all if None), and return the finished requests."""
         now = time.monotonic()
-        if descriptors is None and self._probe and self._by_endpoint:
-            with suppress(zmq.ZMQError):  # out of descriptors, or an invalid address
-                self._probe.poll(tuple(self._by_endpoint), now)
         backlogged, self._backlogged = self._backlogged, []
         for descriptor in self._by_descriptor if descriptors is None else backlogged:
             self._check(self._by_descriptor[descriptor], now)
@@ -206,6 +217,8 @@ class Connections:
             connection = self._by_descriptor[descriptor]
             self._unchecked.add(connection)
             self._receive_one(connection, now)  # usually there is just one; recheck finds others
+        if descriptors is None or now >= self._maintain_at:  # a busy client may never time out
+            self._maintain(now)
         return self.router.take_completed()
 
     def step(self) -> list[Completion]:
@@ -294,6 +307,17 @@ class Connections:
         self._outgoing.clear()
         _release_context(self._shared_context)
         return self.router.close()
+
+    def _maintain(self, now: float) -> None:
+        """Follow servers to their new addresses, and find out why they are unreachable."""
+        self._maintain_at = now + REFRESH_S
+        for connection in list(self._by_endpoint.values()):
+            if connection.has_moved():
+                self.disconnect(connection.endpoint)
+                self.router.on_unreachable(connection.endpoint, now)
+        if self._probe and self._by_endpoint:
+            with suppress(zmq.ZMQError):  # out of descriptors, or an invalid address
+                self._probe.poll(tuple(self._by_endpoint), now)
 
     def _tried(self) -> list[str]:
         endpoints = self.router.endpoints

@@ -13,6 +13,7 @@ from zmq.utils.monitor import parse_monitor_message
 from ...config import Config, ConfigError, NodeAddress, is_loopback, parse_public_key
 from ...messages.errors import ErrorCode
 from .keys import ClusterKey, CurveKeys, client_port_keys, read_key
+from .resolver import is_unknown, resolve
 from .sockets import Context, tcp_dealer
 
 AUTO, ALWAYS, NEVER = "auto", "always", "never"
@@ -124,15 +125,17 @@ class ConnectionAttempt:
         self._is_encrypted = encryption.covers(endpoint)
         keys = encryption.keys_for(endpoint)
         events = MISMATCH | HUNG_UP | zmq.EVENT_CLOSED | zmq.EVENT_CONNECT_RETRIED
-        self._socket = tcp_dealer(context, endpoint, RECEIVED_BYTES_MAX, keys, monitored=events)
+        address = resolve(endpoint)
+        self._endpoint = endpoint
+        self._socket = tcp_dealer(context, address, RECEIVED_BYTES_MAX, keys, monitored=events)
         self._monitor = self._socket.get_monitor_socket()
 
     def fault(self) -> ErrorCode | None:
         """Return why this connection attempt failed, or None if it has not failed so far."""
         if not self._monitor.poll(0):
-            return None
+            return ErrorCode.UNKNOWN_HOST if is_unknown(self._endpoint) else None
         event = parse_monitor_message(self._monitor.recv_multipart())["event"]
-        # A retry without a preceding CLOSED event means that the DNS lookup failed.
+        # A retry without a preceding CLOSED event means that the address is invalid.
         if event == zmq.EVENT_CONNECT_RETRIED:
             return ErrorCode.UNKNOWN_HOST
         if event == zmq.EVENT_CLOSED:

@@ -36,6 +36,7 @@ from ...raftstore.bootstrap import Bootstrap
 from ..loop import send
 from .keys import ClusterKey, CurveKeys, peer_port_keys
 from .listener import Listener
+from .resolver import resolve
 from .sockets import PEER_DOMAIN, Context, Socket, tcp_dealer
 
 RECEIVED_BYTES_MAX = 4_096
@@ -90,6 +91,7 @@ class PeerTransport:
             tcp_dealer, context, message_bytes_max=RECEIVED_BYTES_MAX, keys=own_keys
         )
         self._endpoints: dict[int, str] = {}
+        self._addresses: dict[int, str] = {}  # what the endpoints last resolved to
         self._connections: dict[int, Socket] = {}
         self._bulk_connections: dict[int, Socket] = {}
         self._seeds = dict(endpoints)
@@ -101,14 +103,22 @@ class PeerTransport:
         `endpoints` maps node IDs to addresses. A node that is not in it is reached at the address
         from the config file.
         """
-        desired = {**self._seeds, **endpoints}
-        desired.pop(self._node, None)
+        self._endpoints = {**self._seeds, **endpoints}
+        self._endpoints.pop(self._node, None)
+        self.follow_addresses()
+
+    def follow_addresses(self) -> None:
+        """Reconnect to each node whose host name has a new address. Call this periodically."""
+        desired = {
+            peer: resolve(endpoint, self._addresses.get(peer, ""))
+            for peer, endpoint in self._endpoints.items()
+        }
         for connections in (self._connections, self._bulk_connections):
-            for peer, _ in self._endpoints.items() - desired.items():
+            for peer, _ in self._addresses.items() - desired.items():
                 connections.pop(peer).close()
-            for peer, endpoint in desired.items() - self._endpoints.items():
-                connections[peer] = self._connect(endpoint)
-        self._endpoints = desired
+            for peer, address in desired.items() - self._addresses.items():
+                connections[peer] = self._connect(address)
+        self._addresses = desired
 
     def add_seeds(self, endpoints: Mapping[int, str]) -> None:
         """Add fallback addresses, by node ID, for nodes that have none in the member list.

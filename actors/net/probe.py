@@ -13,6 +13,7 @@ from ...messages.client_codec import REPLY_BYTES_MAX, decode_reply, encode
 from ...messages.codec import CodecError
 from ..loop import send
 from .curve import Encryption
+from .resolver import resolve
 from .sockets import Context, Socket, tcp_dealer
 
 POLL_INTERVAL_S = 1.0
@@ -37,6 +38,7 @@ class NodeProbe:
         self._context = context
         self._endpoint = endpoint
         self._encryption = encryption
+        self._address = resolve(endpoint)
         self._socket = self._connect()
         self._active_at = time.monotonic()
         self._request_due = 0.0
@@ -50,7 +52,8 @@ class NodeProbe:
             except zmq.Again:
                 break
             self._on_reply(frames[0], now)
-        if now - self._active_at >= RECONNECT_S:
+        previous, self._address = self._address, resolve(self._endpoint, self._address)
+        if self._address != previous or now - self._active_at >= RECONNECT_S:
             # libzmq never retries a failed handshake, and would queue requests for a paused node.
             self._socket.close()
             self._socket, self._active_at, self.status = self._connect(), now, None
@@ -64,7 +67,7 @@ class NodeProbe:
 
     def _connect(self) -> Socket:
         keys = self._encryption.keys_for(self._endpoint)
-        return tcp_dealer(self._context, self._endpoint, REPLY_BYTES_MAX, keys)
+        return tcp_dealer(self._context, self._address, REPLY_BYTES_MAX, keys)
 
     def _on_reply(self, frame: bytes, now: float) -> None:
         try:

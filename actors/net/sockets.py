@@ -3,6 +3,7 @@
 Decision 0003 records the measured effect of each default.
 """
 
+import errno
 import os
 import socket as tcp
 from collections.abc import Callable
@@ -43,6 +44,12 @@ FIRST_THREAD, SECOND_THREAD = 1, 2
 class PortUnavailable(Exception):  # noqa: N818 - it names a condition
     """A port cannot be opened. The message says which one and why."""
 
+
+class HostUnresolved(PortUnavailable):
+    """The host name to listen on does not resolve. Unlike other failures, this may pass."""
+
+
+_LISTEN_ADVICE = "check the host, or set host.listen_address to 0.0.0.0 or a local address"
 
 _OPTIONS: dict[zmq.SocketOption, int] = {
     zmq.LINGER: 0,  # drop unsent messages on close, because Raft and clerks retry
@@ -106,7 +113,12 @@ def listen(host: str, port: int) -> tcp.socket:
         listener.listen(BACKLOG)
     except OSError as error:
         listener.close()
-        raise PortUnavailable(f"cannot listen at {host}:{port}: {error.strerror}") from error
+        problem = f"cannot listen at {host}:{port}: {error.strerror}"
+        if isinstance(error, tcp.gaierror):
+            raise HostUnresolved(f"{problem}; {_LISTEN_ADVICE}") from error
+        if error.errno == errno.EADDRNOTAVAIL:
+            problem += f"; {_LISTEN_ADVICE}"
+        raise PortUnavailable(problem) from error
     listener.settimeout(0)  # accept() must not block if the client has already gone
     return listener
 
@@ -146,18 +158,18 @@ def tcp_router(
 
 def tcp_dealer(
     context: Context,
-    endpoint: str,
+    address: str,
     message_bytes_max: int,
     keys: CurveKeys | None,
     *,
     monitored: int = 0,
     frames_max: int = _OPTIONS[zmq.SNDHWM],
 ) -> Socket:
-    """Create a DEALER that keeps reconnecting to `endpoint`, resolving its host each time.
+    """Create a DEALER that keeps reconnecting to `address`.
 
     Args:
         context: The ZeroMQ context.
-        endpoint: The address, as host:port.
+        address: A result of `resolver.resolve`. If it is empty, the socket stays unconnected.
         message_bytes_max: The largest message to accept.
         keys: Encrypt the connection with these keys, if given.
         monitored: If nonzero, connect only once, and report these events to the monitor socket.
@@ -166,13 +178,14 @@ def tcp_dealer(
     socket = context.socket(zmq.DEALER)
     _set(socket, _TCP_OPTIONS | {zmq.MAXMSGSIZE: message_bytes_max, zmq.SNDHWM: frames_max})
     if monitored:
-        socket.setsockopt(zmq.RECONNECT_IVL, 2**30)  # with -1, a DNS failure would emit no event
+        socket.setsockopt(zmq.RECONNECT_IVL, 2**30)  # with -1, a bad address would emit no event
         socket.get_monitor_socket(monitored)  # before connecting, or events could be missed
     if keys:
         socket.setsockopt(zmq.CURVE_SERVERKEY, keys.server)
         socket.setsockopt(zmq.CURVE_PUBLICKEY, keys.public)
         socket.setsockopt(zmq.CURVE_SECRETKEY, keys.secret)
-    socket.connect(f"tcp://{endpoint}")
+    if address:
+        socket.connect(f"tcp://{address}")
     return socket
 
 

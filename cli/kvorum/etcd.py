@@ -9,6 +9,7 @@ import click
 
 from ...actors.host.logging import EventLog
 from ...actors.host.resources import raise_descriptor_limit, retain_heap, tune_garbage_collector
+from ...actors.net.resolver import connect_locally
 from ...actors.net.sockets import PortUnavailable, listen
 from ...client import LIST_LENGTH_MAX
 from ...client.clerk import Clerk
@@ -121,6 +122,7 @@ def sidecar(selector: Selector, name: str, listener_fd: int, stop_fd: int) -> No
     from ...gateways.etcd.gateway import ServedCluster, serve  # noqa: PLC0415 - needs the extra
 
     config = ClusterHandle.select(selector, use_record=False).config
+    connect_locally(config, config.node(name))
     cluster = ServedCluster(
         config.nodes,
         config.etcd_url,

@@ -1,0 +1,88 @@
+"""Resolves host names in the background, so that sockets connect only to numeric addresses.
+
+libzmq would resolve a name on its I/O thread, where a slow lookup stalls every other connection. It
+would also stay connected to an address that has since passed to another node.
+"""
+
+import math
+import os
+import socket
+import threading
+import time
+from contextlib import suppress
+
+from ...config import Config, NodeAddress
+
+REFRESH_S = 1.0
+"""The result of a lookup is refreshed when it is used after this long."""
+
+FIRST_LOOKUP_S = 0.02
+"""How long the first use of a name waits. A fast lookup then does not cost a retry."""
+
+
+class _Name:
+    """A host name's latest known addresses. They are kept if a later lookup fails."""
+
+    def __init__(self, host: str) -> None:
+        self.addresses: tuple[str, ...] = ()
+        self.is_unknown = False
+        self._host = host
+        self._due_at = 0.0
+
+    def refresh(self) -> None:
+        if time.monotonic() < self._due_at:
+            return
+        is_first, self._due_at = not self._due_at, math.inf
+        thread = threading.Thread(target=self._look_up, name="kvorum-resolver", daemon=True)
+        try:
+            thread.start()
+        except RuntimeError:  # out of threads, or the interpreter is exiting
+            self._due_at = time.monotonic() + REFRESH_S
+        else:
+            thread.join(FIRST_LOOKUP_S if is_first else 0)
+
+    def _look_up(self) -> None:
+        with suppress(OSError, UnicodeError):
+            records = socket.getaddrinfo(self._host, None, socket.AF_INET, socket.SOCK_STREAM)
+            self.addresses = tuple(str(address[0]) for *_, address in records)
+        self.is_unknown = not self.addresses
+        self._due_at = time.monotonic() + REFRESH_S
+
+
+_names: dict[str, _Name] = {}
+_local_endpoints: dict[str, str] = {}
+
+os.register_at_fork(after_in_child=_names.clear)  # the child has no threads to finish the lookups
+
+
+def resolve(endpoint: str, current: str = "") -> str:
+    """Return the numeric `address:port` of an endpoint, or "" if it is not known yet.
+
+    Call this periodically to follow changes. If the name has several addresses, `current` is
+    preferred.
+    """
+    endpoint = _local_endpoints.get(endpoint, endpoint)
+    host, _, port = endpoint.rpartition(":")
+    if host == "localhost" or host.startswith("[") or host.replace(".", "").isdigit():
+        return endpoint
+    name = _names.get(host) or _names.setdefault(host, _Name(host))
+    name.refresh()
+    addresses = [f"{address}:{port}" for address in name.addresses]
+    return current if current in addresses else next(iter(addresses), "")
+
+
+def is_unknown(endpoint: str) -> bool:
+    """Return whether the endpoint's host has been looked up, but never successfully."""
+    name = _names.get(endpoint.rpartition(":")[0])
+    return name is not None and name.is_unknown
+
+
+def connect_locally(config: Config, node: NodeAddress) -> None:
+    """Make this process reach `node`, which runs on this machine, at its listen address.
+
+    A node's probes and gateways must not depend on DNS, or on a NAT that routes traffic back to
+    its sender.
+    """
+    host, port = config.listen_address(node, "client")
+    host = "127.0.0.1" if host == "0.0.0.0" else host  # noqa: S104 - only compared
+    _local_endpoints[node.client] = f"{host}:{port}"
