@@ -48,6 +48,7 @@ from .bootstrap import BOOTSTRAP_TICK_S, BootstrapActor, MemberSearch, join_name
 from .host import affinity as cpu_affinity
 from .host.logging import EventLog
 from .host.resources import measure, raise_descriptor_limit, sizes, tune_garbage_collector
+from .host.systemd import Notifier
 from .kvserver import KVServerActor
 from .log_writer import LogWriterActor
 from .net.curve import port_keys
@@ -73,7 +74,13 @@ With Python's default interval, a busy thread slows a request's round trip from 
 """
 
 
-def run(config: Config, name: str, data: Path, partitioned: Event | None = None) -> int:
+def run(
+    config: Config,
+    name: str,
+    data: Path,
+    partitioned: Event | None = None,
+    notifier: Notifier | None = None,
+) -> int:
     """Run one node in the foreground until it gets a signal or fails, and return its exit code.
 
     Args:
@@ -81,13 +88,15 @@ def run(config: Config, name: str, data: Path, partitioned: Event | None = None)
         name: The name of the node to run.
         data: The data directory, which contains cluster.key and a subdirectory for each node.
         partitioned: While this is set, all traffic to and from other nodes is dropped.
+        notifier: Reports the node's state to systemd.
     """
     sys.setswitchinterval(SWITCH_INTERVAL_S)
     raise_descriptor_limit()
     tune_garbage_collector()
-    log = EventLog(name, config.logging.level, config.logging.format)
+    notifier = notifier or Notifier()
+    log = EventLog(name, config.logging.level, config.logging.format, notifier.on_event)
     try:
-        process = NodeProcess(config, name, data, log, partitioned or Event())
+        process = NodeProcess(config, name, data, log, partitioned or Event(), notifier)
         identity = Identity(process.key.cluster, process.address.node_id)
         code = FINISHED
         while code == FINISHED:
@@ -209,6 +218,7 @@ class Node:
             "starting",
             client=self._address.client,
             peer=self._address.peer,
+            listen=self._config.host.listen_address,
             data=self._directory.path,
             pid=os.getpid(),
             applied=applied,

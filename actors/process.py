@@ -5,6 +5,7 @@ import queue
 import signal
 import traceback
 from collections.abc import Callable
+from functools import partial
 from pathlib import Path
 from threading import Event
 
@@ -19,9 +20,10 @@ from ..storage.damage import mark_damaged
 from ..storage.errors import LOG, STATE, Damaged, StorageUnusable
 from ..storage.lmdb_env import ReadFailed
 from .host.logging import EventLog
+from .host.systemd import Notifier
 from .loop import Actor, ActorThread
 from .net.keys import read_key
-from .net.sockets import IO_THREADS, Context, PortUnavailable
+from .net.sockets import IO_THREADS, Context, HostUnresolved, PortUnavailable
 from .net.zap import ZapActor
 
 CLEAN, FAILED, REFUSED = 0, 1, 2
@@ -42,7 +44,7 @@ FATAL_ERRORS = (PortUnavailable, UnsupportedFeatureLevel, StorageUnusable)
 Plan = tuple[str, Callable[[], Actor], float]
 """Describes an actor thread: its name, the actor's factory, and the tick interval in seconds."""
 
-_FINISHED = "finished"
+_CREATED, _FINISHED = "created", "finished"
 
 
 class NodeProcess:
@@ -54,6 +56,7 @@ class NodeProcess:
         data: The data directory, which contains cluster.key and a subdirectory for each node.
         log: The node's event log.
         partitioned: While this is set, all traffic to and from other nodes is dropped.
+        notifier: Is told when the node's ports are open, and when the node stops.
 
     Attributes:
         path: The node's own directory.
@@ -64,7 +67,13 @@ class NodeProcess:
     """The ZeroMQ context of the actors that are running."""
 
     def __init__(
-        self, config: Config, name: str, data: Path, log: EventLog, partitioned: Event
+        self,
+        config: Config,
+        name: str,
+        data: Path,
+        log: EventLog,
+        partitioned: Event,
+        notifier: Notifier,
     ) -> None:
         self.config = config
         self.address = config.node(name)
@@ -73,6 +82,8 @@ class NodeProcess:
         self.log = log
         self.partitioned = partitioned
         self.repairs = 0
+        self._notifier = notifier
+        self._is_ready = False
         self._events: queue.SimpleQueue[str] = queue.SimpleQueue()
         self._is_stopping = False
 
@@ -110,10 +121,13 @@ class NodeProcess:
         if self._is_stopping:
             self._events.put("signal")
         zap: Plan = ("zap", lambda: ZapActor(self.context, self.log), 0.1)
-        threads = [ActorThread(*plan, self._events.put) for plan in (zap, *plans)]
+        threads = [
+            ActorThread(name, partial(self._create, factory), tick_s, self._events.put)
+            for name, factory, tick_s in (zap, *plans)
+        ]
         for thread in threads:
             thread.start()
-        ended = self._events.get()
+        ended = self._wait(len(threads))
         if ended != _FINISHED:
             self.log.event("stopping", reason=ended)
         stop_s = self.config.supervisor.stop_timeout_ms / 1000
@@ -127,6 +141,24 @@ class NodeProcess:
         if data_error:
             raise data_error
         return FINISHED if ended == _FINISHED and code == CLEAN else code
+
+    def _create(self, factory: Callable[[], Actor]) -> Actor:
+        actor = factory()
+        self._events.put(_CREATED)
+        return actor
+
+    def _wait(self, actors: int) -> str:
+        """Wait until the actors must stop, and return the reason."""
+        while (event := self._events.get()) == _CREATED:
+            actors -= 1
+            # Readiness does not wait for a leader. That needs other nodes or `kvorum bootstrap`,
+            # which the operator may start only after `systemctl start` has returned.
+            if not actors and not self._is_ready:
+                self._is_ready = True
+                self._notifier.ready()
+        if self._is_stopping:
+            self._notifier.stopping()
+        return event
 
     def _on_signal(self, *_: object) -> None:
         self._is_stopping = True
@@ -157,5 +189,5 @@ class NodeProcess:
                 self.log.event("actor_failed", "error", actor=name, trace=trace)
         if fatal:
             self.log.event("refused", "error", reason=fatal[0])
-            return REFUSED
+            return FAILED if isinstance(fatal[0], HostUnresolved) else REFUSED
         return FAILED if failures else CLEAN

@@ -3,13 +3,15 @@
 import json
 import sys
 import time
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from datetime import UTC, datetime
 
 LEVELS = {"debug": 0, "info": 1, "warning": 2, "error": 3}
 
 GROWTH_PERIOD_S = 60.0
 """The minimum interval between two warnings of the same name from `EventLog.report_growth`."""
+
+Observer = Callable[[str, Mapping[str, object]], None]
 
 
 def stamp() -> str:
@@ -20,8 +22,12 @@ def stamp() -> str:
 class EventLog:
     """Writes a node's event log. It is thread-safe, because each event is a single write."""
 
-    def __init__(self, node: str, level: str, style: str) -> None:
-        """Create a logger that drops events below `level`. `style` is "human" or "json"."""
+    def __init__(self, node: str, level: str, style: str, observer: Observer | None = None) -> None:
+        """Create a logger that drops events below `level`. `style` is "human" or "json".
+
+        `observer` is called with the name and the fields of every event, whatever its level.
+        """
+        self._observer = observer
         self._node = node
         self._level = LEVELS[level]
         self._style = style
@@ -30,6 +36,8 @@ class EventLog:
 
     def event(self, name: str, level: str = "info", **fields: object) -> None:
         """Log an event. A field that is None is null in JSON, and omitted from text."""
+        if self._observer:
+            self._observer(name, fields)
         if LEVELS[level] < self._level:
             return
         if self._style == "json":

@@ -10,6 +10,8 @@ import click
 
 from ...actors.host.logging import EventLog
 from ...actors.host.sidecars import Gateway, run_sidecars
+from ...actors.host.systemd import Notifier
+from ...actors.net.resolver import connect_locally
 from ...cluster.control import send_request
 from ...cluster.data_directory import read_record
 from ...cluster.handle import ClusterHandle, Selector
@@ -50,11 +52,14 @@ def run(selector: Selector, name: str, supervisor_pid: int | None) -> None:
 
     Use this under systemd or in a container. The node logs to standard error and stops on SIGTERM.
     """
+    notifier = Notifier.from_environment()
     if supervisor_pid:
         exit_with_parent(supervisor_pid)
+        notifier = Notifier()  # systemd's service is the parent, not this node
     cluster = select_to_start(selector)
     config = cluster.config
     address = config.node(name)
+    connect_locally(config, address)
     log, partitioned = (
         EventLog(name, config.logging.level, config.logging.format),
         threading.Event(),
@@ -77,7 +82,7 @@ def run(selector: Selector, name: str, supervisor_pid: int | None) -> None:
     from ...actors.node import run as run_node  # noqa: PLC0415 - loads LMDB and the whole server
 
     with run_sidecars(gateways, log):
-        raise click.exceptions.Exit(run_node(config, name, cluster.data, partitioned))
+        raise click.exceptions.Exit(run_node(config, name, cluster.data, partitioned, notifier))
 
 
 @node.command(examples=["kvorum node start node2"])
