@@ -95,6 +95,7 @@ ListenAddress = Annotated[
 PublicKey = Annotated[
     str, _pattern("[0-9a-f]{64}", "the 64 hex digits printed by `kvorum key show`")
 ]
+KeyDigest = Annotated[str, _pattern("[0-9a-f]{64}", "the 64 hex digits written by `kvorum init`")]
 Port = Annotated[int, Meta(ge=1, le=PORT_MAX)]
 Delay = Annotated[int, Meta(ge=1, le=MS_MAX)]
 Timeout = Annotated[int, Meta(ge=10, le=MS_MAX)]
@@ -177,10 +178,11 @@ class QuotaSettings(Struct, frozen=True):
 
 
 class SecuritySettings(Struct, frozen=True):
-    """Encryption between clients and nodes."""
+    """Encryption between clients and nodes, and authentication in a new cluster."""
 
     client_encryption: Literal["auto", "always", "never"] = "auto"
     public_key: PublicKey | None = None
+    initial_admin: KeyDigest | None = None
 
 
 class WebSettings(Struct, frozen=True):

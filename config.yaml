@@ -69,6 +69,7 @@ quotas:  # 0: no quota; exceeding one fails with QuotaExceeded; see docs/securit
 security:  # encryption between clients and nodes; see docs/security.md
   client_encryption: auto  # auto (encrypt unless a node uses only loopback), always or never
   public_key: null         # for clients that do not have cluster.key; printed by `kvorum key show`
+  initial_admin: null      # set by `kvorum init`: bootstrap with authentication and this admin key
 
 web:  # each node's metrics and web page; the page shows every key until `kvorum auth enable`
   access: loopback  # loopback (page on loopback hosts only), network, metrics (no page) or none

@@ -8,7 +8,7 @@ acknowledge entries.
 import time
 from collections.abc import Callable, Collection, Iterable, Mapping
 
-from ..config import Config, is_loopback, member_address
+from ..config import Config, member_address
 from ..messages.hello import MemberStage, MemberState
 from ..raftstore.bootstrap import Bootstrap
 from .loop import Actor, Handler
@@ -23,12 +23,14 @@ from .process import NodeProcess
 BOOTSTRAP_TICK_S = 0.1
 """The Bootstrap actor's tick interval. The actor contacts the other nodes on every tick."""
 
-LISTEN_TICKS, LISTEN_TICKS_ON_LOOPBACK = 30, 5
-"""How many ticks a node waits before forming a cluster, if its config lists no other nodes.
+AWAITING_BOOTSTRAP = (
+    "waiting to join the cluster; to create a new cluster, start all of its nodes and run"
+    " `kvorum bootstrap`"
+)
 
-The node may be a wiped member of a cluster that has since grown. The wait lets the other members
-contact it first. It is longer on a network than on loopback, where they reconnect faster.
-"""
+CLUSTER_EXISTS = "the cluster already exists"
+NOT_A_MEMBER = "is not a member of the running cluster"
+"""Parts of the reasons that a waiting node reports if it has found an existing cluster."""
 
 
 class BootstrapActor(Actor):
@@ -70,8 +72,6 @@ class BootstrapActor(Actor):
             endpoint: name for name, endpoint in others.items() if encryption.covers(endpoint)
         }
         self._connection_probe = ConnectionProbe(context, encryption)
-        ticks = LISTEN_TICKS_ON_LOOPBACK if is_loopback(address.host) else LISTEN_TICKS
-        self._listen_ticks = 0 if others else ticks
 
     def sockets(self) -> dict[Socket, Handler]:
         """Return the sockets of the peer port and the client port, with their message handlers."""
@@ -99,14 +99,17 @@ class BootstrapActor(Actor):
             rejecting = self._encrypted[min(self._connection_probe.rejecting)]
             reason = f"{rejecting} rejects the handshake: it may have a different cluster.key"
         self._port.explain(reason)
-        self._listen_ticks -= 1
         self._transport.set_endpoints({})
         self._transport.send_hellos(self._bootstrap.requests())
         self._log.report_growth("peer_frames_refused", self._transport.refused)
 
     def flush(self) -> None:
         """Save the decision to form or join a cluster before any other node learns of it."""
-        if self._bootstrap.decision and self._listen_ticks <= 0:
+        if self._port.is_bootstrap_permitted:
+            self._bootstrap.permit()
+        else:
+            self._bootstrap.revoke()
+        if self._bootstrap.decision:
             self._save(self._bootstrap.decision)
             self._bootstrap.on_saved(self._bootstrap.decision)
             self._port.set_role(self._bootstrap.state.stage)
@@ -171,15 +174,21 @@ def bootstrap_wait_reason(
     if foreign:
         return f"{min(foreign)} has a different cluster.key: copy the same file to every host"
     if bootstrap.unlisted:
-        return f"the cluster already exists: {name} is waiting for member {min(bootstrap.unlisted)}"
+        return f"{CLUSTER_EXISTS}: {name} is waiting for member {min(bootstrap.unlisted)}"
     if bootstrap.mismatched:
         other = names[min(bootstrap.mismatched)]
+        settings = "nodes or security.initial_admin" if bootstrap.initial_admin else "nodes"
         return (
-            f"{other} and {name} list different nodes in config.yaml: use the same file everywhere"
+            f"{other} and {name} list different {settings} in config.yaml: use the same file"
+            " everywhere"
         )
-    if bootstrap.silent and bootstrap.state.stage is MemberStage.WAITING:
-        if any(names[other] in running for other in bootstrap.silent):
-            return f"{name} is not a member of the running cluster: run `kvorum member add {name}`"
+    if bootstrap.state.stage is not MemberStage.WAITING:
+        return ""
+    if any(names[other] in running for other in bootstrap.silent):
+        return f"{name} {NOT_A_MEMBER}: run `kvorum member add {name}`"
+    if not bootstrap.is_permitted:
+        return AWAITING_BOOTSTRAP
+    if bootstrap.silent:
         silent = join_names(names[other] for other in sorted(bootstrap.silent))
         return f"bootstrapping a new cluster requires all nodes: waiting for {silent}"
     return ""

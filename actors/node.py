@@ -20,6 +20,7 @@ from ..kv.server.admin import NodeInfo
 from ..kv.server.flush import FlushLimits
 from ..kv.server.metrics import HostProbe
 from ..kv.server.server import Server
+from ..kv.state.initial import initial_auth_entry
 from ..kv.state.machine import StateMachine
 from ..messages.access import digest_of as digest_of_secret
 from ..messages.access import operator_secret
@@ -46,6 +47,7 @@ from ..storage.state import StateStore
 from ..storage.state_writer import StateWriter
 from .bootstrap import BOOTSTRAP_TICK_S, BootstrapActor, MemberSearch, join_names
 from .host import affinity as cpu_affinity
+from .host.first_start import end_first_start
 from .host.logging import EventLog
 from .host.resources import measure, raise_descriptor_limit, sizes, tune_garbage_collector
 from .host.systemd import Notifier
@@ -190,7 +192,9 @@ class Node:
                 plan: Plan = ("bootstrap", self._bootstrap_actor, BOOTSTRAP_TICK_S)
                 if (code := self._process.run_actors([plan])) != FINISHED:
                     return code
+            end_first_start(self._directory.path.parent)
             self._write_initial_membership()
+            self._write_initial_auth()
             if self._config.host.cpu_affinity:
                 cpu_affinity.start(self._address.node_id)
             return self._process.run_actors(self._plans())
@@ -236,6 +240,19 @@ class Node:
         base = Snapshot(0, 0, Membership(members))
         self._log_store.reset(SYSTEM_REGION, saved.hard_state, base)
         self._saved = saved._replace(base=base)
+
+    def _write_initial_auth(self) -> None:
+        """Make enabling authentication the first entry of a new cluster's log, if it asks for that.
+
+        Every initial member writes the same committed entry before it first runs Raft, so no client
+        request can precede it.
+        """
+        state, saved = self._directory.member.state, self._saved
+        is_new = state.stage is MemberStage.INITIAL and saved.hard_state.current_term == 0
+        if is_new and state.initial_admin:
+            entries, hard_state = (initial_auth_entry(state.initial_admin),), HardState(1, 0, 1)
+            self._log_store.write(SYSTEM_REGION, hard_state, None, 1, entries)
+            self._saved = PersistentState(*load_region(self._log_store, self._state, SYSTEM_REGION))
 
     def _plans(self) -> list[Plan]:
         """Return each actor thread's name, factory and tick interval, in startup order."""

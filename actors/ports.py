@@ -1,11 +1,15 @@
 """Opens a node's peer port, and answers status requests while the node cannot serve clients yet."""
 
+import hmac
 import os
 import random
+import time
 from zlib import crc32
 
 from ..config import Config
+from ..messages.access import operator_secret
 from ..messages.client import (
+    BootstrapRequest,
     ClientReply,
     ClientRequest,
     ErrorResponse,
@@ -29,6 +33,9 @@ from .process import NodeProcess
 REASON_TICKS = 10
 """A node reports why it is waiting only after this many ticks, because most waits are shorter."""
 
+PERMIT_S = 1.0
+"""How long a `BootstrapRequest` is valid, so that an interrupted command leaves no permission."""
+
 
 class StandbyPort:
     """The client port of a node that cannot serve yet, because it is bootstrapping or repairing.
@@ -48,10 +55,16 @@ class StandbyPort:
         self.listener = Listener(process.context, *bind, REQUEST_BYTES_MIN, CLIENT_DOMAIN, keys)
         self._process = process
         self._reason_ticks = 0
+        self._permitted_until = 0.0
+
+    @property
+    def is_bootstrap_permitted(self) -> bool:
+        """Whether the operator is asking this node to create a cluster."""
+        return time.monotonic() < self._permitted_until
 
     def set_role(self, role: str) -> None:
-        """Change the role that the status reports."""
-        self._role = role
+        """Change the role that the status reports, now that the node has stopped waiting."""
+        self._role, self.reason = role, ""
 
     def explain(self, reason: str) -> None:
         """Record why the node cannot serve clients yet. Call this on every timer tick.
@@ -76,6 +89,12 @@ class StandbyPort:
 
     def _reply(self, request: ClientRequest) -> ClientReply:
         if isinstance(request, StatusRequest):
+            return self._status(request.request_id)
+        if isinstance(request, BootstrapRequest):
+            secret = operator_secret(self._process.key.secret).hex()
+            if not hmac.compare_digest(request.secret.encode(), secret.encode()):
+                return ErrorResponse(0, request.request_id, ErrorCode.UNAUTHENTICATED, "")
+            self._permitted_until = time.monotonic() + PERMIT_S
             return self._status(request.request_id)
         if isinstance(request, WriteRequest):
             return ErrorResponse(request.session, request.first_sequence, ErrorCode.NOT_LEADER, "")
@@ -109,8 +128,8 @@ def new_bootstrap(process: NodeProcess, member_state: MemberState) -> Bootstrap:
     """
     node = process.address.node_id
     others = {other.node_id for other in process.config.nodes} - {node}
-    digest = config_digest(process.config)
-    return Bootstrap(node, others, digest, member_state, random.SystemRandom())
+    digest, admin = config_digest(process.config), process.config.security.initial_admin or ""
+    return Bootstrap(node, others, digest, member_state, random.SystemRandom(), admin)
 
 
 def open_peer_port(process: NodeProcess, keys: CurveKeys, bootstrap: Bootstrap) -> PeerTransport:
@@ -124,9 +143,10 @@ def open_peer_port(process: NodeProcess, keys: CurveKeys, bootstrap: Bootstrap) 
 
 
 def config_digest(config: Config) -> int:
-    """Hash the configured node IDs and names, so that nodes can check that their configs agree.
+    """Hash the settings that all initial members must share: node IDs and names, and the admin.
 
     Addresses are left out because they may differ between hosts.
     """
     nodes = sorted((node.node_id, node.name) for node in config.nodes)
-    return crc32("".join(f"{node_id} {name}\n" for node_id, name in nodes).encode())
+    lines = "".join(f"{node_id} {name}\n" for node_id, name in nodes)
+    return crc32((lines + (config.security.initial_admin or "")).encode())

@@ -14,7 +14,7 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import NamedTuple
 
-from ..actors.host import members_file
+from ..actors.host import first_start, members_file
 from ..actors.net import keys as cluster_key
 from ..config import DAMAGED, LAUNCHER_RECORD, OLDER, ConfigError
 
@@ -144,6 +144,7 @@ def cluster_files(data: Path, names: Iterable[str]) -> list[Path]:
     files += [
         data / name for name in (LAUNCHER_RECORD, SOCKET, LOCK, members_file.FILE, cluster_key.FILE)
     ]
+    files.append(data / first_start.FILE)
     return [path for path in files if path.exists() and not _is_foreign(path)]
 
 

@@ -5,6 +5,7 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import NamedTuple, Self
 
+from ..actors.host.first_start import mark_first_start
 from ..actors.host.members_file import KnownMembers, read_members_file
 from ..actors.net.keys import FILE as KEY_FILE
 from ..actors.net.keys import make_key, read_cluster_id, read_key
@@ -174,12 +175,13 @@ class ClusterHandle(NamedTuple):
                         " the node was started with, or delete the data with `kvorum wipe`"
                     )
             if all(is_local(node.host) for node in nodes):
+                mark_first_start(data)
                 make_key(data)
         read_key(data)
 
     def _check_data_belongs_to_nodes(self) -> None:
         # Added nodes are recorded only in members.json. If that file is lost, the configured nodes
-        # would bootstrap a second cluster next to the existing data.
+        # would start empty, and wait forever next to the existing data.
         configured = {node.name for node in self.config.nodes}
         removed = {node.name for node in self.known_members().removed}
         on_disk = {file.parent.name for file in self.data.glob("*/member")}

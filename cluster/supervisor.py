@@ -4,6 +4,7 @@ import time
 from collections.abc import Callable, Sequence
 from typing import NamedTuple, Protocol
 
+from ..actors.host.first_start import is_first_start
 from ..actors.host.members_file import read_members_file, write_members_file
 from ..actors.net.curve import configured_encryption
 from ..actors.net.keys import read_key
@@ -15,7 +16,7 @@ from ..client.status import (
     latest_members,
     leadership,
 )
-from ..config import Config, NodeAddress
+from ..config import Config, NodeAddress, is_loopback
 from ..messages.access import operator_secret
 from ..messages.client import Status
 from ..messages.hello import MemberStage
@@ -172,6 +173,7 @@ class Supervisor:
         if not self._stops_handled:
             self._track_members(now)
             if not self._has_started:
+                self._permit_bootstrap()
                 self._check_startup(now)
         if now >= self._next_log_rotation:
             self._next_log_rotation = now + LOG_ROTATION_INTERVAL_S
@@ -294,10 +296,21 @@ class Supervisor:
             self._emit(reason)
         self._waiting_reasons = reasons
 
+    def _may_bootstrap(self) -> bool:
+        is_local_cluster = all(is_loopback(node.host) for node in self._config.nodes)
+        return is_local_cluster and is_first_start(self._config.data_directory)
+
+    def _permit_bootstrap(self) -> None:
+        """Bootstrap a local cluster the first time that its data directory is used."""
+        for status in self._statuses() if self._may_bootstrap() else ():
+            if status.role == MemberStage.WAITING:
+                self._poller.permit_bootstrap(status.name)
+
     def _check_startup(self, now: float) -> None:
         if self._is_serving() and self._stragglers_settled(now):
             self._has_started = True
-            self._emit(f"{self._config.cluster} is up")
+            state = "waiting" if self._is_bootstrapping() else "up"
+            self._emit(f"{self._config.cluster} is {state}")
             if self._waiter:
                 self._waiter.notify("")
         elif reason := self._fatal_startup_error():
@@ -331,8 +344,9 @@ class Supervisor:
             # An election needs nodes on other machines, so wait only for the local ones.
             return all(map(self._is_up, self._local_nodes()))
         leader, term = self._leadership
-        if leader is None:
-            return False
+        if leader is None:  # nodes that wait for `kvorum bootstrap` must keep running
+            is_waiting = self._is_bootstrapping() and not self._may_bootstrap()
+            return is_waiting and all(map(self._is_up, self._local_nodes()))
         leader_id = self._config.node(leader).node_id
         followers = sum(
             (status.leader, status.term) == (leader_id, term) for status in self._statuses()

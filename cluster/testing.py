@@ -23,6 +23,7 @@ from ..client.errors import KvorumError
 from ..client.status import leadership, poll_once
 from ..client.target import TIMEOUT_S
 from ..config import PREFIX, ConfigError, load, local_nodes
+from .bootstrap import bootstrap_new_nodes
 from .child import REFUSED_CODE
 from .logs import log_path
 from .network import is_free
@@ -168,11 +169,21 @@ class Cluster:
             names = [node.name for node in local_nodes(self._base_port, self._count)]
             for name in names:
                 self._spawn(name)
+            self._bootstrap(deadline)
             if self._wait_until_serving(deadline):
                 return
             for name in names:
                 self.kill(name)
         raise ClusterFailed("could not find free ports")
+
+    def _bootstrap(self, deadline: float) -> None:
+        with suppress(ConfigError):  # the nodes refuse an invalid config, and say why
+            config = load(self._config, data=self.directory, environment={})
+            bootstrap_new_nodes(
+                config.with_nodes(local_nodes(self._base_port, self._count)),
+                deadline - time.monotonic(),
+                lambda: all(process.poll() is None for process in self._processes.values()),
+            )
 
     def _wait_until_serving(self, deadline: float) -> bool:
         """Wait until the cluster serves a read. Return False if a node's port was in use."""

@@ -251,6 +251,13 @@ class Status(NamedTuple):
     keys: int = 0  # the number of those keys
 
 
+class BootstrapRequest(NamedTuple):
+    """Permit a waiting node to create a new cluster, for a short time. The response is `Status`."""
+
+    request_id: int
+    secret: str  # the operator's, hex-encoded
+
+
 class MembersRequest(NamedTuple):
     """Ask a node to list the cluster's members. The response is `MemberList`."""
 
@@ -395,6 +402,7 @@ ClientRequest = (
     | SamplesRequest
     | ClientsRequest
     | PeersRequest
+    | BootstrapRequest
 )
 ClientReply = (
     Welcome

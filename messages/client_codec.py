@@ -11,6 +11,7 @@ import msgpack
 from .client import (
     VALUE_BYTES_LIMIT,
     BatchResult,
+    BootstrapRequest,
     Busy,
     CancelRead,
     ClientList,
@@ -89,6 +90,7 @@ TAGS: dict[type, int] = {  # part of the wire format: never reuse a tag
     ClientsRequest: 11,
     CancelRead: 12,
     PeersRequest: 13,
+    BootstrapRequest: 14,
     Welcome: 65,
     SessionOpened: 66,
     WriteResponse: 67,

@@ -4,6 +4,7 @@ raftstore/bootstrap.py uses it to decide which nodes may vote. A `PeerHello` is 
 message in its envelope; docs/wire.md has the encoding.
 """
 
+import re
 from enum import StrEnum
 from typing import NamedTuple
 
@@ -53,6 +54,7 @@ class MemberState(NamedTuple):
     incarnation: int  # a hash of the member key that was created with the directory
     stage: MemberStage
     initial_members: InitialMembers  # empty while WAITING
+    initial_admin: str = ""  # the `security.initial_admin` that the cluster was bootstrapped with
 
 
 def server_of(node: int, member_state: MemberState) -> int:
@@ -90,6 +92,7 @@ class PeerHello(NamedTuple):
     incarnation: int
     stage: MemberStage
     initial_members: InitialMembers  # while WAITING, the members seen in the last round
+    initial_admin: str = ""  # as in `MemberState`
 
 
 def encode_hello(hello: PeerHello) -> bytes:
@@ -112,7 +115,7 @@ def decode_hello(data: bytes) -> PeerHello:
         raise CodecError("the handshake message is invalid msgpack, or too large") from error
     if type(array) is not tuple or len(array) != 1 + len(PeerHello._fields) or array[0] != TAG:
         raise CodecError("the message is not a hello (bootstrap handshake)")
-    _, nodes, source, target, number, is_response, incarnation, stage, initial_members = array
+    _, nodes, source, target, number, is_response, incarnation, stage, members, admin = array
     for value, low, high in (
         (nodes, 0, GROUP_MAX),
         (source, 1, INTEGER_MAX),
@@ -124,13 +127,16 @@ def decode_hello(data: bytes) -> PeerHello:
             raise CodecError("a field of the handshake message is not an integer in its range")
     if type(is_response) is not bool or stage not in list(MemberStage):
         raise CodecError("handshake message has an invalid `is_response` or `stage` field")
+    if type(admin) is not str or not re.fullmatch("([0-9a-f]{64})?", admin):
+        raise CodecError("handshake message has an invalid `initial_admin` field")
     header = (nodes, source, target, number)
     return PeerHello(
         *header,
         is_response,
         incarnation,
         MemberStage(stage),
-        parse_initial_members(initial_members),
+        parse_initial_members(members),
+        admin,
     )
 
 

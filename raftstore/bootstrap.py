@@ -7,10 +7,10 @@ the incarnations of its initial members.
 A node with an empty directory is *waiting*. It polls all other configured nodes in rounds, and
 counts only the responses to the current round. There are three outcomes:
 
-- All other nodes are also waiting, with the same incarnations as in the previous round. This node
-  is an initial member. All these directories existed when the second round began and were still
-  empty after that, so none of them can have replaced a directory that held a vote or an entry of
-  the new cluster.
+- The operator permits a bootstrap, and all other nodes are also waiting, with the same incarnations
+  as in the previous round. This node is an initial member. All these directories existed when the
+  second round began and were still empty after that, so none of them can have replaced a directory
+  that held a vote or an entry of the new cluster.
 - Another node belongs to a cluster whose initial members include this incarnation. This node is an
   initial member too.
 - Another node belongs to a cluster whose initial members do not include this incarnation. This
@@ -23,8 +23,8 @@ the members that its sender would bootstrap with. If the receiver is waiting and
 round did not find the same members, it restarts its rounds before it responds. The restart
 discards any responses from directories that have since been lost.
 
-A node cannot poll a member that it does not know. If all the nodes it knows are empty, they
-bootstrap a second cluster.
+A node cannot poll a member that it does not know, so rounds cannot prove that no cluster exists.
+Only the operator knows that. Without permission, a node never finishes a round, and can only join.
 """
 
 from collections.abc import Iterable
@@ -54,6 +54,7 @@ class Bootstrap:
         config_digest: A digest of the node list. All initial members must have the same one.
         state: The membership state that is stored in this node's data directory.
         random: The source of round numbers.
+        initial_admin: The `MemberState.initial_admin` of a cluster that this node creates.
     """
 
     def __init__(
@@ -63,9 +64,12 @@ class Bootstrap:
         config_digest: int,
         state: MemberState,
         random: RandomSource,
+        initial_admin: str = "",
     ) -> None:
         self.state = state
         self.decision: MemberState | None = None
+        self.is_permitted = False  # whether this node may create a cluster
+        self.initial_admin = initial_admin
         self.mismatched: set[int] = set()  # nodes whose configuration differs
         self.unlisted: set[int] = set()  # members that are missing from the configuration
         self._joining = NOBODY
@@ -77,13 +81,22 @@ class Bootstrap:
         self._previous_round: InitialMembers = ()
         self._restarted_for: InitialMembers = ()
         self._number = random.getrandbits(ROUND_NUMBER_BITS)
-        if state.stage is MemberStage.WAITING:
-            self._end_rounds()
 
     @property
     def silent(self) -> set[int]:
         """The nodes that have not responded in the current round of the startup handshake."""
         return set(self._others - self._responses.keys())
+
+    def permit(self) -> None:
+        """Allow this node to create a cluster, until `revoke` is called or the node restarts."""
+        if self.state.stage is MemberStage.WAITING and not self.is_permitted:
+            self.is_permitted = True
+            self._begin_round(previous_round=())  # earlier responses may be arbitrarily old
+            self._end_rounds()
+
+    def revoke(self) -> None:
+        """Withdraw the permission to create a cluster."""
+        self.is_permitted = False
 
     def requests(self, added: Iterable[int] = ()) -> list[PeerHello]:
         """Return the handshake requests to send to the other nodes.
@@ -120,8 +133,7 @@ class Bootstrap:
         """Add `node` to the nodes polled in the startup handshake, because it sent a Raft message.
 
         The configuration does not list nodes that were added after the cluster was created. If a
-        cluster's only initial member is wiped, that member must poll the added nodes too. Otherwise
-        it would bootstrap a second cluster.
+        cluster's only initial member is wiped, that member must poll the added nodes to rejoin.
         """
         is_unlisted = self.state.stage is MemberStage.WAITING and node not in self._others
         if is_unlisted and len(self._others) < MEMBERS_MAX:
@@ -155,10 +167,11 @@ class Bootstrap:
         if hello.stage is not MemberStage.WAITING:
             is_initial = dict(hello.initial_members).get(self._node) == self.state.incarnation
             stage = MemberStage.INITIAL if is_initial else MemberStage.NEW
-            self._decide(stage, hello.initial_members)
+            self._decide(stage, hello.initial_members, hello.initial_admin)
             return []
         self._responses[hello.source] = hello.incarnation
-        self._end_rounds()
+        if self.is_permitted:
+            self._end_rounds()
         return [] if self._responses else self.requests()
 
     def _end_rounds(self) -> None:
@@ -170,7 +183,7 @@ class Bootstrap:
         while not (self.silent or self.decision):
             members = tuple(sorted({**self._responses, self._node: self.state.incarnation}.items()))
             if members == self._previous_round:
-                self._decide(MemberStage.INITIAL, members)
+                self._decide(MemberStage.INITIAL, members, self.initial_admin)
                 return
             self._begin_round(members)
 
@@ -189,10 +202,10 @@ class Bootstrap:
         self._responses = {}
         self._number = self._random.getrandbits(ROUND_NUMBER_BITS)
 
-    def _decide(self, stage: MemberStage, members: InitialMembers) -> None:
-        self.decision = self.state._replace(stage=stage, initial_members=members)
+    def _decide(self, stage: MemberStage, members: InitialMembers, admin: str) -> None:
+        self.decision = MemberState(self.state.incarnation, stage, members, admin)
 
     def _hello(self, target: int, number: int, *, is_response: bool = False) -> PeerHello:
-        incarnation, stage, members = self.state
+        incarnation, stage, members, admin = self.state
         header = (self._config_digest, self._node, target, number, is_response)
-        return PeerHello(*header, incarnation, stage, members or self._previous_round)
+        return PeerHello(*header, incarnation, stage, members or self._previous_round, admin)

@@ -156,7 +156,7 @@ def set_aside(
     Raises:
         StorageUnusable: The directory cannot be moved.
     """
-    # A crash between the two steps leaves no directory. The node then bootstraps as usual, and
+    # A crash between the two steps leaves no directory. The node then starts empty, and
     # learns from its peers that the cluster exists.
     try:
         shutil.rmtree(destination, ignore_errors=True)
@@ -168,7 +168,7 @@ def set_aside(
         ) from error
     with closing(open_node(path, identity, new_incarnation)) as directory:
         incarnation = directory.member.state.incarnation
-        directory.member.advance(MemberState(incarnation, MemberStage.NEW, old.initial_members))
+        directory.member.advance(old._replace(incarnation=incarnation, stage=MemberStage.NEW))
 
 
 def copy_node(

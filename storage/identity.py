@@ -87,7 +87,8 @@ class MemberFile:
             owner = Identity(*(fields[name] for name in Identity._fields))
             _check_owner(self.directory, owner, self.identity)
             members = parse_initial_members(fields["initial_members"])
-            self.state = MemberState(fields["incarnation"], MemberStage(fields["stage"]), members)
+            stage, admin = MemberStage(fields["stage"]), fields.get("initial_admin", "")
+            self.state = MemberState(fields["incarnation"], stage, members, admin)
         except _PARSE_ERRORS as error:
             raise StorageUnusable(
                 f"the identity record in {self.directory} is damaged: {REBUILD_HINT}"
@@ -122,6 +123,17 @@ class MemberFile:
         self._file.flush()
         os.fsync(self._file.fileno())
         self.state = state
+
+
+def has_joined(directory: Path) -> bool:
+    """Return whether a node's directory has taken part in a cluster. The node may be running."""
+    try:
+        lines = (directory / MEMBER_FILE).read_bytes().split(b"\n")[:-1]
+        return bool(lines) and _parse_line(lines[-1])["stage"] != MemberStage.WAITING
+    except FileNotFoundError:
+        return False
+    except _PARSE_ERRORS:
+        return True  # a damaged directory is not an empty one
 
 
 def _checksum(fields: dict[str, Any]) -> int:

@@ -240,6 +240,7 @@ def settings_of(config: Config) -> dict[str, Any]:
 
 
 OTHER_VALUES = {
+    "security.initial_admin": 64 * "a",
     "cluster": "shop",
     "data_directory": "/srv/kvorum",
     "nodes": f"[{NODE}, {OTHER}]",

@@ -10,10 +10,11 @@ from typing import Any, NamedTuple
 
 from ...kv.client import op
 from ...kv.client.admin import NodeRequest
-from ...kv.client.outcomes import NEVER, Completion, Ok, Outcome
+from ...kv.client.outcomes import NEVER, Completion, Failed, Ok, Outcome
 from ...kv.commands import encode
 from ...messages.client import (
     LINEARIZABLE,
+    BootstrapRequest,
     ClientRequest,
     Counters,
     CountersRequest,
@@ -26,6 +27,7 @@ from ...messages.client import (
     Status,
     StatusRequest,
 )
+from ...messages.errors import ErrorCode
 from ..net.curve import WITHOUT_KEY, Encryption
 from .connections import RECONNECT_S, Connections, Target
 
@@ -60,7 +62,7 @@ class StatusPoller:
         endpoints: A mapping from node name to client address.
         interval_s: How often to poll each node.
         encryption: Which connections to encrypt, and with which key.
-        operator_secret: The admin login that `has_majority` needs if authentication is enabled.
+        operator_secret: The operator's login, for `has_majority` and `permit_bootstrap`.
         with_counters: Whether reports include the nodes' counters.
 
     Raises:
@@ -138,6 +140,18 @@ class StatusPoller:
             self._send(node, "read", lambda number: ReadRequest(number, LINEARIZABLE, _ANY_READ))
         return node.has_served_read
 
+    def permit_bootstrap(self, name: str) -> bool:
+        """Permit a waiting node to create a cluster. Return False if it has rejected the secret.
+
+        This does not block. The permission soon expires, so call this on every turn.
+        """
+        node = self._nodes[name]
+        if "bootstrap" not in node.in_flight and node.permitted_at != node.polled_at:
+            node.permitted_at = node.polled_at  # once per poll
+            secret = self._operator_secret.hex()
+            self._send(node, "bootstrap", partial(BootstrapRequest, secret=secret))
+        return not node.has_rejected_secret
+
     def close(self) -> None:
         """Close all connections."""
         if not self._is_closed:
@@ -182,8 +196,8 @@ class _PolledNode:
         self.endpoint = endpoint
         self.report: NodeReport | None = None
         self.in_flight: set[str] = set()
-        self.polled_at = self.counted_at = -NEVER
-        self.has_served_read = False
+        self.polled_at = self.counted_at = self.permitted_at = -NEVER
+        self.has_served_read = self.has_rejected_secret = False
         self._members: tuple[ListedMember, ...] = ()
         self._counters: Mapping[str, int] = {}
 
@@ -195,7 +209,9 @@ class _PolledNode:
     def on_outcome(self, kind: str, outcome: Outcome) -> None:
         self.in_flight.discard(kind)
         response = outcome.value if isinstance(outcome, Ok) else None
-        if isinstance(response, ReadResponse):
+        if kind == "bootstrap":
+            self.has_rejected_secret = outcome == Failed(ErrorCode.UNAUTHENTICATED)
+        elif isinstance(response, ReadResponse):
             self.has_served_read = True
         elif isinstance(response, MemberList):
             self._members = response.members

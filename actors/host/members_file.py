@@ -75,8 +75,7 @@ def read_members_file(data: Path) -> KnownMembers:
         ConfigError: The file is corrupt.
     """
     empty = KnownMembers(read_cluster_id(data))
-    # Ignoring a corrupt file would be unsafe. config.yaml may list only nodes that have since been
-    # removed, and starting those nodes would bootstrap a new, empty cluster.
+    # Ignoring a corrupt file would start the nodes in config.yaml, which may have been removed.
     corrupt = ConfigError(
         f"{data / FILE} is corrupt. It records added, moved and removed nodes: if no node was"
         " removed, move the file away and start the added nodes with `kvorum member add`"

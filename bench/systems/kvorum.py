@@ -9,9 +9,10 @@ from subprocess import CalledProcessError
 from ...actors.net.curve import WITHOUT_KEY, Encryption
 from ...actors.net.keys import client_port_keys, make_key, read_key
 from ...client.status import leadership, poll_once
-from ...config import NodeAddress
+from ...cluster.bootstrap import bootstrap_new_nodes
+from ...config import NodeAddress, load
 from ..measurements import LoadResult
-from .base import ALL_OPS, ENVIRONMENT, Command, Load, System, run_command, until
+from .base import ALL_OPS, ENVIRONMENT, START_S, Command, Load, System, run_command, until
 
 CHECKOUT = Path(__file__).parents[2]
 
@@ -55,6 +56,13 @@ class Kvorum(System):
     def environment(self) -> Mapping[str, str]:
         """The environment variables that make `import kvorum` load the benchmarked checkout."""
         return ENVIRONMENT | {"PYTHONPATH": str(self._import_path)}
+
+    def start_all(self) -> None:
+        """Start every node, and bootstrap the cluster if it is new."""
+        super().start_all()
+        config = load(self._config, data=self.directory).with_nodes(self.nodes)
+        processes = self._processes.values()
+        bootstrap_new_nodes(config, START_S, lambda: all(each.poll() is None for each in processes))
 
     def command(self, node: NodeAddress) -> Command:
         """Return the command line that runs a node. The node exits when this process does."""

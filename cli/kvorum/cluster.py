@@ -58,7 +58,8 @@ def up(selector: Selector, *, background: bool, timeout: float, result_fd: int |
 
     Runs the nodes whose host is this machine, and restarts any that crash. Without a config file,
     that is three nodes on ports 7101 to 7103. In the foreground, the command shows a live view of
-    the cluster until you press Ctrl-C.
+    the cluster until you press Ctrl-C. A new cluster whose nodes are not all on loopback addresses
+    waits for `kvorum bootstrap`.
     """
     seconds("--timeout", timeout)
     cluster = _prepare(selector)
@@ -221,7 +222,7 @@ def _start_detached(cluster: ClusterHandle, timeout: float) -> None:
         warn(reason)
     config = cluster.config
     lines = [
-        f"{config.cluster} is up" if "" in waiting_reasons else f"{config.cluster} is starting",
+        f"{config.cluster} is up" if "" in waiting_reasons else f"{config.cluster} is waiting",
         *_addresses(cluster, clients=True),
         "Run `kvorum status` to check on it and `kvorum down` to stop it.",
     ]

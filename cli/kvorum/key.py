@@ -2,6 +2,7 @@
 
 import click
 
+from ...actors.host.first_start import mark_first_start
 from ...actors.net.keys import FILE, client_port_keys, make_key, read_key, renew_key
 from ...cluster.handle import ClusterHandle, Selector
 from ...cluster.operations import check_stopped
@@ -29,6 +30,7 @@ def create(selector: Selector) -> None:
     if file.exists():
         raise ConfigError(f"{file} already exists: copy it to the data directory of every host")
     data.mkdir(mode=0o700, parents=True, exist_ok=True)
+    mark_first_start(data)
     cluster_id = make_key(data).cluster
     report(
         f"created {file} for cluster {cluster_id}\n"

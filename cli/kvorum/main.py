@@ -20,6 +20,7 @@ if not __debug__:
 MODULES = {
     "up": "cluster",
     "down": "cluster",
+    "bootstrap": "bootstrap",
     "status": "cluster",
     "logs": "cluster",
     "recover": "recover",

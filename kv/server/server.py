@@ -8,6 +8,7 @@ from collections.abc import Iterable
 from typing import Any, NamedTuple
 
 from ...messages.client import (
+    BootstrapRequest,
     CancelRead,
     ErrorResponse,
     Hello,
@@ -167,6 +168,8 @@ class Server:
                 if isinstance(request, Login):
                     response = self._admission.log_in(client, request, self._now_ms)
                     self._outbox.replies.append((client, response))
+                elif isinstance(request, BootstrapRequest):  # the cluster already exists
+                    self.system.refuse(client, 0, request.request_id, ErrorCode.BAD_REQUEST)
                 else:
                     self._admin.on_request(client, request)
                 return True

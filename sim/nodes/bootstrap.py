@@ -46,6 +46,10 @@ class BootstrappingNode(Process):
         self.after(self.timeline.swarm.turn_units, self._on_hello, hello)
 
     def _send_requests(self, _: object) -> None:
+        if self._roster.has_cluster():
+            self._core.revoke()
+        else:  # the operator repeats `kvorum bootstrap` until it succeeds
+            self._core.permit()
         self._roster.send(self, self._core.requests())
         self._save_decision()
         self.after(HELLO_TICKS * TICK, self._send_requests)
@@ -154,6 +158,10 @@ class Roster:
             node.after(0, lambda _: self._respond(hello, node))
         elif hello.target in self.bootstrapping:
             self.bootstrapping[hello.target].receive(hello)
+
+    def has_cluster(self) -> bool:
+        """Return whether any node's disk belongs to a cluster."""
+        return any(disk.member_state.initial_members for disk in self.disks.values())
 
     def is_voter(self, number: int) -> bool:
         """Return whether this node, with its current disk, is a voter in the system region."""

@@ -25,7 +25,10 @@ def test_only_a_waiting_node_has_a_reason(stage):
 
 def test_all_missing_nodes_are_named():
     prefix = "bootstrapping a new cluster requires all nodes:"
-    assert bootstrap_wait_reason(bootstrap(), 1, NAMES) == f"{prefix} waiting for node2 and node3"
+    waiting = bootstrap()
+    assert "run `kvorum bootstrap`" in bootstrap_wait_reason(waiting, 1, NAMES)
+    waiting.permit()
+    assert bootstrap_wait_reason(waiting, 1, NAMES) == f"{prefix} waiting for node2 and node3"
 
 
 def test_a_node_that_was_never_added_says_how_to_add_it():

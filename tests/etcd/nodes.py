@@ -12,9 +12,10 @@ from pathlib import Path
 import kvorum.actors.node
 from kvorum.actors.net.keys import make_key
 from kvorum.cli.kvorum import main as launcher
+from kvorum.cluster.bootstrap import bootstrap_new_nodes
 from kvorum.cluster.logs import log_path
 from kvorum.cluster.testing import free_base_port
-from kvorum.config import NodeAddress, local_nodes
+from kvorum.config import NodeAddress, load, local_nodes
 from kvorum.kv.client.login import Credentials
 from kvorum.messages.access import operator_secret
 from tests.etcd import gateways
@@ -53,6 +54,11 @@ class Nodes:
         self._running[index] = fork(lambda: launcher.main(command), devnull, log, log)
         os.close(log)
         os.close(devnull)
+
+    def bootstrap(self) -> None:
+        """Form a cluster from the new nodes. A child does it, because ZeroMQ is not fork-safe."""
+        config = load(self._config, data=self._directory).with_nodes(self.addresses)
+        os.waitpid(fork(lambda: bootstrap_new_nodes(config, 60, lambda: True)), 0)
 
     def kill(self, index: int) -> None:
         process = self._running.pop(index)
@@ -96,6 +102,7 @@ def main() -> None:
     try:
         for index in range(args.size):
             nodes.start(index)
+        nodes.bootstrap()
         read_end, write_end = os.pipe()
         serving = fork(lambda: _serve(nodes, flags, write_end), read_end)
         os.close(read_end)

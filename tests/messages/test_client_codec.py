@@ -8,6 +8,7 @@ import pytest
 from kvorum.messages.client import (
     VALUE_BYTES_LIMIT,
     BatchResult,
+    BootstrapRequest,
     Busy,
     CancelRead,
     ClientList,
@@ -70,6 +71,7 @@ REQUESTS: list[ClientRequest] = [
     SamplesRequest(9),
     ClientsRequest(9),
     PeersRequest(9),
+    BootstrapRequest(9, "00ff"),
     CancelRead(5, region=7),
 ]
 REPLIES: list[ClientReply] = [

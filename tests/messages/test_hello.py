@@ -25,7 +25,7 @@ from kvorum.messages.peer import Heartbeat
 
 REQUEST = PeerHello(5, 1, 2, 77, False, 11, MemberStage.WAITING, ())
 RESPONSE = PeerHello(5, 2, 1, 77, True, 21, MemberStage.INITIAL, ((1, 11), (2, 21)))
-GOLDEN = "990f0502014dc315a7696e697469616c9292010b920215"
+GOLDEN = "9a0f0502014dc315a7696e697469616c9292010b920215a0"
 
 
 @pytest.mark.parametrize("hello", [REQUEST, RESPONSE])
@@ -61,6 +61,7 @@ INVALID_VALUES: dict[str, list[object]] = {
     "is_response": [0, None],
     "incarnation": [0, INCARNATION_MAX + 1],
     "stage": ["voter", 1, b"new", {}],
+    "initial_admin": [None, "ab", 64 * "g"],
     "initial_members": [
         5,
         [1],

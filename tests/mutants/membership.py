@@ -235,6 +235,15 @@ MUTANTS = (
         "tests/raftstore/test_bootstrap.py::test_a_majority_does_not_bootstrap",
     ),
     Mutant(
+        "bootstrap-without-permission",
+        "bootstrap",
+        "raftstore/bootstrap.py",
+        "        if self.is_permitted:\n",
+        "        if True:\n",
+        "Empty nodes with an outdated config create a second cluster.",
+        "tests/raftstore/test_bootstrap.py::test_nodes_do_not_bootstrap_without_permission",
+    ),
+    Mutant(
         "bootstrap-after-one-round",
         "bootstrap",
         "raftstore/bootstrap.py",

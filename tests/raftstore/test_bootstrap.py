@@ -19,17 +19,21 @@ class Cluster:
         self.random = Random(1)
         self.in_flight: list[PeerHello] = []
 
-    def start_empty(self, node, config=CONFIG):
+    def start_empty(self, node, config=CONFIG, *, permit=True):
         """Start a node with a new, empty directory."""
         incarnation = (
             self.nodes[node].state.incarnation + 1 if node in self.nodes else 100 * node + 1
         )
-        return self.start(node, MemberState(incarnation, MemberStage.WAITING, ()), config)
+        return self.start(
+            node, MemberState(incarnation, MemberStage.WAITING, ()), config, permit=permit
+        )
 
-    def start(self, node, member_state, config=CONFIG):
+    def start(self, node, member_state, config=CONFIG, *, permit=True):
         """Start a node from this durable state."""
         others = {1, 2, 3} - {node}
         self.nodes[node] = Bootstrap(node, others, config, member_state, self.random)
+        if permit:
+            self.nodes[node].permit()
         return self.nodes[node]
 
     def poll(self, *nodes: int):
@@ -84,6 +88,34 @@ def test_a_cluster_bootstraps_when_all_nodes_have_responded(cluster):
     }
 
 
+def test_nodes_do_not_bootstrap_without_permission(cluster):
+    """Their config may be outdated, and omit the members that have the data."""
+    for node in (1, 2, 3):
+        cluster.start_empty(node, permit=node == 1)
+    cluster.exchange(1, 2)
+    cluster.exchange(1, 3)
+    cluster.nodes[1].revoke()
+    for _ in range(5):
+        cluster.poll(1, 2, 3)
+        cluster.settle()
+    assert set(cluster.stages().values()) == {"waiting"}
+
+    cluster.nodes[1].permit()
+    assert cluster.nodes[1].decision is None, "responses from before the permission do not count"
+
+
+def test_one_permitted_node_decides_the_initial_admin_for_all(cluster):
+    for node in (1, 2, 3):
+        cluster.start_empty(node, permit=node == 1)
+    cluster.nodes[1].initial_admin = "digest"
+    for _ in range(2):
+        cluster.poll(1, 2, 3)
+        cluster.settle()
+    assert {node.state[1:] for node in cluster.nodes.values()} == {
+        (MemberStage.INITIAL, ((1, 101), (2, 201), (3, 301)), "digest")
+    }
+
+
 def test_a_majority_does_not_bootstrap(cluster):
     """The third node may be all that is left of an existing cluster."""
     cluster.start_empty(1)
@@ -98,7 +130,10 @@ def test_a_majority_does_not_bootstrap(cluster):
 
 def test_a_single_node_bootstraps_alone():
     bootstrap = Bootstrap(4, (), CONFIG, MemberState(9, MemberStage.WAITING, ()), Random(1))
+    decisions = [bootstrap.decision]
+    bootstrap.permit()
 
+    assert decisions == [None]
     assert bootstrap.requests() == []
     assert bootstrap.decision == MemberState(9, MemberStage.INITIAL, ((4, 9),))
 
@@ -323,6 +358,7 @@ def test_a_single_node_polls_an_unlisted_member_that_contacts_it(cluster):
     )
     cluster.start(2, MemberState(201, MemberStage.NEW, ((1, 101),)), OTHER_CONFIG)
 
+    wiped.permit()
     wiped.on_member(2)
     cluster.exchange(1, 2)
     wiped.on_member(2)

@@ -17,6 +17,7 @@ from kvorum.actors.host.logging import EventLog
 from kvorum.actors.net.keys import read_key
 from kvorum.config import Config
 from kvorum.messages.client import (
+    BootstrapRequest,
     Counters,
     CountersRequest,
     ListedMember,
@@ -69,7 +70,7 @@ def respond(config, name, data, request):
         return MemberList(request.request_id, tuple(ListedMember(*raw) for raw in reported))
     if isinstance(request, CountersRequest):
         return Counters(request.request_id, (("memory_bytes", 61_300_000), ("behind_3", 70)))
-    assert isinstance(request, StatusRequest)
+    assert isinstance(request, StatusRequest | BootstrapRequest)
     leader, term = map(int, (read(data / "leader") or "1 1").split())
     node = config.node(name).node_id
     role = "leader" if node == leader else "follower"

@@ -10,10 +10,10 @@ from typing import Any
 from kvorum.actors.kvserver import KVServerActor
 from kvorum.actors.log_writer import LogWriterActor
 from kvorum.actors.net.zap import ZapActor
-from kvorum.actors.node import run
 from kvorum.actors.raft import RaftActor
 from kvorum.actors.state_writer import StateWriterActor
 from kvorum.config import load
+from tests.cluster.harness.one_node import run
 
 ACTORS: dict[str, Any] = {
     "zap": ZapActor,

@@ -6,11 +6,11 @@ python -m tests.cluster.harness.newer_node NAME CONFIG DATA
 import sys
 from pathlib import Path
 
-from kvorum.actors.node import run
 from kvorum.config import load
 from kvorum.kv.commands import COMMANDS, FEATURE_LEVEL, OPCODES
 from kvorum.kv.commands.increment import Increment
 from kvorum.kv.state.machine import StateMachine
+from tests.cluster.harness.one_node import run
 
 NEWER = FEATURE_LEVEL + 1
 

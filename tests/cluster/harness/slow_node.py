@@ -10,10 +10,10 @@ from pathlib import Path
 
 import lmdb
 
-from kvorum.actors.node import run
 from kvorum.config import load
 from kvorum.storage.lmdb_env import Disk
 from tests.cluster.harness.cluster import pause
+from tests.cluster.harness.one_node import run
 
 
 def slow_down_on_command(file: Path) -> None:

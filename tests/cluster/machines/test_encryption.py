@@ -141,6 +141,7 @@ class RemoteCluster:
 
     def __enter__(self) -> Self:
         self.kvorum("up", "--detach")
+        self.kvorum("bootstrap")
         return self
 
     def __exit__(self, *_: object) -> None:

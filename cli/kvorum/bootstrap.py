@@ -1,0 +1,55 @@
+"""`kvorum bootstrap`: create a new cluster from running, empty nodes."""
+
+import time
+
+import click
+
+from ...cluster.bootstrap import bootstrap_cluster
+from ...cluster.handle import ClusterHandle, Selector
+from ...config import seconds
+from ..commands import Command
+from ..output import ExitCode, report, warn
+from .selection import cluster_options
+
+NOTICE_DELAY_S = 5.0
+
+
+@click.command(
+    cls=Command,
+    examples=["kvorum bootstrap --config /etc/kvorum/config.yaml --data /var/lib/kvorum"],
+    exit_codes={
+        ExitCode.OK: "The new cluster is serving.",
+        ExitCode.FAILED: "The bootstrap did not finish in time. It is safe to run it again.",
+        ExitCode.INVALID: "The cluster already exists, or the config or cluster.key is wrong.",
+    },
+)
+@click.option(
+    "--timeout",
+    default=60.0,
+    metavar="SECONDS",
+    show_default=True,
+    help="How long to wait for the nodes.",
+)
+@cluster_options
+def bootstrap(selector: Selector, timeout: float) -> None:
+    """Create a new cluster from running, empty nodes.
+
+    Start every node in the config file, then run this once, on any host that has cluster.key. If
+    the cluster already exists, the command changes nothing.
+    """
+    seconds("--timeout", timeout)
+    config = ClusterHandle.select(selector).config
+    notice_at, shown = time.monotonic() + NOTICE_DELAY_S, set[str]()
+
+    def on_wait(obstacle: str) -> None:
+        if obstacle not in shown and time.monotonic() >= notice_at:
+            shown.add(obstacle)
+            warn(f"waiting: {obstacle}")
+
+    leader = bootstrap_cluster(config, timeout, on_wait)
+    names = [node.name for node in config.nodes]
+    report(
+        f"bootstrapped cluster {config.cluster} with {', '.join(names)}; {leader} is the leader",
+        nodes=names,
+        leader=leader,
+    )

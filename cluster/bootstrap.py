@@ -1,0 +1,134 @@
+"""Creates a new cluster from running, empty nodes.
+
+The nodes do all the work, in the handshake of raftstore/bootstrap.py. This module only gives them
+permission, which is never stored and expires within a second.
+"""
+
+import time
+from collections.abc import Callable, Mapping
+from contextlib import closing
+
+from ..actors.bootstrap import AWAITING_BOOTSTRAP, CLUSTER_EXISTS, NOT_A_MEMBER, join_names
+from ..actors.net.curve import configured_encryption
+from ..actors.net.keys import FILE as KEY_FILE
+from ..actors.net.keys import read_key
+from ..client.status import StatusPoller, is_from, leadership
+from ..config import Config, ConfigError
+from ..messages.access import operator_secret
+from ..messages.client import Status
+from ..messages.hello import MemberStage
+from ..storage.identity import has_joined
+from .handle import OperationError
+
+POLL_INTERVAL_S = 0.1
+
+
+def bootstrap_cluster(
+    config: Config, timeout_s: float, on_wait: Callable[[str], None] = lambda _: None
+) -> str:
+    """Bootstrap a cluster, wait until it serves requests, and return the name of its leader.
+
+    Args:
+        config: Lists the initial members. Its data directory must contain cluster.key.
+        timeout_s: How long to wait for the nodes to start and elect a leader.
+        on_wait: Is called regularly with what the bootstrap is waiting for.
+
+    Raises:
+        ConfigError: The cluster already exists, or a node has another key or identity.
+        OperationError: The timeout expired.
+    """
+    key, deadline = read_key(config.data_directory), time.monotonic() + timeout_s
+    for directory in sorted(config.data_directory.glob("*/")):
+        if "." not in directory.name and has_joined(directory):  # not NODE.damaged or NODE.older
+            raise _already_exists(f"{directory} holds its data")
+    has_begun = False
+    with closing(_poller(config)) as poller:
+        while True:
+            poller.turn(POLL_INTERVAL_S)
+            statuses = {name: report.status for name, report in poller.reports().items()}
+            _check_nodes(config, key.cluster, statuses, has_begun=has_begun)
+            if leader := _serving_leader(poller, statuses):
+                return leader
+            # A node reports its reason after a second, in which existing members can contact it.
+            reasons = [status.reason for status in statuses.values()]
+            has_begun |= reasons == [AWAITING_BOOTSTRAP] * len(config.nodes)
+            if has_begun:
+                _permit(poller, statuses)
+            on_wait(obstacle := _obstacle(config, statuses))
+            if time.monotonic() >= deadline:
+                raise OperationError(f"the bootstrap did not finish in {timeout_s:g} s: {obstacle}")
+
+
+def bootstrap_new_nodes(config: Config, timeout_s: float, is_running: Callable[[], bool]) -> None:
+    """Bootstrap nodes that the caller has just started with a new cluster.key, skipping all checks.
+
+    This returns once the nodes have formed a cluster, `is_running` returns False, or the timeout
+    expires. It is meant for temporary clusters.
+    """
+    deadline = time.monotonic() + timeout_s
+    with closing(_poller(config)) as poller:
+        while is_running() and time.monotonic() < deadline:
+            poller.turn(POLL_INTERVAL_S)
+            statuses = {name: report.status for name, report in poller.reports().items()}
+            roles = [status.role for status in statuses.values()]
+            if len(roles) == len(config.nodes) and MemberStage.WAITING not in roles:
+                return
+            for name in statuses:
+                poller.permit_bootstrap(name)
+
+
+def _poller(config: Config) -> StatusPoller:
+    secret = operator_secret(read_key(config.data_directory).secret)
+    endpoints = {node.name: node.client for node in config.nodes}
+    return StatusPoller(endpoints, POLL_INTERVAL_S, configured_encryption(config), secret)
+
+
+def _check_nodes(
+    config: Config, cluster_id: str, statuses: Mapping[str, Status], *, has_begun: bool
+) -> None:
+    for name, status in statuses.items():
+        node = config.node(name)
+        if status.cluster_id != cluster_id:
+            raise _different_key(name)
+        if not is_from(status, config.cluster, cluster_id, node):
+            raise ConfigError(
+                f"{node.client} is {status.name} (ID {status.node}) of cluster {status.cluster},"
+                f" not {name}: use the same config file as the nodes"
+            )
+        if CLUSTER_EXISTS in status.reason or NOT_A_MEMBER in status.reason:
+            raise _already_exists(f"{name} has found one of its members")
+        # An initial member has no reason to report, unlike a node that has joined another cluster.
+        has_joined_other = status.role == MemberStage.NEW or status.reason
+        if status.role != MemberStage.WAITING and (has_joined_other or not has_begun):
+            raise _already_exists(f"{name} belongs to it")
+
+
+def _permit(poller: StatusPoller, statuses: Mapping[str, Status]) -> None:
+    for name, status in statuses.items():
+        if status.role == MemberStage.WAITING and not poller.permit_bootstrap(name):
+            raise _different_key(name)
+
+
+def _serving_leader(poller: StatusPoller, statuses: Mapping[str, Status]) -> str | None:
+    leader = leadership(statuses.values()).leader
+    is_known = all(status.leader for status in statuses.values())
+    return leader if leader and is_known and poller.has_majority(leader) else None
+
+
+def _obstacle(config: Config, statuses: Mapping[str, Status]) -> str:
+    if silent := [node for node in config.nodes if node.name not in statuses]:
+        nodes = join_names(f"{node.name} at {node.client}" for node in silent)
+        return f"no response from {nodes}; every node must be running, with the same {KEY_FILE}"
+    reasons = {status.reason for status in statuses.values()} - {"", AWAITING_BOOTSTRAP}
+    return min(reasons, default="the nodes have not elected a leader yet")
+
+
+def _already_exists(evidence: str) -> ConfigError:
+    return ConfigError(
+        f"the cluster already exists ({evidence}), so nothing was changed: check it with `kvorum"
+        " status`. Empty nodes join it without a bootstrap"
+    )
+
+
+def _different_key(name: str) -> ConfigError:
+    return ConfigError(f"{name} has a different {KEY_FILE}: copy the same file to every host")

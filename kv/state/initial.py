@@ -1,0 +1,41 @@
+"""The first log entry of a cluster that is bootstrapped with authentication enabled."""
+
+from ...messages import access
+from ...messages.client import VALUE_BYTES_LIMIT
+from ...messages.codec import INTEGER_MAX
+from ...messages.payload import Payload, SessionOpen, SessionWrite, encode_payload
+from ...messages.peer import COMMAND, Entry
+from ..commands import encode
+from ..commands.put import Put
+from ..commands.spaces import CreateSpace
+from .machine import INITIAL_FEATURE_LEVEL
+
+INITIAL_ADMIN = b"admin"
+"""The name of the first user, and of its role."""
+
+SESSION = 1
+
+
+def initial_auth_entry(key_digest: str) -> Entry:
+    """Return an entry of term 1 that adds an administrator and enables authentication.
+
+    Each initial member builds the entry itself, so it must depend on nothing but `key_digest`, the
+    hex-encoded digest of the administrator's login key.
+    """
+    digest = bytes.fromhex(key_digest)
+    salt = access.digest_of(digest).hex()[: access.SALT_DIGITS]
+    user = access.User(salt, (digest,), (INITIAL_ADMIN,))
+    records = {
+        access.ROLE_PREFIX + INITIAL_ADMIN: access.encode_role(
+            (access.Permission(access.ADMIN, None),)
+        ),
+        access.USER_PREFIX + INITIAL_ADMIN: access.encode_user(user),
+        access.AUTH_ENABLED: b"",
+    }
+    operations = (
+        encode(CreateSpace(access.USERS, INTEGER_MAX, VALUE_BYTES_LIMIT)),
+        *(encode(Put(key, value, access.USERS)) for key, value in records.items()),
+    )
+    write = SessionWrite(SESSION, 1, 1, operations, access.OPERATOR)
+    payload = Payload(INITIAL_FEATURE_LEVEL, 0, 0, (SessionOpen(SESSION, INTEGER_MAX), write))
+    return Entry(1, COMMAND, encode_payload(payload))
