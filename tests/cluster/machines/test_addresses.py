@@ -1,0 +1,124 @@
+"""Nodes behind a port mapping, and nodes whose DNS names are slow or change their addresses."""
+
+import json
+import os
+import subprocess
+from collections.abc import Iterator
+
+import pytest
+
+from kvorum.actors.net.keys import FILE, make_key
+from tests.cluster.harness.cluster import until
+from tests.cluster.harness.containers import (
+    GATEWAY,
+    GROUP,
+    TIMEOUT_S,
+    USER,
+    Container,
+    Mount,
+    Network,
+    get,
+    private_network,
+)
+
+WRITER = """
+import sys, kvorum
+with kvorum.Clerk("/var/lib/kvorum/config.yaml", timeout=float(sys.argv[1])) as clerk:
+    while sys.stdin.readline():
+        for _ in range(20):
+            count = clerk.increment("count")
+        print(count, flush=True)
+"""
+"""A long-lived client that increments a counter 20 times for each line of input."""
+
+
+@pytest.fixture
+def network(tmp_path) -> Iterator[Network]:
+    with private_network(tmp_path) as network:
+        yield network
+
+
+def containers(network: Network, count: int, environment: dict[str, str]) -> list[Container]:
+    """Create containers that share a data directory with a cluster key."""
+    data = network.volume("data")
+    make_key(data)
+    os.chown(data / FILE, USER, GROUP)
+    mounts = [Mount(data, "/var/lib/kvorum")]
+    return [Container(network, 2 + number, mounts, environment) for number in range(count)]
+
+
+def wait_until_ready(host: str, port: int) -> None:
+    until(lambda: get(host, port, "/readyz")[0] == 200, TIMEOUT_S, f"{host}:{port} is ready")
+
+
+def test_nodes_work_behind_a_port_mapping(network):
+    inside = {"client": 5001, "peer": 5002, "web": 5003, "etcd": 5004}
+    nodes = [
+        {"name": f"n{n}", "id": n, "host": GATEWAY, "client_port": 7100 + n, "peer_port": 7200 + n}
+        for n in (1, 2)
+    ]
+    environment = {f"KVORUM_HOST_LISTEN_{key.upper()}_PORT": str(inside[key]) for key in inside}
+    environment |= {
+        "KVORUM_NODES": json.dumps(nodes),
+        "KVORUM_ETCD_PORT": "7401",
+        "KVORUM_ETCD_NODE_PORTS": "{n2: 7402}",
+    }
+    machines = containers(network, 2, environment)
+    for n, machine in enumerate(machines, 1):
+        machine.spawn("kvorum", "node", "run", f"n{n}")
+        # The probes must work even if the NAT does not route a node's traffic back to it.
+        until(lambda at=machine.address: get(at, inside["web"], "/livez")[0] == 200, TIMEOUT_S)
+        for base, port in zip((7100, 7200, 7300, 7400), inside.values(), strict=True):
+            network.forward((GATEWAY, base + n), (machine.address, port))
+    machines[0].run("kvorum", "bootstrap")
+
+    for n in (1, 2):
+        wait_until_ready(GATEWAY, 7300 + n)
+        until(lambda n=n: get(GATEWAY, 7400 + n, "/v3/kv/put", '{"key": "YQ=="}')[0] == 200)
+    members = json.loads(get(GATEWAY, 7401, "/v3/cluster/member/list", "{}")[1])["members"]
+    urls = sorted(url for member in members for url in member["clientURLs"])
+    assert urls == [f"http://{GATEWAY}:7401", f"http://{GATEWAY}:7402"]
+
+
+def test_nodes_and_clients_survive_slow_lookups_and_follow_new_addresses(network):
+    names = ["n1", "n2", "n3"]
+    nodes = [
+        {"name": name, "id": n, "host": f"{name}.test", "client_port": 7101, "peer_port": 7201}
+        for n, name in enumerate(names, 1)
+    ]
+    config = network.volume("data") / "config.yaml"
+    config.write_text(json.dumps({"nodes": nodes}))
+    config.chmod(0o644)
+    *machines, client = containers(network, 4, {"KVORUM_CONFIG": "/var/lib/kvorum/config.yaml"})
+    records, processes = network.dns.records, []
+    for name, machine in zip(names, machines, strict=True):
+        records[f"{name}.test"] = machine.address
+        processes.append(machine.spawn("kvorum", "node", "run", name))
+    client.run("kvorum", "bootstrap")
+    pipe = subprocess.PIPE
+    writer = client.spawn("python", "-c", WRITER, str(TIMEOUT_S), stdin=pipe, stdout=pipe)
+
+    def write() -> int:
+        assert writer.stdin and writer.stdout
+        print(file=writer.stdin, flush=True)
+        return int(writer.stdout.readline())
+
+    assert write() == 20
+    wait_until_ready(machines[2].address, 7301)
+
+    # These lookups block for longer than the client's timeout, so a stall would fail the writes.
+    records["n3.test"] = None
+    processes[2].kill()
+
+    def are_both_peers_waiting() -> bool:
+        return {each.address for each in machines[:2]} <= network.dns.waiting()
+
+    until(are_both_peers_waiting, TIMEOUT_S)
+    assert write() == 40
+
+    # Each name now leads to a node that accepts the cluster's keys, but is the wrong one.
+    first, second = machines[0].address, machines[1].address
+    machines[0].move_to(second)
+    machines[1].move_to(first)
+    records |= {"n1.test": second, "n2.test": first}
+    assert write() == 60
