@@ -1,5 +1,23 @@
 # An image with the kvorum and clerk commands: docker build -f deploy/Dockerfile -t kvorum .
+FROM python:3.11-slim AS build
+COPY . /src
+# pyproject.toml bounds the versions of the dependencies.
+# hadolint ignore=DL3013
+RUN python -m venv /opt/kvorum && /opt/kvorum/bin/pip install --no-cache-dir '/src[etcd]'
+
 FROM python:3.11-slim
-COPY . /kvorum
-RUN pip install --no-cache-dir '/kvorum[etcd]' && rm -r /kvorum
+COPY --from=build /opt/kvorum /opt/kvorum
+# A new named volume takes its owner and mode from the directory that it is mounted on.
+RUN groupadd --gid 7101 kvorum \
+    && useradd --no-log-init --uid 7101 --gid 7101 --home-dir /var/lib/kvorum kvorum \
+    && install -d -m 700 -o 7101 -g 7101 /var/lib/kvorum /var/backups/kvorum
+ENV PATH=/opt/kvorum/bin:$PATH \
+    KVORUM_DATA_DIRECTORY=/var/lib/kvorum \
+    KVORUM_HOST_LISTEN_ADDRESS=0.0.0.0
+USER 7101:7101
+EXPOSE 7101 7201 7301
+# Checks liveness, not readiness: a node that waits for its peers must not be replaced.
+HEALTHCHECK --interval=5s --timeout=5s --start-period=10m CMD ["python", "-c", \
+    "import http.client, os, sys; web = http.client.HTTPConnection('127.0.0.1', int(os.getenv('KVORUM_HOST_LISTEN_WEB_PORT') or 7301)); web.request('GET', '/livez'); sys.exit(web.getresponse().status != 200)"]
 ENTRYPOINT ["kvorum"]
+CMD ["--help"]

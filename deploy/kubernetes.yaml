@@ -9,6 +9,7 @@ data:
       - {name: kvorum-0, id: 1, host: kvorum-0.kvorum.default.svc.cluster.local, client_port: 7101, peer_port: 7201}
       - {name: kvorum-1, id: 2, host: kvorum-1.kvorum.default.svc.cluster.local, client_port: 7101, peer_port: 7201}
       - {name: kvorum-2, id: 3, host: kvorum-2.kvorum.default.svc.cluster.local, client_port: 7101, peer_port: 7201}
+    host: {listen_address: 0.0.0.0} # a pod starts before its name resolves
     logging: {format: json}
 ---
 apiVersion: v1
@@ -50,7 +51,15 @@ spec:
   template:
     metadata: {labels: {app: kvorum}}
     spec:
-      securityContext: {runAsNonRoot: true, runAsUser: 7101, runAsGroup: 7101, fsGroup: 7101}
+      automountServiceAccountToken: false
+      enableServiceLinks: false # a service named kvorum would add variables such as KVORUM_PORT
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 7101
+        runAsGroup: 7101
+        fsGroup: 7101
+        fsGroupChangePolicy: OnRootMismatch
+        seccompProfile: {type: RuntimeDefault}
       terminationGracePeriodSeconds: 20 # time to transfer leadership and flush the state
       topologySpreadConstraints: # so that a machine failure takes down only one node
         - maxSkew: 1
@@ -60,9 +69,16 @@ spec:
       containers:
         - name: kvorum
           image: kvorum # built from deploy/Dockerfile
-          args: [node, run, $(NODE), --config, /etc/kvorum/config.yaml, --data, /var/lib/kvorum]
+          args: [node, run, $(NODE)]
           env:
             - {name: NODE, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
+            # Variables, unlike arguments, also apply to the commands of `kubectl exec`.
+            - {name: KVORUM_CONFIG, value: /etc/kvorum/config.yaml}
+            - {name: KVORUM_DATA, value: /var/lib/kvorum}
+          securityContext:
+            readOnlyRootFilesystem: true
+            allowPrivilegeEscalation: false
+            capabilities: {drop: [ALL]}
           ports:
             - {name: client, containerPort: 7101}
             - {name: peer, containerPort: 7201}
@@ -83,11 +99,67 @@ spec:
             - {name: data, mountPath: /var/lib/kvorum}
             - {name: key, mountPath: /var/lib/kvorum/cluster.key, subPath: cluster.key, readOnly: true}
             - {name: config, mountPath: /etc/kvorum, readOnly: true}
+            - {name: tmp, mountPath: /tmp}
       volumes:
         - {name: config, configMap: {name: kvorum}}
         - {name: key, secret: {secretName: kvorum-key, defaultMode: 0440}}
+        - {name: tmp, emptyDir: {}}
   volumeClaimTemplates:
     - metadata: {name: data}
       spec:
         accessModes: [ReadWriteOnce]
         resources: {requests: {storage: 10Gi}}
+---
+apiVersion: v1
+kind: PersistentVolumeClaim
+metadata: {name: kvorum-backups}
+spec:
+  accessModes: [ReadWriteOnce]
+  resources: {requests: {storage: 50Gi}}
+---
+apiVersion: batch/v1
+kind: CronJob
+metadata: {name: kvorum-backup}
+spec:
+  schedule: "17 3 * * *"
+  concurrencyPolicy: Forbid
+  jobTemplate:
+    spec:
+      backoffLimit: 3
+      activeDeadlineSeconds: 7200 # a stuck job would block all later ones
+      template:
+        metadata: {labels: {app: kvorum-backup}} # not `kvorum`, which the services select
+        spec:
+          restartPolicy: Never
+          automountServiceAccountToken: false
+          enableServiceLinks: false
+          securityContext:
+            runAsNonRoot: true
+            runAsUser: 7101
+            runAsGroup: 7101
+            fsGroup: 7101
+            fsGroupChangePolicy: OnRootMismatch
+            seccompProfile: {type: RuntimeDefault}
+          containers:
+            - name: backup
+              image: kvorum
+              args: [backup, run, /var/backups/kvorum, --keep, "7"]
+              env:
+                - {name: KVORUM_CONFIG, value: /etc/kvorum/config.yaml}
+                - {name: KVORUM_DATA, value: /var/lib/kvorum}
+              securityContext:
+                readOnlyRootFilesystem: true
+                allowPrivilegeEscalation: false
+                capabilities: {drop: [ALL]}
+              resources:
+                requests: {cpu: 100m, memory: 128Mi}
+              volumeMounts:
+                - {name: backups, mountPath: /var/backups/kvorum}
+                - {name: key, mountPath: /var/lib/kvorum, readOnly: true} # logs in as the operator
+                - {name: config, mountPath: /etc/kvorum, readOnly: true}
+                - {name: tmp, mountPath: /tmp}
+          volumes:
+            - {name: backups, persistentVolumeClaim: {claimName: kvorum-backups}}
+            - {name: config, configMap: {name: kvorum}}
+            - {name: key, secret: {secretName: kvorum-key, defaultMode: 0440}}
+            - {name: tmp, emptyDir: {}}

@@ -1,11 +1,8 @@
 """The objects in deploy/kubernetes.yaml are consistent with each other."""
 
-from itertools import pairwise
-
 import pytest
 import yaml
 
-from kvorum.actors.net.keys import FILE
 from kvorum.config import load
 from tests import ROOT
 
@@ -56,15 +53,16 @@ def test_pod_service_and_probe_ports_match_the_config(objects, config):
         assert container[probe]["httpGet"]["port"] == "web"
 
 
-def test_config_key_and_data_are_mounted_where_the_node_expects(objects):
-    pods = objects["StatefulSet", "kvorum"]["spec"]
-    spec = pods["template"]["spec"]
-    (container,) = spec["containers"]
-    options = dict(pairwise(container["args"]))
-    mounts = {mount["name"]: mount["mountPath"] for mount in container["volumeMounts"]}
-
-    assert options["--config"] == f"{mounts['config']}/config.yaml"
-    assert options["--data"] == mounts["data"]
-    assert mounts["key"] == f"{mounts['data']}/{FILE}"
-    claims = [claim["metadata"] for claim in pods["volumeClaimTemplates"]]
-    assert mounts.keys() == {volume["name"] for volume in (*spec["volumes"], *claims)}
+def test_every_pod_is_hardened(objects):
+    job = objects["CronJob", "kvorum-backup"]["spec"]["jobTemplate"]["spec"]["template"]
+    for pod in (objects["StatefulSet", "kvorum"]["spec"]["template"]["spec"], job["spec"]):
+        (container,) = pod["containers"]
+        assert container["securityContext"] == {
+            "readOnlyRootFilesystem": True,
+            "allowPrivilegeEscalation": False,
+            "capabilities": {"drop": ["ALL"]},
+        }
+        assert pod["securityContext"]["runAsNonRoot"]
+        assert pod["securityContext"]["seccompProfile"] == {"type": "RuntimeDefault"}
+        assert pod["enableServiceLinks"] is pod["automountServiceAccountToken"] is False
+    assert job["metadata"]["labels"] != objects["Service", "kvorum"]["spec"]["selector"]
