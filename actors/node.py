@@ -50,6 +50,7 @@ from .host import affinity as cpu_affinity
 from .host.first_start import end_first_start
 from .host.logging import EventLog
 from .host.resources import measure, raise_descriptor_limit, sizes, tune_garbage_collector
+from .host.settings import reported_settings
 from .host.systemd import Notifier
 from .kvserver import KVServerActor
 from .log_writer import LogWriterActor
@@ -328,6 +329,7 @@ class Node:
             *measure(self._process.path, started_at),
             *self._writer.verification.counters(),
             ("repairs", self._process.repairs),
+            *reported_settings(self._config, self._address),
         )
 
     def _free_bytes(self, data: Path) -> int:

@@ -38,6 +38,7 @@ SLOW = (
     "tests/cluster/test_bad_input.py",
     "tests/cluster/test_bootstrap.py",
     "tests/cluster/test_damage.py",
+    "tests/cluster/test_doctor.py",
     "tests/cluster/test_kill_leader.py",
     "tests/cluster/test_machine_faults.py",
     "tests/cluster/test_members.py",

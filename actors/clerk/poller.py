@@ -233,14 +233,18 @@ def _write_rate(status: Status, previous: NodeReport | None, now: float) -> floa
 
 
 def poll_once(
-    endpoints: Mapping[str, str], timeout_s: float, encryption: Encryption = WITHOUT_KEY
+    endpoints: Mapping[str, str],
+    timeout_s: float,
+    encryption: Encryption = WITHOUT_KEY,
+    *,
+    with_counters: bool = False,
 ) -> dict[str, NodeReport]:
     """Request each node's status once, and return a dict from node name to response.
 
     Nodes that do not respond within the timeout are omitted.
     """
     interval_s = timeout_s / 4
-    poller = StatusPoller(endpoints, interval_s, encryption)
+    poller = StatusPoller(endpoints, interval_s, encryption, with_counters=with_counters)
     deadline = time.monotonic() + timeout_s
     try:
         while len(poller.reports()) < len(endpoints) and time.monotonic() < deadline:

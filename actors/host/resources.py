@@ -119,6 +119,7 @@ def _measure(data: Path, started_s: int) -> CounterList:
         ("memory_bytes", _memory_bytes()),
         ("cpu_ns", time.process_time_ns()),
         ("open_files", len(list(Path("/proc/self/fd").iterdir()))),
+        ("open_files_max", resource.getrlimit(resource.RLIMIT_NOFILE)[0]),
         ("disk_bytes", _disk_bytes(data)),
         ("disk_free_bytes", disk.f_bavail * disk.f_frsize),
         ("disk_size_bytes", disk.f_blocks * disk.f_frsize),

@@ -22,6 +22,7 @@ MODULES = {
     "down": "cluster",
     "bootstrap": "bootstrap",
     "status": "cluster",
+    "doctor": "doctor",
     "logs": "cluster",
     "recover": "recover",
     "wipe": "cluster",

@@ -1,0 +1,25 @@
+"""The settings that a node reports with its counters, so that they can be checked remotely."""
+
+from ... import __version__
+from ...config import Config, NodeAddress, is_loopback, raft_config
+from ...messages.client import CounterList
+
+VERSION_PREFIX = "version_"
+"""Counters are integers, so the version is reported in a name, such as `version_1.2.3`."""
+
+
+def reported_settings(config: Config, node: NodeAddress) -> CounterList:
+    """Return a node's version, timeouts and exposure. docs/wire.md describes each name."""
+    is_on_network = not all(map(is_loopback, (node.host, config.listen_address(node, "client")[0])))
+    has_etcd = config.etcd_port(node) is not None
+    return (
+        (VERSION_PREFIX + __version__, 1),
+        ("election_timeout_ms", raft_config(config).election_ticks_min * config.raft.tick_ms),
+        ("disk_reserve_bytes", config.storage.disk_reserve_bytes),
+        ("on_network", int(is_on_network)),
+        ("encryption_disabled", int(config.client_encryption == "never")),
+        ("web_page", int(config.has_page(node))),
+        ("etcd", int(has_etcd)),
+        ("etcd_tls", int(has_etcd and config.etcd.cert is not None)),
+        ("etcd_client_ca", int(has_etcd and config.etcd.client_ca is not None)),
+    )

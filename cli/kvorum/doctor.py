@@ -1,0 +1,89 @@
+"""`kvorum doctor`: check a host or a cluster, and say how to fix what is wrong."""
+
+from collections import Counter
+
+import click
+
+from ...cluster.doctor.checks import Finding, Result, diagnose
+from ...cluster.doctor.survey import survey_local, survey_remote
+from ...cluster.handle import ClusterHandle, Selector
+from ..commands import Command
+from ..durations import parse_duration
+from ..options import ConnectionOptions, connection_options
+from ..output import ExitCode, format_table, report, wants_json
+from ..progress import spinner
+from .connection import client_target, effective
+from .selection import cluster_options
+
+COLOURS = {Result.OK: "green", Result.WARNING: "yellow", Result.FAILED: "red"}
+
+
+@click.command(
+    cls=Command,
+    examples=[
+        "kvorum doctor",
+        "kvorum doctor --config /etc/kvorum/config.yaml --data /var/lib/kvorum",
+        "kvorum doctor --endpoints 10.0.0.1:7101 --public-key 5f3a... --strict",
+    ],
+    exit_codes={
+        ExitCode.OK: "No check failed. There may be warnings.",
+        ExitCode.FAILED: "A check failed or, with --strict, gave a warning.",
+    },
+)
+@click.option("--strict", is_flag=True, help="Exit with 1 on warnings too.")
+@click.option(
+    "--backup-age",
+    default="26h",
+    show_default=True,
+    callback=parse_duration,
+    metavar="DURATION",
+    help="How old the last backup may be.",
+)
+@cluster_options
+@connection_options
+def doctor(
+    selector: Selector, connection: ConnectionOptions, backup_age: float, *, strict: bool
+) -> None:
+    """Check this host and its cluster, and say how to fix any problems.
+
+    Checks disks, descriptor limits, the network, versions, access control and backups. It works
+    before the first start, needs no login, and changes nothing. With --endpoints, it uses only what
+    the nodes report.
+    """
+    with spinner("Checking"):
+        if effective(connection).endpoints:
+            anonymous = connection._replace(user=None, password=None, password_stdin=False)
+            survey = survey_remote(client_target(selector, anonymous))
+        else:
+            survey = survey_local(ClusterHandle.select(selector))
+    findings = diagnose(survey, backup_age)
+    counts = Counter(finding.result for finding in findings)
+    warnings = counts[Result.WARNING]
+    summary = (
+        f"{counts[Result.FAILED]} failed, {warnings} warning{'s' * (warnings != 1)},"
+        f" {counts[Result.OK]} ok, {counts[Result.SKIPPED]} skipped"
+    )
+    report(
+        summary if wants_json() else f"{_format(findings)}\n\n{summary}",
+        done=not (counts[Result.FAILED] or (strict and warnings)),
+        checks=[finding._asdict() for finding in findings],
+    )
+
+
+def _format(findings: list[Finding]) -> str:
+    """Lay out a table in which equal findings share a row, followed by the numbered fixes."""
+    subjects: dict[Finding, list[str]] = {}
+    for finding in findings:
+        subjects.setdefault(finding._replace(subject=""), []).append(finding.subject)
+    numbers = {fix: n for n, fix in enumerate(dict.fromkeys(f.fix for f in findings if f.fix), 1)}
+    rows = [
+        (result, check, ", ".join(names), f"{detail} [{numbers[fix]}]" if fix else detail)
+        for (check, _, result, detail, fix), names in subjects.items()
+    ]
+    header, *lines = format_table(("RESULT", "CHECK", "SUBJECT", "DETAIL"), rows).split("\n")
+    lines = [
+        click.style(row[0], fg=COLOURS.get(row[0])) + line.removeprefix(row[0])
+        for row, line in zip(rows, lines, strict=False)
+    ]
+    fixes = [f"[{number}] {fix}" for fix, number in numbers.items()]
+    return "\n".join([header, *lines, *(["", "How to fix:", *fixes] if fixes else [])])

@@ -1,0 +1,416 @@
+"""Judges a survey, and says how to fix each problem. docs/doctor.md lists the thresholds."""
+
+import math
+import shlex
+import socket
+import stat
+import time
+from collections.abc import Iterator, Mapping
+from enum import StrEnum
+from functools import partial
+from pathlib import Path
+from typing import NamedTuple
+
+from ... import __version__
+from ...actors.host.resources import DESCRIPTORS_RESERVED
+from ...actors.host.settings import VERSION_PREFIX
+from ...actors.net.keys import FILE as KEY_FILE
+from ...actors.net.keys import read_key
+from ...client import Status
+from ...config import Config, ConfigError, is_loopback, raft_config
+from .survey import NodeFacts, Survey
+
+GIB = 2**30
+
+SYNC_MS_TYPICAL_MAX = 10
+SYNCS_MIN = 10
+ROUND_TRIPS_PER_TIMEOUT = 10
+DESCRIPTORS_MIN, DESCRIPTORS_ADVISED = 2 * DESCRIPTORS_RESERVED, 4_096
+CLOCK_SKEW_S_MAX = 300
+
+CLUSTER, THIS_HOST = "cluster", "this host"
+
+
+class Result(StrEnum):
+    """The outcome of a check."""
+
+    OK = "ok"
+    WARNING = "warning"
+    FAILED = "failed"
+    SKIPPED = "skipped"
+
+
+OK, WARNING, FAILED, SKIPPED = Result
+
+
+class Finding(NamedTuple):
+    """The outcome of one check of one node, this host or the cluster."""
+
+    check: str
+    subject: str
+    result: Result
+    detail: str
+    fix: str = ""
+
+
+def diagnose(survey: Survey, backup_age_s_max: float) -> list[Finding]:
+    """Run all checks on a survey."""
+    return [
+        *(_node(survey, node) for node in survey.nodes),
+        _leader(survey),
+        *_peers(survey),
+        *_fsync(survey),
+        *_free_space(survey),
+        *_descriptors(survey),
+        _versions(survey),
+        *_access(survey),
+        *_key_files(survey),
+        _backup(survey, backup_age_s_max),
+    ]
+
+
+def _node(survey: Survey, node: NodeFacts) -> Finding:
+    finding = partial(Finding, "node", node.name)
+    if node.report:
+        return _running_node(survey, node, node.report.status)
+    if node.is_foreign:
+        return finding(
+            FAILED,
+            f"{node.endpoint} belongs to another cluster or node",
+            "Check --config, --data and --endpoints, or stop that process.",
+        )
+    if not survey.can_connect and not (node.is_local and survey.is_new):
+        return finding(SKIPPED, f"cannot connect without {KEY_FILE} or security.public_key")
+    if node.busy_ports:
+        return finding(
+            FAILED,
+            f"no response, but port {node.busy_ports[0]} is in use",
+            f"Restart the node if it hangs or has another {KEY_FILE}. Otherwise free the port.",
+        )
+    if survey.is_new or (node.is_local and not (node.has_data or node.is_member)):
+        detail = "not started yet, and its ports are free" if node.is_local else "not running yet"
+        return finding(OK if node.is_local else SKIPPED, detail)
+    fix = "Start the node. If it is running, check the firewall and the cluster's public key."
+    return finding(FAILED, f"no response at {node.endpoint or 'an unknown address'}", fix)
+
+
+def _running_node(survey: Survey, node: NodeFacts, status: Status) -> Finding:
+    finding = partial(Finding, "node", node.name)
+    if status.reason:
+        result = FAILED if status.role == "damaged" else WARNING
+        return finding(result, status.reason, "Follow the node's progress in its log.")
+    if status.term and not status.leader and survey.leader:
+        fix = "Check that the node and the leader can reach each other's peer ports."
+        return finding(WARNING, f"{status.role} at {node.endpoint}, and knows no leader", fix)
+    return finding(OK, f"{status.role} at {node.endpoint}")
+
+
+def _leader(survey: Survey) -> Finding:
+    finding = partial(Finding, "leader", CLUSTER)
+    if survey.leader:
+        return finding(OK, f"{survey.leader.name} is the leader")
+    if survey.is_new or not survey.can_connect:
+        return finding(SKIPPED, "the cluster is not running yet" if survey.is_new else "unknown")
+    return finding(
+        FAILED,
+        "no node that responded is the leader",
+        "Start a majority of the nodes, and let them reach each other's peer ports.",
+    )
+
+
+def _election_timeout_ms(survey: Survey) -> int:
+    timeouts = [node.counters.get("election_timeout_ms", 0) for node in survey.nodes]
+    config = survey.config or Config()
+    configured = raft_config(config).election_ticks_min * config.raft.tick_ms
+    return min(filter(None, timeouts), default=configured)
+
+
+def _raise_timeout(needed_ms: float) -> str:
+    timeout_ms = 50 * math.ceil(needed_ms / 50)
+    return (
+        f"set raft.election_timeout_ms_min to {timeout_ms} and raft.election_timeout_ms_max to"
+        f" {2 * timeout_ms} on all nodes"
+    )
+
+
+def _peers(survey: Survey) -> Iterator[Finding]:
+    timeout_ms, leader, findings = _election_timeout_ms(survey), survey.leader, []
+    is_node_host = any(node.is_local for node in survey.nodes)
+    for node in survey.nodes:
+        if leader and node.report and node.id in survey.heartbeats_ms:
+            link, time_ms = f"{leader.name} -> {node.name}", survey.heartbeats_ms[node.id]
+            if time_ms is None:
+                fix = "Open the peer ports in both directions, and check the nodes' addresses."
+                findings.append(Finding("peer", link, FAILED, "no reply to heartbeats", fix))
+            else:
+                findings.append(_round_trip(link, time_ms, timeout_ms))
+        if is_node_host and node.connection:
+            findings.append(_connection(node, timeout_ms, is_new=survey.is_new))
+    yield from findings
+    if not findings and len(survey.nodes) > 1:
+        yield Finding("peer", CLUSTER, SKIPPED, "needs a leader and a follower that respond")
+    elif not is_node_host and len(survey.nodes) > 2:
+        detail = "links between followers can be checked only on their hosts"
+        yield Finding("peer", CLUSTER, SKIPPED, detail)
+
+
+def _connection(node: NodeFacts, timeout_ms: int, *, is_new: bool) -> Finding:
+    assert node.address is not None
+    assert node.connection is not None
+    link, peer = f"{THIS_HOST} -> {node.name}", node.address.peer
+    if isinstance(node.connection, socket.gaierror):
+        fix = "Correct the node's host in the config, or add the name to DNS."
+        return Finding("peer", link, FAILED, f"cannot resolve {node.address.host}", fix)
+    fix = f"Check that the host is up, and that firewalls allow TCP connections to {peer}."
+    if isinstance(node.connection, OSError):
+        reason = node.connection.strerror or "timed out"
+        return Finding("peer", link, FAILED, f"cannot connect to {peer}: {reason}", fix)
+    time_ms, is_listening = node.connection
+    if not is_listening and not is_new:
+        fix = f"Start the node, and check that firewalls allow TCP connections to {peer}."
+        return Finding("peer", link, FAILED, f"{peer} refuses connections", fix)
+    return _round_trip(link, time_ms, timeout_ms)
+
+
+def _round_trip(link: str, time_ms: float, timeout_ms: int) -> Finding:
+    detail = f"round trip {time_ms:.1f} ms; election timeout {timeout_ms} ms"
+    if time_ms * ROUND_TRIPS_PER_TIMEOUT <= timeout_ms:
+        return Finding("peer", link, OK, detail)
+    fix = f"Move the nodes closer, or {_raise_timeout(time_ms * ROUND_TRIPS_PER_TIMEOUT)}."
+    return Finding("peer", link, FAILED if 2 * time_ms > timeout_ms else WARNING, detail, fix)
+
+
+def _fsync(survey: Survey) -> Iterator[Finding]:
+    timeout_ms, syncs = _election_timeout_ms(survey), survey.syncs_ms
+    is_running = any(node.is_local and node.report for node in survey.nodes)
+    if isinstance(syncs, TimeoutError):
+        fix = "Check the disk, and the other programs that use it."
+        yield Finding("fsync", THIS_HOST, FAILED, "a synced write did not finish in time", fix)
+    elif isinstance(syncs, OSError):
+        detail = f"cannot write to the data directory: {syncs.strerror}"
+        fix = "Make the directory writable for the node's user, and run this command as that user."
+        yield Finding(
+            "fsync", THIS_HOST, *((SKIPPED, detail) if is_running else (FAILED, detail, fix))
+        )
+    elif syncs:
+        yield _latency(THIS_HOST, syncs[len(syncs) // 2], syncs[-1], "slowest", timeout_ms)
+    for node in survey.nodes:
+        count = node.counters.get("syncs")
+        if count is not None and count >= SYNCS_MIN:
+            median, p99 = (_percentile_ms(node.counters, share) for share in (0.5, 0.99))
+            yield _latency(node.name, median, p99, "p99 since startup", timeout_ms)
+        elif not node.is_local and count is not None:
+            yield Finding("fsync", node.name, SKIPPED, "too few writes since the node started")
+        elif not node.is_local:
+            yield _unreported("fsync", node)
+
+
+def _percentile_ms(counters: Mapping[str, int], share: float) -> float:
+    """Return the middle of the histogram bucket that holds a percentile of the log syncs."""
+    remaining = share * counters["syncs"]
+    for bucket in range(64):
+        remaining -= counters.get(f"syncs_ns_{bucket}", 0)
+        if remaining <= 0:
+            break
+    return math.ldexp(0.75, bucket) / 1e6
+
+
+def _latency(subject: str, median: float, tail: float, label: str, timeout_ms: int) -> Finding:
+    detail = f"median {median:.1f} ms, {label} {tail:.1f} ms"
+    fix = "Use a faster disk that no busy program shares"
+    if 2 * tail > timeout_ms:  # an election needs two synced writes within the timeout
+        result = FAILED if 2 * median > timeout_ms else WARNING
+        detail += f"; election timeout {timeout_ms} ms"
+        return Finding("fsync", subject, result, detail, f"{fix}, or {_raise_timeout(4 * tail)}.")
+    if median > SYNC_MS_TYPICAL_MAX:
+        return Finding("fsync", subject, WARNING, detail, f"{fix}: every write waits for it.")
+    return Finding("fsync", subject, OK, detail)
+
+
+def _unreported(check: str, node: NodeFacts) -> Finding:
+    reason = "the node does not report this" if node.report else "the node did not respond"
+    return Finding(check, node.name, SKIPPED, reason)
+
+
+def _free_space(survey: Survey) -> Iterator[Finding]:
+    for node in survey.nodes:
+        counters, finding = node.counters, partial(Finding, "free space", node.name)
+        if "disk_free_bytes" not in counters:
+            yield _unreported("free space", node)
+            continue
+        free, size = counters["disk_free_bytes"], counters["disk_size_bytes"]
+        detail = f"{free / GIB:,.2f} GiB free of {size / GIB:,.2f} GiB"
+        fix = "Delete other files, enlarge the disk, or delete keys."
+        if counters.get("disk_full"):
+            yield finding(FAILED, f"the node rejects writes; {detail}", fix)
+        elif free < 2 * counters.get("disk_reserve_bytes", 0):
+            yield finding(FAILED, f"{detail}, less than twice storage.disk_reserve_bytes", fix)
+        elif free < max(GIB, size // 10):
+            yield finding(WARNING, detail, fix)
+        else:
+            yield finding(OK, detail)
+
+
+def _descriptors(survey: Survey) -> Iterator[Finding]:
+    for node in survey.nodes:
+        limit, used = node.counters.get("open_files_max"), node.counters.get("open_files", 0)
+        if limit is None:
+            yield _unreported("descriptors", node)
+            continue
+        detail = f"limit {limit:,}" + (f", {used:,} in use" if used else "")
+        detail += "" if node.report else ", if it is started from this shell"
+        finding = partial(Finding, "descriptors", node.name)
+        fix = (
+            f"Raise the hard limit to {max(65_536, 2 * limit)} (LimitNOFILE in the systemd unit, or"
+            " `ulimit -Hn`), and restart the node."
+        )
+        if limit < DESCRIPTORS_MIN or used >= limit - DESCRIPTORS_RESERVED:
+            yield finding(FAILED, detail, fix)
+        elif limit < DESCRIPTORS_ADVISED or used > 0.8 * limit:
+            yield finding(WARNING, detail, fix)
+        else:
+            yield finding(OK, detail)
+
+
+def _versions(survey: Survey) -> Finding:
+    finding, users = partial(Finding, "version", CLUSTER), dict[str, list[str]]()
+    for node in survey.nodes:
+        if node.report and node.report.counters:
+            names = (name for name in node.counters if name.startswith(VERSION_PREFIX))
+            version = next(names, "unknown").removeprefix(VERSION_PREFIX)
+            users.setdefault(version, []).append(node.name)
+    if not users:
+        return finding(SKIPPED, "no node is serving")
+    users.setdefault(__version__, []).append("this command")
+    detail = "; ".join(f"{version}: {', '.join(names)}" for version, names in users.items())
+    if len(users) == 1:
+        return finding(OK, detail)
+    fix = "Install the same version everywhere, and restart the nodes one at a time."
+    return finding(WARNING, detail, fix)
+
+
+def _latest(survey: Survey, counter: str) -> int | None:
+    """Return a counter of the replicated state, from the most up-to-date node."""
+    reports = [node.report for node in survey.nodes if node.report and counter in node.counters]
+    latest = max(reports, key=lambda report: report.status.applied_index, default=None)
+    return latest.counters[counter] if latest else None
+
+
+def _is_on_network(survey: Survey) -> bool:
+    return any(
+        node.counters.get("on_network", not is_loopback(node.endpoint.rpartition(":")[0]))
+        for node in survey.nodes
+    )
+
+
+def _access(survey: Survey) -> Iterator[Finding]:
+    has_auth, finding = _latest(survey, "auth_enabled"), partial(Finding, "authentication", CLUSTER)
+    if has_auth is None:
+        yield finding(SKIPPED, "no node is serving")
+    elif has_auth:
+        yield finding(OK, "enabled")
+    elif _is_on_network(survey):
+        detail = "disabled: any client that can connect has full access"
+        yield finding(
+            FAILED, detail, "Add users with `kvorum user add`, and run `kvorum auth enable`."
+        )
+    else:
+        yield finding(OK, "disabled, but the nodes listen only on loopback")
+    for check, judge in (("encryption", _encryption), ("web page", _page), ("etcd port", _etcd)):
+        for node in survey.nodes:
+            if "on_network" not in node.counters:
+                yield _unreported(check, node)
+            elif not node.counters["on_network"]:
+                yield Finding(check, node.name, OK, "not exposed to the network")
+            else:
+                yield Finding(check, node.name, *judge(node.counters, has_auth))
+
+
+def _encryption(counters: Mapping[str, int], _has_auth: int | None) -> tuple[Result, str, str]:
+    if not counters["encryption_disabled"]:
+        return OK, "client connections are encrypted", ""
+    fix = "Set security.client_encryption to auto on all nodes, and give clients the public key."
+    return FAILED, "disabled: keys and logins cross the network in plaintext", fix
+
+
+def _page(counters: Mapping[str, int], has_auth: int | None) -> tuple[Result, str, str]:
+    if not counters["web_page"]:
+        return OK, "disabled", ""
+    fix = "Set web.access to metrics, or allow access to the web port only through a TLS proxy."
+    if has_auth == 0:
+        return FAILED, "shows every key to the network", fix
+    return WARNING, "served on the network over plain HTTP", fix
+
+
+def _etcd(counters: Mapping[str, int], has_auth: int | None) -> tuple[Result, str, str]:
+    if not counters["etcd"]:
+        return OK, "disabled", ""
+    if has_auth == 0 and not counters["etcd_client_ca"]:
+        fix = "Run `kvorum auth enable`, set etcd.cert and etcd.client_ca, or set etcd.port to 0."
+        return FAILED, "gives the network full access", fix
+    if not counters["etcd_tls"]:
+        return WARNING, "served on the network without TLS", "Set etcd.cert and etcd.key."
+    return OK, "uses TLS", ""
+
+
+def _key_files(survey: Survey) -> Iterator[Finding]:
+    finding, config = partial(Finding, "key files", THIS_HOST), survey.config
+    if config is None:
+        yield Finding("key files", CLUSTER, SKIPPED, "can be checked only on the nodes' hosts")
+        return
+    data, local = config.data_directory, [node for node in survey.nodes if node.is_local]
+    try:
+        read_key(data)
+    except ConfigError as error:
+        if survey.is_new and not _is_on_network(survey) and _mode(data / KEY_FILE) is None:
+            yield finding(OK, f"`kvorum up` will create {KEY_FILE}")
+        else:
+            problem, _, remedy = str(error).partition(": ")
+            if "cannot be read" in problem:
+                problem, remedy = str(error), "run this command as the node's user"
+            is_needed = not survey.can_connect or any(not node.report for node in local)
+            result = FAILED if is_needed else WARNING
+            yield finding(result, problem, f"Check --data, or {remedy}.")
+    files = [data / KEY_FILE, *(data / node.name / "member.key" for node in local)]
+    files += filter(None, [config.etcd.key or config.etcd.cert])
+    modes = {file: mode for file in files if (mode := _mode(file)) is not None}
+    for file, mode in modes.items():
+        if mode & 0o066:
+            result, who = (FAILED, "every user") if mode & 0o006 else (WARNING, "its group")
+            fix = f"Run `chmod 600 {shlex.quote(str(file))}`."
+            yield finding(result, f"{file} has mode {mode:o}, so {who} can access it", fix)
+    if modes and not any(mode & 0o066 for mode in modes.values()):
+        yield finding(OK, "readable only by their owner")
+
+
+def _mode(file: Path) -> int | None:
+    try:
+        return stat.S_IMODE(file.stat().st_mode)
+    except OSError:
+        return None
+
+
+def _backup(survey: Survey, age_s_max: float) -> Finding:
+    finding, time_s = partial(Finding, "backup", CLUSTER), _latest(survey, "backup_time_s")
+    if time_s is None:
+        return finding(SKIPPED, "no node is serving")
+    fix = "Run `kvorum backup run DIRECTORY --keep 7`, and schedule it."
+    if not time_s:
+        return finding(WARNING, "the cluster has never been backed up", fix)
+    age_s = time.time() - time_s
+    if age_s < -CLOCK_SKEW_S_MAX:
+        detail = f"the last backup is dated {_duration(-age_s)} in the future"
+        return finding(
+            WARNING, detail, "Correct the clock here, or on the host that takes backups."
+        )
+    detail = f"the last backup is {_duration(max(0, age_s))} old"
+    if age_s <= age_s_max:
+        return finding(OK, detail)
+    fix = "Read the log of `kvorum backup run`, and check that it is still scheduled."
+    return finding(FAILED if _is_on_network(survey) else WARNING, detail, fix)
+
+
+def _duration(seconds: float) -> str:
+    units = ("days", 86_400), ("hours", 3_600), ("minutes", 60)
+    unit, size = next((each for each in units if seconds >= 2 * each[1]), ("s", 1))
+    return f"{seconds // size:,.0f} {unit}"

@@ -1,0 +1,116 @@
+"""`kvorum doctor` on real hosts and clusters."""
+
+import json
+import os
+import resource
+import socket
+import time
+
+import pytest
+
+from kvorum import Clerk, op
+from kvorum.cli.kvorum import main as launcher
+from kvorum.cluster.doctor import checks, probes
+from tests.cluster.harness.cluster import DEADLINE_S, SLOW_ELECTIONS, pause
+
+
+@pytest.fixture
+def doctor(capsys):
+    """Return a function that runs the command, and maps (check, subject) to its result."""
+
+    def run(*options: str) -> dict[tuple[str, str], str]:
+        capsys.readouterr()
+        code = launcher.main(["doctor", "--json", *options])
+        findings = json.loads(capsys.readouterr().out)["checks"]
+        for each in findings:
+            assert bool(each["fix"]) == (each["result"] in {"warning", "failed"}), each
+        assert code == any(each["result"] == "failed" for each in findings)
+        return {(each["check"], each["subject"]): each["result"] for each in findings}
+
+    return run
+
+
+def local(cluster):
+    return "--config", str(cluster.config_file(1)), "--data", str(cluster.directory)
+
+
+def failures(results):
+    return {key for key, result in results.items() if result == "failed"}
+
+
+def test_a_host_is_checked_before_its_first_start(make_cluster, doctor, tmp_path, monkeypatch):
+    cluster = make_cluster(1, start=False, **SLOW_ELECTIONS)
+    before = set(tmp_path.rglob("*"))
+    assert not failures(doctor(*local(cluster), "--data", str(tmp_path / "new" / "data")))
+    assert set(tmp_path.rglob("*")) == before
+
+    cluster = make_cluster(1, start=False, disk_reserve_bytes=2**40, client_encryption="never")
+    monkeypatch.setenv("KVORUM_HOST_LISTEN_ADDRESS", "0.0.0.0")
+    monkeypatch.setattr(os, "fsync", lambda _: pause(0.1))
+    monkeypatch.setattr(probes, "SYNCS", 3)
+    (cluster.directory / "cluster.key").chmod(0o644)
+    with socket.create_server(("127.0.0.1", cluster.nodes[1].peer_port)):
+        assert failures(doctor(*local(cluster))) == {
+            *((check, "node1") for check in ("node", "free space", "encryption")),
+            *((check, "this host") for check in ("fsync", "key files")),
+        }
+
+
+def test_a_cluster_is_healthy_until_its_links_and_nodes_fail(make_cluster, doctor, capsys):
+    cluster = make_cluster(3, **SLOW_ELECTIONS)
+    leader, (first, second) = cluster.leader(), cluster.followers()
+    cluster.caught_up()
+    remote = "--endpoints", cluster.nodes[leader].endpoint
+    assert launcher.main(["doctor", *local(cluster)]) == 0
+    assert "[1] " in capsys.readouterr().out
+
+    cluster.links.set(cluster.links.among([leader, first]), delay_s_min=0.06, delay_s_max=0.06)
+    cluster.links.set(cluster.links.among([leader, second]), state="lossy")
+    results = doctor(*remote)
+    assert results["peer", f"node{leader} -> node{first}"] == "warning"
+    assert failures(results) == {("peer", f"node{leader} -> node{second}")}
+    assert results["key files", "cluster"] == "skipped"
+
+    cluster.pause(second)
+    results = doctor(*local(cluster))
+    assert failures(results) == {("node", f"node{second}")}
+    assert results["descriptors", f"node{second}"] == "skipped"
+
+
+def test_a_running_node_reports_its_limit_version_and_backup(make_cluster, doctor, monkeypatch):
+    cluster = make_cluster(1, **SLOW_ELECTIONS)
+    remote = "--endpoints", cluster.nodes[cluster.leader()].endpoint
+    results = doctor(*remote)
+    assert (results["version", "cluster"], results["backup", "cluster"]) == ("ok", "warning")
+    assert launcher.main(["doctor", "--strict", *remote]) == 1
+
+    with Clerk(cluster.endpoints(), timeout=DEADLINE_S) as clerk:
+        clerk.call(op.record_backup(1000 * int(time.time() - 2 * 86_400)))
+    resource.prlimit(cluster.nodes[1].pid, resource.RLIMIT_NOFILE, (500, 500))
+    monkeypatch.setattr(checks, "__version__", "99.0")
+
+    results = doctor(*local(cluster))
+    assert failures(results) == {("descriptors", "node1")}
+    assert (results["version", "cluster"], results["backup", "cluster"]) == ("warning", "warning")
+    assert doctor(*remote, "--backup-age", "2d12h")["backup", "cluster"] == "ok"
+
+
+def test_open_access_fails_on_the_network(make_cluster, doctor, monkeypatch):
+    """The node stays on loopback, and its report is changed to say otherwise."""
+    cluster = make_cluster(1, **SLOW_ELECTIONS)
+    cluster.leader()
+
+    def expose(survey, age_s):
+        (node,) = survey.nodes
+        node.counters = {**node.counters, "on_network": 1, "web_page": 1, "etcd": 1}
+        return checks.diagnose(survey, age_s)
+
+    monkeypatch.setattr("kvorum.cli.kvorum.doctor.diagnose", expose)
+    exposed = {("web page", "node1"), ("etcd port", "node1")}
+    assert failures(doctor(*local(cluster))) == {("authentication", "cluster"), *exposed}
+
+    assert launcher.main(["auth", "enable", *local(cluster)]) == 0
+
+    results = doctor("--endpoints", cluster.nodes[1].endpoint)
+    assert not failures(results)
+    assert {results[key] for key in exposed} == {"warning"}
