@@ -256,12 +256,14 @@ class AsyncAdmin:
         peer: str,
         *,
         learner: bool = False,
+        new: bool = False,
+        force: bool = False,
         timeout: float | None = None,
     ) -> None:
         """Add a node to the cluster's desired membership, or update its addresses or role.
 
-        The leader applies the change in the background. Unlike `kvorum member add`, this does not
-        check that the cluster keeps its quorum.
+        The leader applies the change in the background. A voter that gets a new peer address counts
+        as down for 30 seconds, as after `set_outage`.
 
         Args:
             node: The node's ID.
@@ -269,24 +271,46 @@ class AsyncAdmin:
             client: Its address for clients, as host:port.
             peer: Its address for other nodes.
             learner: Keep it a non-voting member instead of promoting it once it has caught up.
+            new: Fail if another member has this ID or name, instead of updating that member.
+            force: Skip the quorum check.
             timeout: How long to wait, in seconds.
 
         Raises:
+            MembershipRejected: The change could cost the quorum, or `new` is set and the ID or the
+                name is taken.
             TooLarge: The ID is not between 1 and 65,535, the name or an address exceeds 300 bytes,
                 or the cluster has too many members.
         """
         build = op.set_learner if learner else op.set_member
-        await self._call(build(node, name, client, peer, timeout=timeout))
+        await self._call(build(node, name, client, peer, new=new, force=force, timeout=timeout))
 
-    async def remove_member(self, node: int, *, timeout: float | None = None) -> None:
+    async def remove_member(
+        self, node: int, *, force: bool = False, timeout: float | None = None
+    ) -> None:
         """Remove the node with this ID from the cluster's desired membership.
 
-        The leader applies the change in the background. This does not check that a quorum remains.
+        The leader applies the change in the background. `force` skips the quorum check.
 
         Raises:
+            MembershipRejected: The healthy voters that remain would not be a quorum, or the node is
+                the last voter.
             TooLarge: The ID is not between 1 and 65,535, or too many nodes have been removed.
         """
-        await self._call(op.remove_member(node, timeout=timeout))
+        await self._call(op.remove_member(node, force=force, timeout=timeout))
+
+    async def set_outage(
+        self, node: int, *, active: bool, force: bool = False, timeout: float | None = None
+    ) -> None:
+        """Reserve a voter's downtime before you stop or wipe it, or release the reservation.
+
+        For 30 seconds, or until it is released, other membership changes count the voter as down.
+        `force` skips the quorum check.
+
+        Raises:
+            MembershipRejected: The other healthy voters are not a quorum, or a node that shares a
+                region with this one has a reservation.
+        """
+        await self._call(op.set_outage(node, active=active, force=force, timeout=timeout))
 
     async def transfer_leadership(self, node: int = 0, *, timeout: float | None = None) -> None:
         """Ask the leader to transfer leadership to the node with this ID.

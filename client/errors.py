@@ -8,6 +8,7 @@ from ..kv.client.outcomes import Failed, Unknown
 from ..kv.client.router import Router
 from ..kv.commands.command import Command
 from ..kv.commands.leases import Renew
+from ..kv.commands.members import SetLearner, SetMember
 from ..kv.commands.transaction import RESULT_BYTES_MAX, Transaction
 from ..kv.commands.validate import LIST_LENGTH_MAX, SizeLimits
 from ..messages.client_codec import request_bytes_max
@@ -27,6 +28,7 @@ __all__ = [
     "KeyNotFound",
     "KvorumError",
     "LeaseExpired",
+    "MembershipRejected",
     "NoSuchSpace",
     "NotANumber",
     "NotApplied",
@@ -168,6 +170,13 @@ class RegionBusy(NotApplied):
     """The region cannot be split or moved until the change that is in progress has finished."""
 
 
+class MembershipRejected(NotApplied):
+    """A membership change is unsafe, or conflicts with another one. `code` says which.
+
+    If the quorum is at risk, `limit` is the number of healthy voters that the change would leave.
+    """
+
+
 class PermissionDenied(NotApplied, PermissionError):
     """The login is missing or wrong, or none of the user's roles allows the request."""
 
@@ -233,6 +242,10 @@ EXCEPTIONS: dict[ErrorCode, type[NotApplied]] = {
     ErrorCode.NOT_SPLITTABLE: InvalidRequest,
     ErrorCode.TOO_MANY_PEERS: TooLarge,
     ErrorCode.REGION_BUSY: RegionBusy,
+    ErrorCode.QUORUM_AT_RISK: MembershipRejected,
+    ErrorCode.MEMBER_BUSY: MembershipRejected,
+    ErrorCode.LAST_VOTER: MembershipRejected,
+    ErrorCode.MEMBER_EXISTS: MembershipRejected,
 }
 """Maps error codes to exceptions. A code that is not listed raises the base class, NotApplied."""
 
@@ -311,6 +324,8 @@ def _flatten(command: Iterable[Any]) -> Iterator[Iterable[Any]]:
 
 
 def _key(command: Iterable[Any]) -> bytes:
+    if isinstance(command, SetMember | SetLearner):
+        return b""
     return next((field for field in command if type(field) is bytes), b"")
 
 

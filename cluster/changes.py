@@ -3,16 +3,17 @@
 Every operation is idempotent, so an interrupted one can be run again.
 """
 
+import time
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from functools import partial
 from itertools import count
 from pathlib import Path
 from typing import NamedTuple, Protocol
 
-from ..client import Target
+from ..client import Target, op
 from ..client.clerk import Clerk
-from ..client.errors import Unavailable
+from ..client.errors import ErrorCode, KvorumError, MembershipRejected, Unavailable
 from ..client.regions import RegionInfo
 from ..client.target import operator_target
 from ..config import (
@@ -25,15 +26,41 @@ from ..config import (
     parse_node,
 )
 from . import safety
-from .data_directory import has_running_node, has_supervisor, membership_lock
+from .data_directory import has_running_node, has_supervisor
 from .handle import ClusterHandle, OperationError
-from .members import CatchUpProgress, MembersPoller, MembersSnapshot
+from .members import GRACE_S, CatchUpProgress, MembersPoller, MembersSnapshot
 from .network import is_free, is_local
 from .operations import apply_action
 from .regions import RegionMap, RegionProgress, RegionReader, poll_regions, wait_for_regions
 
 TRANSFER_TIMEOUT_S = 5.0
 REMOVAL_TIMEOUT_S = 60.0
+RETRY_S = 0.5
+
+_PROMOTION_RISK = (
+    "only {healthy} of {total} voters are healthy, so the cluster would lose its quorum if {name}"
+    " became a voter and then failed: start or remove the other voters first, or use --force"
+)
+_REMOVAL_RISK = (
+    "without {name}, only {healthy} of {others} voters are healthy, which is not a quorum: start"
+    " the other voters first, or use --force to remove it once they are back"
+)
+_MOVE_RISK = (
+    "while {name} restarts, only {healthy} of {total} voters are healthy, which is not a quorum:"
+    " start or add other voters first, or use --force to accept the downtime"
+)
+_REBUILD_RISK = (
+    "too few voters are healthy to continue without {name}, and the quorum is lost permanently"
+    " unless the others return with their data: start them first, or use --force"
+)
+_REJECTIONS: dict[ErrorCode | None, str] = {
+    ErrorCode.LAST_VOTER: "{name} is the last voter and cannot be removed",
+    ErrorCode.MEMBER_EXISTS: "another node was just added with the same ID: add {name} again",
+    ErrorCode.MEMBER_BUSY: (
+        "another membership change is in progress, and together they could cost the quorum: wait"
+        " for it to finish, or for 30 seconds if it was interrupted"
+    ),
+}
 
 
 class ChangeResult(NamedTuple):
@@ -63,8 +90,8 @@ def change_members(
 ) -> Iterator["MemberChanges"]:
     """Yield an object that adds, removes and moves members of a running cluster.
 
-    A file lock keeps other commands that use this data directory from changing the membership at
-    the same time.
+    The cluster itself rejects the changes that could cost its quorum, so commands may run at the
+    same time, on any machines.
 
     Args:
         cluster: The cluster to change.
@@ -73,12 +100,11 @@ def change_members(
         force: Skip the checks that protect the quorum.
 
     Raises:
-        ConfigError: The change is invalid or unsafe, or another one is in progress.
+        ConfigError: The change is invalid or unsafe.
         OperationError: The cluster has no leader.
     """
     operator = operator_target(cluster.config)  # another login might see only some of the regions
     with (
-        membership_lock(cluster.data),
         MembersPoller(cluster) as poller,
         RegionReader(lambda: operator if operator.credentials else target) as regions,
     ):
@@ -138,11 +164,7 @@ class MemberChanges:
         """Remove a member, given by name or ID, once its regions have moved to other nodes."""
         node_id = self._node_id(name)
         node = self._snapshot.nodes.get(node_id)
-        if not self._snapshot.voters - self._snapshot.draining - {node_id}:
-            raise ConfigError(f"{name} is the last voter and cannot be removed")
-        self._check(partial(safety.removal_risk, node_id=node_id, name=name))
-        with self._clerk(excluding=node_id) as clerk:
-            clerk.admin.remove_member(node_id)
+        self._submit(op.remove_member(node_id, force=self._force), node_id, name, _REMOVAL_RISK)
         if obstacle := self._wait_for_regions(name, lambda regions: regions.hosted_by(node_id)):
             message = f"{name} will be removed once it has no regions, but {obstacle}"
             return ChangeResult(message, node, done=False)
@@ -191,12 +213,11 @@ class MemberChanges:
                 f" voters first. If {name} cannot start, run `kvorum recover` on another node or"
                 " restore a backup"
             )
-        self._check(partial(safety.rebuild_risk, node_id=node.node_id, name=name))
-        self._check_regions(safety.region_rebuild_risk, node)
-        if directory.exists() and not was_interrupted:
-            self._move_aside(name, old_data)
-        elif not old_data.exists():
-            self._stop(name)  # the process may have outlived its directory
+        with self._outage(node, _REBUILD_RISK, safety.region_rebuild_risk):
+            if directory.exists() and not was_interrupted:
+                self._move_aside(name, old_data)
+            elif not old_data.exists():
+                self._stop(name)  # the process may have outlived its directory
         note = f"; its old data is in {old_data}" if old_data.exists() else ""
         if not has_supervisor(cluster.data):
             return ChangeResult(f"start {name} to resync it{note}", node, done=False)
@@ -218,15 +239,17 @@ class MemberChanges:
         node = _with_address(before, address)
         self._check_address(node)
         self._check_ports_free(node, before)
-        self._check(partial(safety.restart_risk, node_id=node.node_id, name=name))
-        self._check_regions(safety.region_stop_risk, node)
-        self._register(node, voter=self._snapshot.kind(node.node_id) != "learner")
+        with self._outage(node, _MOVE_RISK, safety.region_stop_risk):
+            self._register(
+                node, voter=self._snapshot.kind(node.node_id) != "learner", risk=_MOVE_RISK
+            )
 
         def has_moved(snapshot: MembersSnapshot) -> bool:
             is_active = bool(snapshot.leader) and node.node_id in snapshot.active
             return snapshot.nodes[node.node_id] == node and is_active
 
         if self._wait(node, has_moved):
+            self._release(node)
             return ChangeResult(f"moved {name} to {node.client}", node)
         return ChangeResult(
             f"{name} is expected at {node.client}: start it there", node, done=False
@@ -264,7 +287,6 @@ class MemberChanges:
     def _make_voter(self, node: NodeAddress) -> ChangeResult:
         # Registering a node that is being drained cancels its removal.
         if node.node_id not in self._snapshot.voters - self._snapshot.draining:
-            self._check(partial(safety.promotion_risk, node=node))
             self._register(node, voter=True)
 
         def is_voting(snapshot: MembersSnapshot) -> bool:
@@ -272,26 +294,67 @@ class MemberChanges:
             return bool(snapshot.leader) and node.node_id in snapshot.voters & snapshot.active
 
         is_done = self._wait(node, is_voting)
-        if self._snapshot.nodes.get(node.node_id, node).name != node.name:
-            raise ConfigError(
-                f"another node was added at the same time with the same ID: add {node.name} again"
-            )
         return ChangeResult(f"{node.name} is a voter", node) if is_done else _pending(node)
 
-    def _register(self, node: NodeAddress, *, voter: bool) -> None:
+    def _register(self, node: NodeAddress, *, voter: bool, risk: str = _PROMOTION_RISK) -> None:
         """Write a node's address and role to the cluster's desired membership.
 
         The leader then makes the corresponding Raft configuration change in the background.
         """
-        others = self._snapshot.statuses.keys() - {node.node_id}
-        with self._clerk(excluding=node.node_id if others else 0) as clerk:
-            clerk.admin.set_member(
-                node.node_id, node.name, node.client, node.peer, learner=not voter
-            )
+        build = op.set_member if voter else op.set_learner
+        is_new = not self._snapshot.is_member(node.node_id)
+        fields = node.node_id, node.name, node.client, node.peer
+        self._submit(build(*fields, new=is_new, force=self._force), node.node_id, node.name, risk)
+
+    @contextmanager
+    def _outage(
+        self, node: NodeAddress, risk: str, region_risk: Callable[[RegionMap, int, str], str]
+    ) -> Iterator[None]:
+        """Reserve a voter's downtime, and release it if the block fails before it takes effect."""
+        snapshot = self._snapshot
+        is_reserved = node.node_id in snapshot.voters and (snapshot.leader or not self._force)
+        if is_reserved:
+            request = op.set_outage(node.node_id, active=True, force=self._force)
+            self._submit(request, node.node_id, node.name, risk)
+        try:
+            # Checked after the reservation, so that no other command takes down a peer meanwhile.
+            self._check_regions(region_risk, node)
+            yield
+        except ConfigError:
+            if is_reserved:
+                self._release(node)
+            raise
+
+    def _release(self, node: NodeAddress) -> None:
+        with self._clerk() as clerk, suppress(KvorumError):  # the reservation expires anyway
+            clerk.admin.set_outage(node.node_id, active=False)
+
+    def _submit(self, request: op.Request[bool], node_id: int, name: str, risk: str) -> None:
+        """Send a membership command, or raise `ConfigError` if the cluster keeps rejecting it.
+
+        `risk` is the error message for a change that could cost the quorum.
+        """
+        deadline = time.monotonic() + GRACE_S
+        with self._clerk(excluding=node_id) as clerk:
+            while True:
+                try:
+                    clerk.call(request)
+                except MembershipRejected as error:
+                    may_pass = error.code in {ErrorCode.QUORUM_AT_RISK, ErrorCode.MEMBER_BUSY}
+                    if not may_pass or time.monotonic() >= deadline:
+                        voters = self._snapshot.voters
+                        counts = {"total": len(voters), "others": len(voters - {node_id})}
+                        text = _REJECTIONS.get(error.code, risk)
+                        message = text.format(name=name, healthy=error.limit, **counts)
+                        raise ConfigError(message) from None
+                else:
+                    return
+                *_, self._snapshot = self._poller.poll_for(RETRY_S)
 
     def _clerk(self, excluding: int = 0) -> Clerk:
-        """Create a client that connects to every responding node whose ID is not `excluding`."""
-        node_ids = self._snapshot.statuses.keys() - {excluding}
+        """Create a client for the responding nodes, without `excluding` if there are others."""
+        responding = self._snapshot.statuses.keys()
+        node_ids = responding - {excluding} or responding
         endpoints = [self._snapshot.nodes[node_id].client for node_id in node_ids]
         return Clerk(self._target._replace(endpoints=endpoints))
 
@@ -308,12 +371,12 @@ class MemberChanges:
         self._snapshot = self._poller.poll()
         return is_done
 
-    def _check(self, risk: Callable[[MembersSnapshot], str]) -> None:
-        if not self._force and (description := self._poller.persistent(risk)):
-            raise ConfigError(description)
-
     def _check_regions(self, risk: Callable[[RegionMap, int, str], str], node: NodeAddress) -> None:
-        self._check(lambda snapshot: risk(self._regions.read(snapshot), node.node_id, node.name))
+        def check(snapshot: MembersSnapshot) -> str:
+            return risk(self._regions.read(snapshot), node.node_id, node.name)
+
+        if not self._force and (description := self._poller.persistent(check)):
+            raise ConfigError(description)
 
     def _wait_for_regions(
         self, name: str, find_pending: Callable[[RegionMap], list[RegionInfo]]

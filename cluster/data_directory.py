@@ -9,14 +9,13 @@ import os
 import shutil
 import tempfile
 import time
-from collections.abc import Iterable, Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import NamedTuple
 
 from ..actors.host import first_start, members_file
 from ..actors.net import keys as cluster_key
-from ..config import DAMAGED, LAUNCHER_RECORD, OLDER, ConfigError
+from ..config import DAMAGED, LAUNCHER_RECORD, OLDER
 
 LOCK = "launcher.lock"
 SOCKET = "launcher.ipc"
@@ -59,24 +58,6 @@ def acquire_supervisor_lock(data: Path) -> bool:
             return False
         time.sleep(0.01)
     return True
-
-
-@contextmanager
-def membership_lock(data: Path) -> Iterator[None]:
-    """Hold a file lock that allows only one membership change at a time.
-
-    Concurrent changes could lose the quorum, because each one assumes that the other nodes stay up.
-    """
-    if not os.access(data, os.R_OK):  # this machine has no data directory to lock
-        yield
-        return
-    lock = os.open(data, os.O_RDONLY)
-    try:
-        if not _lock(lock, fcntl.LOCK_EX):
-            raise ConfigError("another membership change is in progress: wait for it to finish")
-        yield
-    finally:
-        os.close(lock)
 
 
 def has_supervisor(data: Path) -> bool:

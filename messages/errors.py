@@ -78,6 +78,15 @@ class ErrorCode(IntEnum):
     NOT_SPLITTABLE = 38, "only a sharded space that was created with splittable=True can be split"
     TOO_MANY_PEERS = 39, "a store hosts too many regions; add nodes"
 
+    # Membership changes.
+    QUORUM_AT_RISK = (
+        40,
+        "too few voters are healthy for this change; start the others first, or force the change",
+    )
+    MEMBER_BUSY = 41, "another membership change is in progress; retry when it has finished"
+    LAST_VOTER = 42, "the last voter cannot be removed; add another voter first"
+    MEMBER_EXISTS = 43, "another member already has this ID or name"
+
     # Detected by the client; these never appear on the wire.
     UNAVAILABLE = 64, "no leader responded before the timeout; the cluster may have no quorum"
     ENCRYPTED = 65, "this is a peer port, not a client port, or the servers require public_key"

@@ -39,6 +39,7 @@ class Propose(NamedTuple):
     number: int  # echoed in the response
     payload: bytes
     fits_reserve: bool = False  # it frees space, so it is accepted even when the disk is full
+    changes_members: bool = False  # Raft must add the voters and their health to the payload
 
 
 class Proposed(NamedTuple):

@@ -1,6 +1,7 @@
 """The state machine's metadata, as stored next to the keys on disk and in snapshots."""
 
 import re
+from collections.abc import Mapping
 from struct import Struct
 from typing import Any, NamedTuple
 from zlib import crc32
@@ -111,6 +112,7 @@ class Meta(NamedTuple):
     regions: RegionCatalog = NO_REGIONS  # only in the system region
     shard: Shard | None = None  # only in the other regions
     backups: BackupRecord = BackupRecord()
+    outages: Mapping[int, int] = {}  # until when each server counts as down for a move or rebuild
 
 
 def encode_meta(meta: Meta) -> bytes:

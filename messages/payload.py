@@ -64,6 +64,10 @@ class Quotas(NamedTuple):
 NO_QUOTAS = Quotas()
 
 
+Voters = tuple[tuple[int, bool], ...]
+"""Each voter's server ID, and whether the leader found it healthy."""
+
+
 class Payload(NamedTuple):
     """The contents of one Raft log entry: a batch of client requests, and the leader's settings."""
 
@@ -78,6 +82,7 @@ class Payload(NamedTuple):
     quotas: Quotas = NO_QUOTAS  # the leader's settings
     renewed: tuple[int, ...] = ()  # these leases are renewed before any lease expires
     operations: tuple[Operation, ...] = ()  # the leader's own commands, run after the requests
+    voters: Voters = ()  # only if the entry changes members; see `with_voters`
 
 
 _QUOTAS = Payload._fields.index("quotas") - Payload._fields.index("value_bytes_max")
@@ -94,6 +99,12 @@ def encode_payload(payload: Payload) -> bytes:
     data = pack((feature_level, elapsed_ms, compact, tagged, *settings))
     assert len(data) <= ENTRY_BYTES_MAX
     return data
+
+
+def with_voters(data: bytes, voters: Voters) -> bytes:
+    """Fill in the `voters` of an encoded payload. Only Raft knows them, as it appends the entry."""
+    *fields, _ = msgpack.unpackb(data, use_list=False)
+    return pack((*fields, voters))
 
 
 def decode_payload(data: bytes, supported_level: int) -> Payload:

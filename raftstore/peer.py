@@ -39,6 +39,7 @@ from ..messages.local import (
     TransferLeadership,
     WriteLog,
 )
+from ..messages.payload import Voters, with_voters
 from ..messages.peer import (
     NOBODY,
     SYSTEM_REGION,
@@ -148,6 +149,7 @@ class Peer:
         self._campaigns_until = 0  # in ticks, like the next two
         self._transfer_at = self._transfer_delay = 0
         self._delayed_sends = DelayedSends()
+        self._health_check: HealthCheck | None = None
         self._output = PeerTurn([], [], [])
 
     @property
@@ -247,12 +249,28 @@ class Peer:
         _HANDLERS[type(message)](self, message)
 
     def propose(self, message: Propose, space: DiskSpace) -> None:
-        """Propose a payload, and tell the KVServer its log index or why it was refused."""
-        region, number, payload, fits_reserve = message
-        respond = self._output.to_server.append
+        """Propose a payload, and tell the KVServer its log index or why it was refused.
+
+        A membership change waits for a `HealthCheck`, and later proposals wait behind it.
+        """
+        region, number, _, fits_reserve, changes_members = message
         if not (space.has_space or (fits_reserve and space.has_space_for_deletions)):
-            respond(ProposalRefused(region, number, ErrorCode.DISK_FULL))
-            return
+            self._output.to_server.append(ProposalRefused(region, number, ErrorCode.DISK_FULL))
+        elif self._health_check is not None:
+            self._health_check.proposals.append(message)
+        elif changes_members:
+            self._health_check = HealthCheck(self.raft, self.senders, message)
+        else:
+            self._append(number, message.payload)
+
+    def _finish_health_check(self, check: "HealthCheck") -> None:
+        if (voters := check.result()) is not None:
+            self._health_check = None
+            for _, number, payload, _, changes_members in check.proposals:
+                self._append(number, with_voters(payload, voters) if changes_members else payload)
+
+    def _append(self, number: int, payload: bytes) -> None:
+        region, respond = self.region, self._output.to_server.append
         outcome = core.propose(self.raft, (payload,))
         if isinstance(outcome, ProposedAt):
             respond(Proposed(region, number, outcome.term, outcome.first_index))
@@ -280,6 +298,8 @@ class Peer:
 
     def turn(self) -> PeerTurn:
         """Return the messages to send. Call this after handling all pending ticks and messages."""
+        if self._health_check is not None:
+            self._finish_health_check(self._health_check)
         self._on_ready(core.ready(self.raft))
         output, self._output = self._output, tuple.__new__(PeerTurn, ([], [], []))
         if output.to_peers or self._has_ticked:
@@ -454,6 +474,10 @@ class SenderFilter:
         silent = {server for server, ticks in self._silent_ticks.items() if ticks >= limit}
         return silent - {self._raft.server_id}
 
+    def silent_ticks(self, server: int) -> int:
+        """Return the ticks since a follower's last message to this leader."""
+        return self._silent_ticks.get(server, 0)
+
     def _admits(self, server: int) -> bool:
         raft = self._raft
         if server == raft.leader_id or server in raft.membership.voters:
@@ -472,6 +496,40 @@ class SenderFilter:
         if not voters:  # this node is joining and knows no members yet
             return raft.leader_id == NOBODY
         return self.leaderless_ticks >= self._silent_ticks_max
+
+
+class HealthCheck:
+    """Finds out which voters are healthy, for the quorum check of a membership change.
+
+    A voter is healthy if it responds after the check has started, and has all entries that were
+    committed by then. Earlier responses prove nothing: the voter may have crashed since. The check
+    normally ends with the next heartbeat, and takes at most an election timeout.
+
+    Attributes:
+        proposals: The proposals that wait for the result, in order.
+    """
+
+    def __init__(self, raft: Raft, senders: SenderFilter, proposal: Propose) -> None:
+        self.proposals = [proposal]
+        self._raft = raft
+        self._senders = senders
+        self._started_at = raft.clock
+        self._commit_index = raft.commit_index
+
+    def result(self) -> Voters | None:
+        """Return the voters and their health, or None if some may still respond."""
+        raft = self._raft
+        if raft.role is not LEADER:
+            return ()  # Raft refuses the proposals
+        elapsed, voters = raft.clock - self._started_at, []
+        for server in raft.membership.voters:
+            silent = self._senders.silent_ticks(server)
+            is_current = raft.progress[server].match_index >= self._commit_index
+            is_healthy = server == raft.server_id or (silent < elapsed and is_current)
+            if not is_healthy and max(silent, elapsed) < raft.config.election_ticks_max:
+                return None
+            voters.append((server, is_healthy))
+        return tuple(voters)
 
 
 class DelayedSends:

@@ -208,21 +208,23 @@ def member() -> None:
 @click.argument("client", metavar="CLIENT_ADDRESS")
 @click.argument("peer", metavar="PEER_ADDRESS")
 @click.option("--learner", is_flag=True, help="Make it a non-voting member.")
+@click.option("--force", is_flag=True, help="Proceed even if the cluster could lose its quorum.")
 @pass_session
 def set_member(
-    session: Session, node: int, name: str, client: str, peer: str, *, learner: bool
+    session: Session, node: int, name: str, client: str, peer: str, *, learner: bool, force: bool
 ) -> None:
     """Add a member, or update its addresses."""
     build = op.set_learner if learner else op.set_member
-    write(session, build(node, name, client, peer), {"node": node})
+    write(session, build(node, name, client, peer, force=force), {"node": node})
 
 
 @member.command(examples=["clerk member remove 4"], exit_codes=WRITE_EXIT_CODES)
 @click.argument("node", type=int, metavar="ID")
+@click.option("--force", is_flag=True, help="Proceed even if the cluster could lose its quorum.")
 @pass_session
-def remove(session: Session, node: int) -> None:
+def remove(session: Session, node: int, *, force: bool) -> None:
     """Remove a member."""
-    write(session, op.remove_member(node), {"node": node})
+    write(session, op.remove_member(node, force=force), {"node": node})
 
 
 @click.command(cls=Command, examples=["clerk move-leader 2"], exit_codes=WRITE_EXIT_CODES)

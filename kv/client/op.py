@@ -38,7 +38,7 @@ from ..commands.delete import Delete, DeleteRange
 from ..commands.get import Get, Lookup
 from ..commands.increment import Increment
 from ..commands.leases import Grant, ListLeases, Renew, Revoke, TimeToLive
-from ..commands.members import MoveLeader, RemoveMember, SetLearner, SetMember
+from ..commands.members import MoveLeader, RemoveMember, SetLearner, SetMember, SetOutage
 from ..commands.put import KEEP_LEASE, KEEP_VALUE, MUST_EXIST, Append, Put, PutWithOptions
 from ..commands.regions import CreateShardedSpace, ListRegions
 from ..commands.scan import (
@@ -1097,22 +1097,45 @@ def backup_record() -> Request[BackupRecord]:
 
 
 def set_member(
-    node: int, name: str, client: str, peer: str, *, timeout: float | None = None
+    node: int,
+    name: str,
+    client: str,
+    peer: str,
+    *,
+    new: bool = False,
+    force: bool = False,
+    timeout: float | None = None,
 ) -> Request[bool]:
-    """Add a voting member, or update its addresses."""
-    return Request(SetMember(node, *map(to_bytes, (name, client, peer))), timeout)
+    """Add a voting member, or update its addresses. See `Admin.set_member`."""
+    fields = to_bytes(name), to_bytes(client), to_bytes(peer)
+    return Request(SetMember(node, *fields, int(new), int(force)), timeout)
 
 
 def set_learner(
-    node: int, name: str, client: str, peer: str, *, timeout: float | None = None
+    node: int,
+    name: str,
+    client: str,
+    peer: str,
+    *,
+    new: bool = False,
+    force: bool = False,
+    timeout: float | None = None,
 ) -> Request[bool]:
-    """Add a non-voting member, or update its addresses."""
-    return Request(SetLearner(node, *map(to_bytes, (name, client, peer))), timeout)
+    """Add a non-voting member, or update its addresses. See `Admin.set_member`."""
+    fields = to_bytes(name), to_bytes(client), to_bytes(peer)
+    return Request(SetLearner(node, *fields, int(new), int(force)), timeout)
 
 
-def remove_member(node: int, *, timeout: float | None = None) -> Request[bool]:
-    """Remove a member."""
-    return Request(RemoveMember(node), timeout)
+def remove_member(node: int, *, force: bool = False, timeout: float | None = None) -> Request[bool]:
+    """Remove a member. See `Admin.remove_member`."""
+    return Request(RemoveMember(node, int(force)), timeout)
+
+
+def set_outage(
+    node: int, *, active: bool, force: bool = False, timeout: float | None = None
+) -> Request[bool]:
+    """Reserve or release a voter's downtime. See `Admin.set_outage`."""
+    return Request(SetOutage(node, int(active), int(force)), timeout)
 
 
 def transfer_leadership(node: int = 0, *, timeout: float | None = None) -> Request[bool]:

@@ -33,6 +33,10 @@ REJECTED = {
     ErrorCode.INVALID_MOVE,
     ErrorCode.NOT_SPLITTABLE,
     ErrorCode.TOO_MANY_PEERS,
+    ErrorCode.QUORUM_AT_RISK,
+    ErrorCode.MEMBER_BUSY,
+    ErrorCode.LAST_VOTER,
+    ErrorCode.MEMBER_EXISTS,
     ErrorCode.BAD_REQUEST,
 }
 """The codes with which a server can reject one operation."""

@@ -18,7 +18,7 @@ from .delete import Delete, DeleteRange
 from .get import Get, Lookup
 from .increment import Increment
 from .leases import Grant, ListLeases, Renew, Revoke, TimeToLive
-from .members import MoveLeader, RemoveMember, SetLearner, SetMember
+from .members import MoveLeader, RemoveMember, SetLearner, SetMember, SetOutage
 from .put import Append, Put, PutWithOptions
 from .regions import (
     AdvanceRegion,
@@ -127,6 +127,7 @@ COMMANDS: dict[int, Spec] = {
     44: Spec(RecordBackup, Kind.WRITE, on_full_disk=True),
     45: Spec(RecordRestore, Kind.WRITE, needs_admin=True),
     46: Spec(GetBackupRecord, Kind.READ, on_full_disk=True),
+    47: Spec(SetOutage, Kind.WRITE, on_full_disk=True, needs_admin=True),
 }
 """All commands by opcode. Opcodes are part of the wire and log formats: never reuse one."""
 

@@ -14,10 +14,11 @@ from typing import TYPE_CHECKING, Any, NamedTuple, NewType, Protocol, TypeVar
 
 from ...messages.errors import ErrorCode
 from ...messages.history import Chunk, EventChunk, KeyRange, Record, rows_bytes
-from ...messages.meta import Alarm, BackupRecord, MemberAddress, Space
+from ...messages.meta import Alarm, BackupRecord, Space
 from ...messages.regions import RegionCatalog, ShardedSpace
 
 if TYPE_CHECKING:
+    from ..state.members import MemberEditor
     from ..state.regions import CatalogEditor
 
 T = TypeVar("T")
@@ -207,8 +208,8 @@ class Admin(Protocol):
         Return False if the store has already reached that revision.
         """
 
-    def set_member(self, node: int, member: MemberAddress | None) -> None:
-        """Add or update a node in the desired membership; None removes it."""
+    def edit_members(self) -> AbstractContextManager["MemberEditor"]:
+        """Return a context manager in which the desired membership can be changed."""
 
     def transfer_leadership(self, node: int) -> None:
         """Ask the leader to transfer leadership to `node` when the transaction commits.

@@ -1,7 +1,7 @@
 """Commands that change the desired membership or move the leader.
 
-They only record what the operator wants. The leader then changes Raft's membership to match, one
-safe step at a time (raftstore/reconcile.py).
+They record what the operator wants, unless it would risk the quorum (kv/state/members.py). The
+leader then changes Raft's membership to match, one safe step at a time (raftstore/reconcile.py).
 """
 
 from typing import NamedTuple
@@ -21,10 +21,11 @@ class SetMember(NamedTuple):
     name: Value
     client: Value
     peer: Value
+    is_new: int = 0  # 1 to fail if another member has this ID or name
+    force: int = 0  # 1 to skip the quorum check
 
     def apply(self, txn: Txn) -> bool:
-        txn.admin().set_member(self.node, _address(*self[1:], votes=True))
-        return True
+        return _set_member(txn, self, votes=True)
 
 
 class SetLearner(NamedTuple):
@@ -34,19 +35,38 @@ class SetLearner(NamedTuple):
     name: Value
     client: Value
     peer: Value
+    is_new: int = 0
+    force: int = 0
 
     def apply(self, txn: Txn) -> bool:
-        txn.admin().set_member(self.node, _address(*self[1:], votes=False))
-        return True
+        return _set_member(txn, self, votes=False)
 
 
 class RemoveMember(NamedTuple):
     """Remove a node from the cluster."""
 
     node: int
+    force: int = 0  # 1 to skip the quorum check; the last voter is never removed
 
     def apply(self, txn: Txn) -> bool:
-        txn.admin().set_member(self.node, None)
+        with txn.admin().edit_members() as members:
+            members.remove_member(self.node, force=bool(self.force))
+        return True
+
+
+class SetOutage(NamedTuple):
+    """Reserve a voter's downtime, so that other changes do not rely on it, or release it."""
+
+    node: int
+    active: int  # 1 to reserve, 0 to release
+    force: int = 0
+
+    def apply(self, txn: Txn) -> bool:
+        with txn.admin().edit_members() as members:
+            if self.active:
+                members.reserve_outage(self.node, force=bool(self.force))
+            else:
+                members.release_outage(self.node)
         return True
 
 
@@ -60,8 +80,13 @@ class MoveLeader(NamedTuple):
         return True
 
 
-def _address(*fields: Value, votes: bool) -> MemberAddress:
-    if max(map(len, fields)) > ADDRESS_BYTES_MAX:
-        raise Rejected(ErrorCode.TOO_LARGE, ADDRESS_BYTES_MAX)
-    name, client, peer = (field.decode(errors="replace") for field in fields)
-    return MemberAddress(name, client, peer, votes)
+def _set_member(txn: Txn, command: SetMember | SetLearner, *, votes: bool) -> bool:
+    node, is_new, force = command.node, bool(command.is_new), bool(command.force)
+    fields = command.name, command.client, command.peer
+    with txn.admin().edit_members() as members:
+        if max(map(len, fields)) > ADDRESS_BYTES_MAX:
+            raise Rejected(ErrorCode.TOO_LARGE, ADDRESS_BYTES_MAX)
+        name, client, peer = (field.decode(errors="replace") for field in fields)
+        address = MemberAddress(name, client, peer, votes)
+        members.set_member(node, address, is_new=is_new, force=force)
+    return True

@@ -19,6 +19,7 @@ from .command import (
 )
 from .get import Get, Lookup
 from .leases import LeaseIds
+from .members import RemoveMember, SetLearner, SetMember, SetOutage
 from .put import Put
 from .transaction import RELATIONS, UNCHANGED, VALUE, Compare
 
@@ -29,6 +30,7 @@ NESTING_MAX = 16
 """How deeply transactions may be nested."""
 
 _GETS = OPCODES[Get], OPCODES[Lookup]
+_MEMBER_CHANGES = {OPCODES[each] for each in (SetMember, SetLearner, RemoveMember, SetOutage)}
 _GET_LENGTH, _PUT_LENGTH = 1 + len(Get._fields), 1 + len(Put._fields)
 
 
@@ -67,6 +69,9 @@ class Validator:
     Args:
         limits: The cluster's size limits.
         reads: Whether to validate read requests instead of write requests.
+
+    Attributes:
+        changes_members: Whether the last request that was validated contains a membership change.
     """
 
     def __init__(self, limits: SizeLimits, *, reads: bool = False) -> None:
@@ -82,6 +87,7 @@ class Validator:
             tuple[Compare, ...]: _Rule(tuple, 0, LIST_LENGTH_MAX),
             tuple[Command, ...]: _Rule(tuple, 0, LIST_LENGTH_MAX),
         }
+        self.changes_members = False
         self._reads = reads
         self._key_bytes_max, self._value_bytes_max = limits
         self._txn_bytes_max = request_bytes_max(limits.value_bytes_max) - REQUEST_HEADER_BYTES
@@ -104,6 +110,7 @@ class Validator:
             UnknownOperation: A write has an unknown opcode.
             CodecError: An operation is malformed, or the request has too many expensive operations.
         """
+        self.changes_members = False
         is_plain = self._is_plain_get if self._reads else self._is_plain_put
         for operation in operations:  # the general rules take five times as long
             if not is_plain(operation):
@@ -151,6 +158,7 @@ class Validator:
         if rules is None:
             self._check_is_unknown_read(opcode, index)
             return True
+        self.changes_members |= opcode in _MEMBER_CHANGES
         if len(rules) != len(fields):
             raise CodecError("an operation has the wrong number of fields")
         for field, (exact_type, minimum, maximum, is_optional) in zip(fields, rules, strict=True):

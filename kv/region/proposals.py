@@ -157,6 +157,7 @@ class Proposals:
         self._proposed_at_ms = 0
         self._small_went_ahead = False
         self._cooldown = _Cooldown()
+        self._member_changes: list[Pending] = []  # the queued requests that change the membership
 
     @property
     def queued(self) -> int:
@@ -195,6 +196,18 @@ class Proposals:
         else:
             self._cost += pending.cost
             self._new.append((pending, request))
+
+    def on_member_change(self, pending: Pending) -> None:
+        """Record that a queued request contains a membership change."""
+        self._member_changes.append(pending)
+
+    def take_member_changes(self, batch: Batch) -> bool:
+        """Return whether a batch that is about to be proposed contains a membership change."""
+        count = len(self._member_changes)
+        for pending, _ in batch if count else ():
+            if pending in self._member_changes:
+                self._member_changes.remove(pending)
+        return len(self._member_changes) < count
 
     def on_request(self, client: bytes) -> None:
         """Record that `client` has sent a request, so the next batch need not wait for it."""
@@ -279,7 +292,7 @@ class Proposals:
         """Remove and return the requests that were never proposed."""
         self._end_cooldown()
         queued = self._overflow.take(self._overflow.cost) + self._new
-        self._new = []
+        self._new, self._member_changes = [], []
         self._delay = BatchDelay()
         return self._release(tuple(pending for pending, _ in queued))
 

@@ -313,7 +313,9 @@ class Region:
 
     # Client requests
 
-    def submit(self, pending: Pending, request: LogRequest) -> None:
+    def submit(
+        self, pending: Pending, request: LogRequest, *, changes_members: bool = False
+    ) -> None:
         """Queue a client's request to be proposed to Raft in the next batch.
 
         The client gets an error instead if this node is not the leader, its disk is full, or too
@@ -328,6 +330,8 @@ class Region:
             self.refuse(client, session, number, ErrorCode.OVERLOADED)
         else:
             self.proposals.add(pending, request)
+            if changes_members:
+                self.proposals.on_member_change(pending)
 
     def propose_internal(self, operations: Sequence[Operation]) -> None:
         """Propose internal operations, such as Seal, that have no client session and no response.
@@ -500,7 +504,8 @@ class Region:
         if self._internal.queued:
             self._internal = _InternalOperations(proposal=number)
         fits_reserve = not disk.has_space and all(map(disk.accepts, requests))
-        proposal = Propose(self.id, number, encode_payload(payload), fits_reserve)
+        changes_members = self.proposals.take_member_changes(batch)
+        proposal = Propose(self.id, number, encode_payload(payload), fits_reserve, changes_members)
         self._host.outbox.to_raft.append(proposal)
 
     def _exceeds_quota(self, batch: Batch) -> bool:

@@ -131,7 +131,8 @@ class Admission:
         size += OPERATION_OVERHEAD_BYTES * len(operations)
         write = SessionWrite(session, first_sequence, acknowledged_below, operations, user)
         account = b"" if user is None else self._user_account(user)
-        region.submit(Pending(client, session, first_sequence, size, cost, account), write)
+        pending = Pending(client, session, first_sequence, size, cost, account)
+        region.submit(pending, write, changes_members=self._write_validator.changes_members)
         return True
 
     def admit_read(self, region: Region, client: bytes, request: ReadRequest) -> bool:

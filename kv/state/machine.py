@@ -41,6 +41,7 @@ from ...messages.payload import (
     SessionOpen,
     SessionWrite,
     UnsupportedFeatureLevel,
+    Voters,
     decode_payload,
 )
 from ...messages.peer import COMMAND, MEMBERSHIP, NOOP, Entry, Membership, Snapshot
@@ -99,10 +100,11 @@ _OK = ErrorCode.OK
 
 
 class LeaderSettings(NamedTuple):
-    """The leader's limits. Each log entry carries them, so all replicas apply the same ones."""
+    """The leader's limits and view of the voters, which reach all replicas in the log entry."""
 
     value_bytes_max: int = VALUE_BYTES_LIMIT
     quotas: Quotas = NO_QUOTAS
+    voters: Voters = ()
 
 
 @dataclass(slots=True)
@@ -187,7 +189,13 @@ class StateMachine:
         default = () if meta.shard else (DEFAULT_SPACE,)
         spaces = {space.name: space for space in (*default, *meta.spaces)}
         self.catalog = Catalog(
-            spaces, meta.last_space_id, meta.members, meta.alarms, meta.regions, meta.backups
+            spaces,
+            meta.last_space_id,
+            meta.members,
+            meta.alarms,
+            meta.regions,
+            meta.backups,
+            meta.outages,
         )
         if self._last_positions() != meta.last_positions:
             raise CorruptRecord(
@@ -205,7 +213,7 @@ class StateMachine:
 
         A flush writes this metadata and the keys to disk in one transaction.
         """
-        spaces, last_space_id, members, alarms, regions, backups = self.catalog
+        spaces, last_space_id, members, alarms, regions, backups, outages = self.catalog
         return encode_meta(
             Meta(
                 feature_level=self.feature_level,
@@ -225,6 +233,7 @@ class StateMachine:
                 regions=regions,
                 shard=self.shard,
                 backups=backups,
+                outages=outages,
             )
         )
 
@@ -389,7 +398,7 @@ class StateMachine:
                 for each in payload.requests
             ]
         self.feature_level = max(self.feature_level, payload.feature_level)
-        self.settings = LeaderSettings(payload.value_bytes_max, payload.quotas)
+        self.settings = LeaderSettings(payload.value_bytes_max, payload.quotas, payload.voters)
         yield from self.advance_clock(payload.elapsed_ms, payload.lease_grace_ms, payload.renewed)
         if payload.compact:
             self.compact(payload.compact, keep_events=False)

@@ -57,6 +57,7 @@ class Catalog(NamedTuple):
     alarms: tuple[Alarm, ...] = ()
     regions: RegionCatalog = NO_REGIONS
     backups: BackupRecord = BackupRecord()
+    outages: Mapping[int, int] = {}  # by server ID: when its reservation expires
 
     @property
     def is_out_of_space(self) -> bool:

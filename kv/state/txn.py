@@ -27,7 +27,6 @@ from ...messages.meta import (
     INDEX_DATABASE,
     Alarm,
     BackupRecord,
-    MemberAddress,
     Space,
     expiry_key,
 )
@@ -45,6 +44,7 @@ from ..commands.command import (
 from ..commands.compact import REVISION_MAX
 from . import index
 from .leases import ALLOCATED_ID_MAX, Lease, encode_lease
+from .members import MemberEditor
 from .regions import CatalogEditor
 from .stores import Keyspace
 from .system import Catalog, Revisions
@@ -655,8 +655,11 @@ class AdminWriter:
         self._txn.defer(partial(self._machine.raise_revision, revision))
         return True
 
-    def set_member(self, node: int, member: MemberAddress | None) -> None:
-        self._txn.update_catalog(self._txn.catalog.with_member(node, member))
+    @contextmanager
+    def edit_members(self) -> Iterator[MemberEditor]:
+        editor = MemberEditor(self._txn.catalog, self._machine.settings.voters, self._txn.now_ms)
+        yield editor
+        self._txn.update_catalog(editor.catalog)
 
     def transfer_leadership(self, node: int) -> None:
         self._txn.defer(partial(self._machine.request_leader_transfer, node))

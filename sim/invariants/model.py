@@ -13,7 +13,9 @@ from ...kv.commands import decode
 from ...kv.commands.command import Attachment, Rejected, Sliced, complete, execute
 from ...kv.commands.compact import REVISION_MAX
 from ...kv.state.machine import EXPIRED_KEYS_MAX
+from ...kv.state.members import MemberEditor
 from ...kv.state.regions import CatalogEditor
+from ...kv.state.system import Catalog
 from ...messages.client import VALUE_BYTES_LIMIT, Operation, Result
 from ...messages.errors import ErrorCode
 from ...messages.history import Chunk, EventChunk, KeyRange, Record, Row
@@ -23,11 +25,10 @@ from ...messages.meta import (
     SPACES_MAX,
     Alarm,
     BackupRecord,
-    MemberAddress,
     Members,
     Space,
 )
-from ...messages.payload import NO_QUOTAS
+from ...messages.payload import NO_QUOTAS, Voters
 from ...messages.peer import Membership
 from ...messages.regions import NO_REGIONS, RegionCatalog, ShardedSpace
 
@@ -55,6 +56,7 @@ class Contents:
         self.last_lease = 0
         self.orphans: tuple[Expiry, ...] = ()  # the leased and expiring keys of dropped spaces
         self.members: Members = {}
+        self.outages: Mapping[int, int] = {}
         self.alarms: tuple[Alarm, ...] = ()
         self.backups = BackupRecord()
         self.leader_transfer: int | None = None
@@ -79,6 +81,7 @@ class Model:
         self.enforces_retention = True
         self.value_bytes_max = VALUE_BYTES_LIMIT
         self.quotas = NO_QUOTAS
+        self.voters: Voters = ()
         self.clock_ms = 0
         self.steps = 0
         self.grants = Counter[int]()  # by lease ID, including rejected writes
@@ -359,8 +362,13 @@ class Model:
             self.write.raise_to = max(self.write.raise_to, revision)
         return revision > self.revision
 
-    def set_member(self, node: int, member: MemberAddress | None) -> None:
-        self.contents.members = {**self.contents.members, node: member}
+    @contextmanager
+    def edit_members(self) -> Iterator[MemberEditor]:
+        contents = self.contents
+        catalog = Catalog(members=contents.members, regions=self.regions, outages=contents.outages)
+        editor = MemberEditor(catalog, self.voters, self.clock_ms)
+        yield editor
+        contents.members, contents.outages = editor.catalog.members, editor.catalog.outages
 
     def transfer_leadership(self, node: int) -> None:
         self.contents.leader_transfer = node

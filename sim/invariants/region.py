@@ -14,6 +14,7 @@ from ...kv.state.sessions import Session
 from ...kv.state.stores import Keyspaces
 from ...messages.client import ClientReply, Operation, ReadResponse, Result, WatchUpdate
 from ...messages.errors import ErrorCode
+from ...messages.hello import node_of
 from ...messages.history import position_of
 from ...messages.meta import Alarm, Members
 from ...messages.payload import decode_payload
@@ -170,8 +171,11 @@ class ReferenceMachine(StateMachine):
             )
             model.discard_history(payload.compact)
             model.value_bytes_max = payload.value_bytes_max
-            model.quotas = payload.quotas
+            model.quotas, model.voters = payload.quotas, payload.voters
+        members = self.catalog.members
         responses = super().apply(log_index, entry)
+        if self.catalog.members != members:
+            self._check_voters()
         model.end_entry()
         invariants.revisions[log_index] = self.revision
         invariants.check_state(REFERENCE_NODE, log_index, self)
@@ -192,6 +196,14 @@ class ReferenceMachine(StateMachine):
         yield from super()._execute(session, operations, user, budget)
         for write in executed_writes(session, first_sequence, operations, revision_before):
             self._invariants.calls.on_executed(session.id, *write)
+
+    def _check_voters(self) -> None:
+        """Check that a membership change saw the actual voters, and did not remove them all."""
+        voters = tuple(server for server, _ in self.settings.voters)
+        is_actual = voters == (self.membership.voters or voters)
+        assert voters and is_actual, f"membership: a change was checked against voters {voters}"
+        is_left = any(self.catalog.members.get(node_of(server), True) for server in voters)
+        assert is_left, "membership: the last voter was removed"
 
     def _check_sessions(self) -> None:
         """Check that idle sessions expire as soon as the replicated clock passes their timeout."""

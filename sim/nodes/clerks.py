@@ -20,7 +20,7 @@ from ...kv.commands.command import Bound, Command, Key, Name, Noop, Signed, Spac
 from ...kv.commands.delete import Delete
 from ...kv.commands.increment import Increment
 from ...kv.commands.leases import Grant, LeaseIds, ListLeases, Renew, TimeToLive
-from ...kv.commands.members import MoveLeader, RemoveMember, SetLearner, SetMember
+from ...kv.commands.members import MoveLeader, RemoveMember, SetLearner, SetMember, SetOutage
 from ...kv.commands.put import Append, Put
 from ...kv.commands.regions import ListRegions
 from ...kv.commands.scan import Scan
@@ -54,6 +54,7 @@ OPERATOR_COMMANDS = (
     SetMember,
     SetLearner,
     RemoveMember,
+    SetOutage,
     MoveLeader,
     SetAlarm,
     RecordBackup,

@@ -4,7 +4,7 @@ from collections.abc import Callable
 
 from ...kv.commands.alarms import SetAlarm
 from ...kv.commands.command import Command, Signed, Value
-from ...kv.commands.members import RemoveMember, SetLearner, SetMember
+from ...kv.commands.members import RemoveMember, SetLearner, SetMember, SetOutage
 from ...messages.hello import MemberStage, node_of, server_of
 from ...messages.meta import CORRUPT, NOSPACE
 from ..transcript import TICK
@@ -45,6 +45,7 @@ class Operator:
     def wipe(self, number: int) -> None:
         """Crash a node and erase its disk, unless that would endanger the quorum."""
         if self._roster.may_lose(number):
+            self._submit(SetOutage(number, active=1))
             self._cluster.servers[number].crash()
             self._roster.lose_disk(number)
             self._timeline.stats["nodes wiped"] += 1
@@ -76,7 +77,7 @@ class Operator:
         if has_server_id and server_of(number, member_state) in self._system.membership.removed:
             self._replace(number)
         elif is_desired and is_leaving:
-            self._submit(RemoveMember(number))
+            self._submit(RemoveMember(number, force=number % 2))  # even nodes are checked
         elif is_leaving and self._has_left(number):  # it was wiped before it was removed
             self._roster.set_leaving(number, is_leaving=False)
         elif not (is_desired or is_leaving):

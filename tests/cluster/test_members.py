@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 import yaml
 
-from kvorum import Clerk, Compacted, op
+from kvorum import Clerk, Compacted, MembershipRejected, op
 from kvorum.cli.kvorum import main as launcher
 from kvorum.kv.client.op import raise_revision
 from tests.cli.kvorum.sandbox import free_base_port
@@ -193,6 +193,21 @@ def test_reject_unhealthy_remove(deployment):
     assert not refusal["done"] and "not a quorum" in refusal["message"]
     assert deployment.run("member", "remove", "node3") == "removed node3\n"
     assert sorted(deployment.members()) == ["node1", "node2"]
+
+
+def test_a_reserved_outage_holds_for_commands_and_clients_on_any_machine(deployment):
+    """Another machine has just been allowed to rebuild node2, which is still running."""
+    deployment.configure(1, 2, 3)
+    deployment.run("up", "--detach")
+    with Clerk(deployment.directory / "config.yaml") as clerk:
+        deployment.wait_for_voters(3)
+        clerk.admin.set_outage(2, active=True, force=True)
+
+        assert "another membership change" in deployment.run("member", "rebuild", "node3", code=2)
+        with pytest.raises(MembershipRejected):
+            clerk.txn([], [op.remove_member(3)])
+
+    assert not (deployment.directory / "data/node3.damaged").exists()
 
 
 def test_no_request_fails_during_node_turnover(tmp_path):

@@ -18,10 +18,10 @@ FEATURE_LEVEL = 3
 PUT = (1, b"k", b"v")
 
 GOLDEN = [
-    (Payload(FEATURE_LEVEL, 0, 0, ()), "9b030000 90 ce01000000 c2 c2 00 93000000 90 90"),
+    (Payload(FEATURE_LEVEL, 0, 0, ()), "9c030000 90 ce01000000 c2 c2 00 93000000 90 90 90"),
     (
         Payload(FEATURE_LEVEL, 60_000, 300, (SessionOpen(INTEGER_MAX, 9),)),
-        "9b03cdea60cd012c 91 9401cf7fffffffffffffff09c0 ce01000000 c2 c2 00 93000000 90 90",
+        "9c03cdea60cd012c 91 9401cf7fffffffffffffff09c0 ce01000000 c2 c2 00 93000000 90 90 90",
     ),
     (
         Payload(
@@ -35,8 +35,9 @@ GOLDEN = [
             quotas=Quotas(1, 2, 3),
             renewed=(8,),
             operations=((43,),),
+            voters=((1, True),),
         ),
-        "9b030500 91 9602070201 92 9301c4016bc40176 9100 c40175 09 c3 c2 04 93010203 9108 91912b",
+        "9c030500919602070201929301c4016bc401769100c40175 09c3c204 93010203 9108 91912b 919201c3",
     ),
 ]
 

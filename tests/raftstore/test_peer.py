@@ -30,6 +30,7 @@ from kvorum.messages.local import (
     StateSaved,
     TransferLeadership,
 )
+from kvorum.messages.payload import Payload, decode_payload, encode_payload
 from kvorum.messages.peer import (
     COMMAND,
     SYSTEM_REGION,
@@ -108,6 +109,50 @@ def test_a_proposal_is_appended_written_and_committed(leader):
 
     assert Proposed(SYSTEM_REGION, 7, 1, 2) in output.to_server
     assert Committed(SYSTEM_REGION, 2, (Entry(1, COMMAND, b"batch"),)) in output.to_server
+
+
+MEMBER_CHANGE = Propose(
+    SYSTEM_REGION, 7, encode_payload(Payload(1, 0, 0, ())), changes_members=True
+)
+
+
+def test_a_membership_change_records_the_voters_that_respond_after_it_was_proposed():
+    """Server 3 responds only before the proposal, and server 4 lacks a committed entry."""
+    peer = new_peer((1, 2, 3, 4))
+    while peer.raft.role is Role.FOLLOWER:
+        peer.tick()
+    settle(peer)
+    for reply in PreVoteReply, RequestVoteReply:
+        for server in 2, 3:
+            peer.on_remote(reply(0, server, 1, peer.raft.current_term, vote_granted=True))
+        settle(peer)
+    for server in 2, 3:
+        peer.raft.progress[server].match_index = peer.raft.commit_index = 1
+        peer.on_remote(HeartbeatReply(0, server, 1, 1, 0))
+
+    peer.propose(MEMBER_CHANGE, HAS_SPACE)
+    peer.propose(Propose(SYSTEM_REGION, 8, b"later"), HAS_SPACE)
+    entries = []
+    while not entries:
+        peer.tick()
+        for server in 2, 4:
+            peer.on_remote(HeartbeatReply(0, server, 1, 1, 0))
+        peer.raft.progress[3].recent_active = True  # so that the leader does not step down
+        entries = [entry for write in peer.turn().to_writer for entry in write.entries]
+
+    change, later = entries
+    assert decode_payload(change.payload, 1).voters == (
+        (1, True),
+        (2, True),
+        (3, False),
+        (4, False),
+    )
+    assert later.payload == b"later"
+
+
+def test_a_follower_refuses_a_membership_change(follower):
+    follower.propose(MEMBER_CHANGE, HAS_SPACE)
+    assert ProposalRefused(SYSTEM_REGION, 7, ErrorCode.NOT_LEADER) in follower.turn().to_server
 
 
 def test_a_leader_removes_the_servers_of_removed_nodes(leader):

@@ -57,6 +57,16 @@ class Changes:
             self.simulation.timeline.run(TICK)
         pytest.fail("\n".join(self.nodes.lines()))
 
+    @property
+    def removed(self) -> set[int]:
+        """The nodes whose removal the cluster has accepted."""
+        return {node for node, member in self.simulation.invariants.members.items() if not member}
+
+    def submit(self, *commands: Command) -> None:
+        """Send the commands at the same time, and wait for their outcomes."""
+        calls = [self.workload.pick().call(command) for command in commands]
+        self.until(lambda: all(call.outcome is not None for call in calls))
+
     def lead(self, node: int) -> None:
         """Transfer leadership to `node`."""
         self.until(lambda: self.leader == node, MoveLeader(node))
@@ -162,4 +172,34 @@ def test_remove_member_and_wal_replay():
     )
     assert changes.nodes.servers[changes.leader].raft(SYSTEM_REGION).current_term == term
     changes.add(2)
+    changes.end()
+
+
+def test_of_two_removals_that_together_cost_the_quorum_only_one_is_accepted():
+    """One of four voters stops responding just before the requests arrive."""
+    changes = Changes(6)
+    changes.lead(1)
+    changes.remove(5)
+    changes.nodes.servers[4].pause()
+
+    changes.submit(RemoveMember(2), RemoveMember(3))
+
+    assert changes.removed in ({2, 5}, {3, 5})
+    changes.nodes.servers[4].resume()
+    changes.until(lambda: len(changes.members) == 3)
+    for node in changes.removed:
+        changes.add(node)
+    changes.end()
+
+
+def test_concurrent_removals_of_all_voters_leave_one():
+    changes = Changes(7)
+
+    changes.submit(*map(RemoveMember, changes.members))
+
+    removed = changes.removed
+    assert len(removed) == VOTERS - 1
+    changes.until(lambda: len(changes.members) == 1)
+    for node in removed:
+        changes.add(node)
     changes.end()

@@ -10,6 +10,7 @@ from ....client import (
     FutureRevision,
     KvorumError,
     LeaseExpired,
+    MembershipRejected,
     Overloaded,
     PermissionDenied,
     QuotaExceeded,
@@ -49,6 +50,7 @@ LEASE_EXISTS = _error(StatusCode.FAILED_PRECONDITION, "lease already exists")
 LEASE_TTL_TOO_LARGE = _error(StatusCode.OUT_OF_RANGE, "too large lease TTL")
 
 MEMBER_NOT_FOUND = _error(StatusCode.NOT_FOUND, "member not found")
+MEMBER_EXISTS = _error(StatusCode.FAILED_PRECONDITION, "member ID already exist")
 MEMBER_BAD_URLS = _error(StatusCode.INVALID_ARGUMENT, "given member URLs are invalid")
 PEER_URL_EXISTS = _error(StatusCode.FAILED_PRECONDITION, "Peer URLs already exists")
 NOT_ENOUGH_STARTED = _error(
@@ -92,6 +94,7 @@ _BY_CODE: dict[ErrorCode | None, EtcdError] = {
     ErrorCode.KEY_NOT_FOUND: KEY_NOT_FOUND,
     ErrorCode.UNAUTHENTICATED: USER_EMPTY,
     ErrorCode.INVALID_CREDENTIALS: INVALID_TOKEN,
+    ErrorCode.MEMBER_EXISTS: MEMBER_EXISTS,
     # etcd has no such quotas, and NO_SPACE would send an operator looking for an alarm.
     **{
         code: _error(StatusCode.RESOURCE_EXHAUSTED, code.message)
@@ -110,6 +113,7 @@ _BY_ERROR: dict[type[KvorumError], EtcdError] = {
     QuotaExceeded: NO_SPACE,
     FutureRevision: FUTURE_REVISION,
     LeaseExpired: LEASE_NOT_FOUND,
+    MembershipRejected: NOT_ENOUGH_STARTED,
     PermissionDenied: PERMISSION_DENIED,
     Overloaded: TOO_MANY_REQUESTS,
     TooLarge: REQUEST_TOO_LARGE,

@@ -11,7 +11,6 @@ from kvorum.actors.net.keys import make_key
 from kvorum.cli.kvorum.screen import headline, status_object
 from kvorum.client.status import Leadership, NodeReport
 from kvorum.cluster import safety
-from kvorum.cluster.data_directory import membership_lock
 from kvorum.cluster.members import MembersPoller, MembersSnapshot
 from kvorum.cluster.view import ClusterView, NodeView
 from kvorum.config import ConfigError, NodeAddress, local_nodes
@@ -110,7 +109,7 @@ def test_supervisor_starts_moves_and_stops_members_and_remembers_them(sandbox, c
 
 
 def test_impossible_changes_are_rejected(sandbox, capsys):
-    """Covers an unreachable address, a non-empty data directory, and a concurrent change."""
+    """Covers an unreachable address and a non-empty data directory."""
     (sandbox.data / "photos/2026").mkdir(parents=True)
     set_members(sandbox, ListedMember(1, "voter", "", "", ""))
     assert sandbox.up() == 0
@@ -119,9 +118,6 @@ def test_impossible_changes_are_rejected(sandbox, capsys):
     assert "could not reach" in capsys.readouterr().err
     assert sandbox.run("member", "add", "photos") == 2
     assert "is not empty" in capsys.readouterr().err
-    with membership_lock(sandbox.data):
-        assert sandbox.run("member", "rebuild", "node1") == 2
-    assert "another membership change" in capsys.readouterr().err
 
 
 def test_cluster_starts_without_its_learners(sandbox):
@@ -163,22 +159,18 @@ def snapshot(voters: int, *responding: int) -> MembersSnapshot:
 
 
 @pytest.mark.parametrize(
-    ("cluster", "add", "remove", "restart"),
+    ("cluster", "is_safe"),
     [
-        (snapshot(1, 1), True, False, False),
-        (snapshot(2, 1, 2), True, True, False),
-        (snapshot(3, 1, 2, 3), True, True, True),
-        (snapshot(3, 1, 2), False, False, False),
-        (snapshot(5, 1, 2, 3, 4), True, True, True),
-        (snapshot(5, 2, 3, 4), False, True, True),
+        (snapshot(1, 1), False),
+        (snapshot(2, 1, 2), False),
+        (snapshot(3, 1, 2, 3), True),
+        (snapshot(3, 1, 2), False),
+        (snapshot(5, 1, 2, 3, 4), True),
+        (snapshot(5, 2, 3, 4), True),
     ],
 )
-def test_change_that_risks_the_quorum_is_rejected(cluster, add, remove, restart):
-    """Like etcd's RejectUnhealthyAdd and RejectUnhealthyRemove. Node 1 leaves, node 9 joins."""
-    newcomer = NODE4._replace(node_id=9)
-    assert (safety.promotion_risk(cluster, newcomer) == "") is add
-    assert (safety.removal_risk(cluster, 1, "node1") == "") is remove
-    assert (safety.restart_risk(cluster, 1, "node1") == "") is restart
+def test_restart_that_risks_the_quorum_is_rejected(cluster, is_safe):
+    assert (safety.restart_risk(cluster, 1, "node1") == "") is is_safe
 
 
 def test_node_that_responds_late_is_not_considered_down():
@@ -190,9 +182,9 @@ def test_node_that_responds_late_is_not_considered_down():
         def poll_for(self, _: float) -> Iterator[MembersSnapshot]:
             yield from self._seen
 
-    risk = partial(safety.removal_risk, node_id=1, name="node1")
+    risk = partial(safety.restart_risk, node_id=1, name="node1")
     assert Late(snapshot(3, 1, 2), snapshot(3, 1, 2, 3)).persistent(risk) == ""
-    assert "only 1 of 2 voters are healthy" in Late(
+    assert "only 1 of 3 voters are healthy" in Late(
         snapshot(3, 1, 2), snapshot(3, 1, 2)
     ).persistent(risk)
 
@@ -208,8 +200,6 @@ def test_voter_that_responds_but_cannot_vote_does_not_count(reported):
     cluster = cluster._replace(statuses={**cluster.statuses, **changed})
 
     assert safety.restart_risk(cluster, 1, "node1")
-    assert safety.removal_risk(cluster, 1, "node1")
-    assert safety.promotion_risk(cluster, NODE4)
 
 
 @pytest.mark.parametrize("reported", [{"reason": JOINING}, {"role": "waiting"}])
@@ -220,4 +210,4 @@ def test_empty_voter_does_not_count_while_there_is_no_leader(reported):
     cluster = cluster._replace(statuses={**cluster.statuses, 3: empty})
 
     assert cluster.waiting == {3}
-    assert "permanently" in safety.rebuild_risk(cluster, 1, "node1")
+    assert safety.restart_risk(cluster, 1, "node1")

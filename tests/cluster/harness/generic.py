@@ -52,7 +52,9 @@ class MemberChanges:
     def request_removal(self, *removed: int) -> None:
         """Request the removal of these nodes without stopping them."""
         with self._clerk() as clerk:
-            for future in [clerk.submit(op.remove_member(node_id)) for node_id in removed]:
+            for future in [
+                clerk.submit(op.remove_member(node_id, force=True)) for node_id in removed
+            ]:
                 future.result()
 
     def remove(self, *removed: int) -> None:
@@ -68,7 +70,7 @@ class MemberChanges:
         self._cluster.kill(node_id)
         shutil.rmtree(self._cluster.data(node_id))
         with self._clerk() as clerk:
-            clerk.admin.set_member(node_id, "", "", "")  # use the address from the configs
+            clerk.admin.set_member(node_id, "", "", "", force=True)  # keeps the configured address
         self._cluster.start(node_id)
 
     def add(self, node_id: int) -> None:

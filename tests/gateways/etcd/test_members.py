@@ -68,5 +68,6 @@ def test_learner_is_added_by_peer_url_then_started_promoted_and_removed(
             assert list_members() == [("node1", False, 1), ("node2", False, 1)]
             assert "members" in call(ETCD_PORT, "/v3/cluster/member/remove", ID="2")
             assert list_members() == [("node1", False, 1)]
+            assert "not enough" in call(ETCD_PORT, "/v3/cluster/member/remove", ID="1")["error"]
         finally:
             process.kill()

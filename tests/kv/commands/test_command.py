@@ -32,11 +32,11 @@ GOLDEN = [
     (op.put("k", "v", lease=7, must_exist=True), (10, b"k", b"v", 7, 0, 4, None)),
     (op.put("k", ttl=8, keep_value=True), (10, b"k", b"", 0, 8_000, 1, None)),
     (op.put("k", "v", keep_lease=True), (10, b"k", b"v", 0, 0, 2, None)),
-    (op.set_member(4, "n", "c", "p"), (11, 4, b"n", b"c", b"p")),
-    (op.remove_member(4), (12, 4)),
+    (op.set_member(4, "n", "c", "p"), (11, 4, b"n", b"c", b"p", 0, 0)),
+    (op.remove_member(4), (12, 4, 0)),
     (op.transfer_leadership(4), (13, 4)),
     (op.raise_revision(7), (14, 7)),
-    (op.set_learner(4, "n", "c", "p"), (15, 4, b"n", b"c", b"p")),
+    (op.set_learner(4, "n", "c", "p"), (15, 4, b"n", b"c", b"p", 0, 0)),
     (
         op.txn([op.version("k") == 0], [op.put("k", "v")], [op.get("k")]),
         (16, ((1, 0, b"k", b"k\0", 0, None),), ((1, b"k", b"v", None),), ((20, b"k", 0, 0, None),)),
@@ -77,6 +77,7 @@ GOLDEN = [
     (op.record_backup(7), (44, 7)),
     (op.record_restore(5, 7, is_finished=True), (45, 5, 7, 1)),
     (op.backup_record(), (46,)),
+    (op.set_outage(4, active=True), (47, 4, 1, 0)),
 ]
 """An example of every command. Logs on disk and clients in other languages rely on this format."""
 

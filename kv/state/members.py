@@ -1,0 +1,128 @@
+"""The changes that commands can make to the desired membership, and the checks on them.
+
+Whether a change is safe depends on which voters are healthy, and on the changes that were accepted
+before it but have not taken effect yet. The leader writes the former into the log entry, and the
+latter are in the catalog, so every replica reaches the same decision (decision 0064).
+"""
+
+from ...messages.errors import ErrorCode
+from ...messages.hello import node_of
+from ...messages.meta import MemberAddress
+from ...messages.payload import Voters
+from ..commands.command import Rejected
+from .system import Catalog
+
+OUTAGE_MS = 30_000
+"""How long a voter counts as down after its move or rebuild was accepted.
+
+By then the leader sees the node's real state. The limit also frees the cluster from the reservation
+of an interrupted command.
+"""
+
+
+class MemberEditor:
+    """Applies one command to the desired membership, or raises `Rejected` if it is unsafe.
+
+    Args:
+        catalog: The catalog before the command.
+        voters: The voters and their health, from the log entry. The applied membership is no
+            substitute, because a node that replays the log does not know the initial members.
+        now_ms: The replicated clock.
+
+    Attributes:
+        catalog: The catalog with the changes so far.
+    """
+
+    def __init__(self, catalog: Catalog, voters: Voters, now_ms: int) -> None:
+        self._now_ms = now_ms
+        self._servers = {node_of(server): server for server, _ in voters}
+        self._responding = {node_of(server) for server, is_healthy in voters if is_healthy}
+        # A rebuilt node votes under a new server ID, which ends its outage.
+        outages = {
+            server: until_ms
+            for server, until_ms in catalog.outages.items()
+            if until_ms > now_ms and server in self._servers.values()
+        }
+        self.catalog = catalog._replace(outages=outages)
+
+    def set_member(self, node: int, member: MemberAddress, *, is_new: bool, force: bool) -> None:
+        """Add a node, or change its addresses or role."""
+        before = self.catalog.members.get(node)
+        # The address of an initial member is only in config.yaml, so any address may be a new one.
+        is_move = member.peer and member.peer != (before and before.peer)
+        if is_new and self._is_taken(node, member):
+            raise Rejected(ErrorCode.MEMBER_EXISTS)
+        if node not in self._servers:
+            if member.votes and not (before and before.votes) and not force:
+                self._check_promotion()
+        elif is_move and node not in self._leaving and len(self._servers) > 1:
+            self.reserve_outage(node, force=force)
+        self.catalog = self.catalog.with_member(node, member)
+
+    def remove_member(self, node: int, *, force: bool) -> None:
+        """Mark a node as removed."""
+        if self._servers.keys() - self._leaving == {node}:
+            raise Rejected(ErrorCode.LAST_VOTER)
+        if node in self._healthy and not force:
+            self._check_quorum(len(self._healthy) - 1, self._voters - 1)
+        self.catalog = self.catalog.with_member(node, None)
+
+    def reserve_outage(self, node: int, *, force: bool) -> None:
+        """Count a voter as down for `OUTAGE_MS`, because it is about to be restarted or wiped."""
+        if node not in self._servers:
+            return
+        if not force:
+            self._check_quorum(len(self._healthy - {node}), self._voters)
+            self._check_regions(node)
+        outages = {**self.catalog.outages, self._servers[node]: self._now_ms + OUTAGE_MS}
+        self.catalog = self.catalog._replace(outages=outages)
+
+    def release_outage(self, node: int) -> None:
+        """End a voter's reservation early."""
+        outages = dict(self.catalog.outages)
+        outages.pop(self._servers.get(node, 0), None)
+        self.catalog = self.catalog._replace(outages=outages)
+
+    @property
+    def _leaving(self) -> set[int]:
+        return {node for node, member in self.catalog.members.items() if member is None}
+
+    @property
+    def _reserved(self) -> set[int]:
+        return set(map(node_of, self.catalog.outages))
+
+    @property
+    def _healthy(self) -> set[int]:
+        return self._responding - self._reserved - self._leaving
+
+    @property
+    def _voters(self) -> int:
+        """The number of voters in the worst case: only the healthy ones have finished leaving."""
+        return len(self._servers.keys() - (self._leaving & self._responding - self._reserved))
+
+    def _is_taken(self, node: int, member: MemberAddress) -> bool:
+        members = {other: address for other, address in self.catalog.members.items() if address}
+        if node in members:  # the same request may be repeated
+            return (members[node].name, members[node].peer) != (member.name, member.peer)
+        return node in self._servers or any(
+            member.name and member.name == other.name for other in members.values()
+        )
+
+    def _check_promotion(self) -> None:
+        # The new voter may fail at once. A single voter is exempt, or it could never get a second.
+        # Other joining nodes do not count, because they are promoted only while they are healthy.
+        if self._voters > 1:
+            self._check_quorum(len(self._healthy), self._voters + 1)
+
+    def _check_quorum(self, healthy: int, voters: int) -> None:
+        if 2 * healthy <= voters:
+            is_busy = self._reserved & self._responding
+            raise Rejected(ErrorCode.MEMBER_BUSY if is_busy else ErrorCode.QUORUM_AT_RISK, healthy)
+
+    def _check_regions(self, node: int) -> None:
+        """Allow one reservation per region, because the catalog does not know its peers' health."""
+        others = self._reserved - {node}
+        for record in self.catalog.regions.regions.values() if others else ():
+            nodes = {peer.node for peer in record.peers}
+            if node in nodes and nodes & others:
+                raise Rejected(ErrorCode.MEMBER_BUSY)

@@ -1,0 +1,92 @@
+"""The state machine rejects membership changes that could cost the quorum."""
+
+import pytest
+
+from kvorum.kv.client.op import Request, remove_member, set_learner, set_member, set_outage
+from kvorum.kv.commands import encode
+from kvorum.kv.state.machine import StateMachine
+from kvorum.kv.state.members import OUTAGE_MS
+from kvorum.messages.codec import INTEGER_MAX
+from kvorum.messages.errors import ErrorCode
+from kvorum.messages.hello import NODE_IDS
+from kvorum.messages.payload import Payload, SessionOpen, SessionWrite, encode_payload
+from kvorum.messages.peer import COMMAND, Entry
+from kvorum.messages.regions import RegionCatalog, RegionPeer, RegionRecord, RegionState
+
+OK, RISK, BUSY = ErrorCode.OK, ErrorCode.QUORUM_AT_RISK, ErrorCode.MEMBER_BUSY
+
+
+def add(node, *, new=False, force=False):
+    return set_member(node, f"node{node}", f"host{node}:1", f"host{node}:2", new=new, force=force)
+
+
+move = add  # of a node that is a voter
+
+
+def rebuild(node, *, force=False):
+    return set_outage(node, active=True, force=force)
+
+
+def run(machine, health, *requests: Request[bool], elapsed_ms=0, servers=range(1, 10)):
+    """Apply the requests and return their codes. `health` has a + or a - for each voter."""
+    voters = tuple((server, sign == "+") for server, sign in zip(servers, health, strict=False))
+    session = 1_000 + machine.applied_index
+    write = SessionWrite(session, 1, 1, tuple(encode(request.command) for request in requests))
+    payload = Payload(1, elapsed_ms, 0, (SessionOpen(session, INTEGER_MAX), write), voters=voters)
+    _, response = machine.apply(
+        machine.applied_index + 1, Entry(1, COMMAND, encode_payload(payload))
+    )
+    return [result.code for result in response.batches[0].results]
+
+
+@pytest.mark.parametrize(
+    ("health", "requests", "codes"),
+    [
+        ("+", [add(8), add(9), move(1)], [OK, OK, OK]),
+        ("+", [rebuild(1)], [RISK]),
+        ("++", [add(9), move(2), remove_member(2)], [OK, RISK, OK]),
+        ("++-", [add(9), set_learner(9, "", "", ""), add(9, force=True)], [RISK, OK, OK]),
+        ("++-", [remove_member(2), rebuild(2), move(2), rebuild(3)], [RISK, RISK, RISK, OK]),
+        ("++-", [remove_member(2, force=True), remove_member(3)], [OK, OK]),
+        ("+++", [rebuild(2), rebuild(3), move(3), remove_member(3)], [OK, BUSY, BUSY, BUSY]),
+        ("+++", [move(2), rebuild(3), add(9), rebuild(3, force=True)], [OK, BUSY, BUSY, OK]),
+        ("+++", [remove_member(2), rebuild(3), add(2), rebuild(3)], [OK, RISK, OK, OK]),
+        ("+++", [rebuild(2), set_outage(2, active=False), rebuild(3)], [OK, OK, OK]),
+        ("+++-", [remove_member(2), remove_member(2), remove_member(3)], [OK, OK, RISK]),
+        ("+++++", [rebuild(2), rebuild(3), rebuild(4)], [OK, OK, BUSY]),
+    ],
+)
+def test_a_change_is_checked_together_with_those_in_progress(machine, health, requests, codes):
+    assert run(machine, health, *requests) == codes
+
+
+def test_the_last_voter_cannot_be_removed_even_by_force(machine):
+    requests = add(9), remove_member(2), remove_member(1), remove_member(1, force=True)
+    assert run(machine, "++", *requests) == [OK, OK, ErrorCode.LAST_VOTER, ErrorCode.LAST_VOTER]
+    assert 1 not in machine.catalog.members
+
+
+def test_a_reservation_survives_a_restart_and_expires(machine):
+    run(machine, "+++", rebuild(2))
+    machine = StateMachine(machine.keyspaces, machine.applied, machine.meta())
+    assert run(machine, "+++", rebuild(3), elapsed_ms=OUTAGE_MS - 1) == [BUSY]
+    assert run(machine, "+++", rebuild(3), elapsed_ms=1) == [OK]
+
+
+def test_a_reservation_ends_when_the_rebuilt_node_votes(machine):
+    run(machine, "+++", rebuild(2))
+    assert run(machine, "+++", rebuild(3), servers=(1, 2 + NODE_IDS, 3)) == [OK]
+
+
+def test_two_peers_of_a_region_cannot_be_reserved_together(machine):
+    peers = tuple(RegionPeer(node + NODE_IDS, node) for node in (1, 2, 3))
+    record = RegionRecord(1, b"space", b"", b"", RegionState.ACTIVE, peers=peers)
+    machine.catalog = machine.catalog._replace(regions=RegionCatalog(regions={1: record}))
+    assert run(machine, "+++++", rebuild(2), rebuild(3), rebuild(4)) == [OK, BUSY, OK]
+
+
+def test_a_new_member_does_not_overwrite_one_that_was_added_at_the_same_time(machine):
+    same_id = set_member(4, "other", "other:1", "other:2", new=True)
+    same_name = set_member(5, "node4", "other:1", "other:2", new=True)
+    codes = run(machine, "+++", add(4, new=True), add(4, new=True), same_id, same_name)
+    assert codes == [OK, OK, ErrorCode.MEMBER_EXISTS, ErrorCode.MEMBER_EXISTS]
