@@ -75,7 +75,7 @@ def test_help_works_for_every_public_name(name):
 
 
 def test_help_shows_real_signatures():
-    text = pydoc.plain(pydoc.render_doc(Clerk))
+    text = pydoc.plain(pydoc.render_doc(Clerk)).replace("\n |", " ")
     assert re.search(r"put\(\s*self,\s*key: .*?,\s*\*,\s*ttl: ", text, re.DOTALL)
     assert "await" not in text and "**kwargs" not in text.partition("Generic")[0]
 
