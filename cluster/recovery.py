@@ -8,10 +8,12 @@ from typing import NamedTuple
 from ..actors.host.members_file import KnownMembers, read_members_file, write_members_file
 from ..actors.net.keys import make_key, read_key
 from ..actors.net.member_key import create_member_key
+from ..client.revisions import fresh_revision
 from ..config import ConfigError
 from ..kv.client.op import set_member
 from ..kv.commands import encode
 from ..kv.commands.compact import RaiseRevision
+from ..kv.commands.regions import RecoverRegion
 from ..kv.region.region import load_machine
 from ..kv.state.machine import INITIAL_FEATURE_LEVEL, StateMachine
 from ..messages.access import OPERATOR
@@ -35,9 +37,6 @@ from ..storage.lmdb_env import ReadFailed, sync_directory
 from ..storage.log import LogStore
 from ..storage.state import UNMAP_BYTES, StateStore
 from .salvage import RegionPlan, copy_peers, intact_peers, plan_regions
-
-REVISIONS_SKIPPED = 10**9
-"""How far a recovery advances the revision, so that revisions of lost writes are never reused."""
 
 RECOVERY_HINT = "recover from another node, or restore a backup"
 
@@ -168,12 +167,17 @@ def _replay(state: StateStore, saved: RecoveredState) -> StateMachine:
 def _recovery_write(machine: StateMachine, node: int, plan: RegionPlan) -> SessionWrite:
     """Build the first write of a cluster that is recovered from a single node.
 
-    The write makes that node a voter. It also advances the revision by a large step, so that the
-    revisions of lost writes are never reused, and starts the recovery of the node's regions.
+    The write makes that node a voter. It also advances the revision beyond those of lost writes
+    and of earlier recoveries, and starts the recovery of the node's regions.
     """
-    operations = [encode(RaiseRevision(machine.revision + REVISIONS_SKIPPED))]
+    revision = fresh_revision(machine.revision)
+    operations = [encode(RaiseRevision(revision))]
     if member := machine.catalog.members.get(node):
         operations.append(encode(set_member(node, member.name, member.client, member.peer).command))
-    operations += map(encode, plan.commands)
+    skip = revision - machine.revision
+    operations += (
+        encode(each._replace(skip=skip) if isinstance(each, RecoverRegion) else each)
+        for each in plan.commands
+    )
     # Write as the administrator, in case authentication is enabled.
     return SessionWrite(SESSION, 1, 1, tuple(operations), OPERATOR)

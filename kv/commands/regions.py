@@ -124,11 +124,14 @@ class RecoverRegion(NamedTuple):
     node: int
     is_empty: int = 0  # 1 creates the new region without any keys
     is_copy: int = 0  # 1 if the node runs on a copy of its data, made by `kvorum recover`
+    skip: int = 0  # revisions to skip, in addition to the usual gap
 
     def apply(self, txn: Txn) -> int:
         with txn.admin().edit_regions() as catalog:
-            region, node, is_empty, is_copy = self
-            return catalog.recover(region, node, is_empty=bool(is_empty), is_copy=bool(is_copy))
+            region, node, is_empty, is_copy, skip = self
+            return catalog.recover(
+                region, node, is_empty=bool(is_empty), is_copy=bool(is_copy), skip=skip
+            )
 
 
 class PlaceRegion(NamedTuple):

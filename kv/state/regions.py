@@ -43,6 +43,9 @@ A client that remembers a revision of a dropped space then cannot mistake it for
 RECOVERY_REVISIONS = 10**9
 """How far a recovery advances the revision, so that revisions of lost writes are never reused."""
 
+SKIP_MAX = 2**53
+"""The most revisions that a recovery may skip on request."""
+
 PENDING, ACTIVE, SPLITTING, SEALING, SEALED = RegionState
 
 
@@ -262,7 +265,9 @@ class CatalogEditor:
             raise Rejected(ErrorCode.INVALID_MOVE)
         self._update(record, by_operator=not generation, preferred_leader=node)
 
-    def recover(self, region: int, node: int, *, is_empty: bool, is_copy: bool = False) -> int:
+    def recover(
+        self, region: int, node: int, *, is_empty: bool, is_copy: bool = False, skip: int = 0
+    ) -> int:
         """Replace a region that has lost its quorum with a new one, and return the new ID.
 
         The new region has one replica, on `node`. It gets the keys of that node's old replica, or
@@ -270,8 +275,10 @@ class CatalogEditor:
         is undone.
 
         `is_copy` accepts the old replica even though the node's store ID has changed, as it does
-        after `kvorum recover`.
+        after `kvorum recover`. `skip` adds to the revisions that the new region skips.
         """
+        if skip > SKIP_MAX:
+            raise Rejected(ErrorCode.FUTURE_REVISION, SKIP_MAX)
         record = self._record(region, 0, ACTIVE, SPLITTING, SEALING, SEALED)
         store = self._store_of(node)
         own = [p for p in record.peers if p.node == node and (is_copy or p.store == store)]
@@ -293,7 +300,11 @@ class CatalogEditor:
         # The oldest peer on the node is the one with data, if a replacement was being added.
         peers = (survivors[0]._replace(store=store),)
         child = self._add(
-            *keys, [store], parent=region, preferred_leader=node, revision_offset=RECOVERY_REVISIONS
+            *keys,
+            [store],
+            parent=region,
+            preferred_leader=node,
+            revision_offset=RECOVERY_REVISIONS + skip,
         )
         self._update(
             record,

@@ -55,6 +55,12 @@ if TYPE_CHECKING:
 UNDO_STEPS = 1_000
 """Undoing one batch of changes costs as much as visiting this many keys."""
 
+LAG_REVISIONS_MAX = 10**8
+"""A watch that is further ahead of a region than this comes from another cluster or space.
+
+The revisions of a region never jump, so it would wait forever and miss every change.
+"""
+
 _KEYS, _USERS = Revisions.KEYS, Revisions.USERS  # looking up an enum member would slow down a put
 
 
@@ -367,6 +373,8 @@ class SpaceReader:
         if after < oldest and not (
             compacted and type(self._view) is ReadView and machine.has_events(self._space, after)
         ):
+            raise Rejected(ErrorCode.COMPACTED, oldest + 1)
+        if machine.shard is not None and after > self.revision + LAG_REVISIONS_MAX:
             raise Rejected(ErrorCode.COMPACTED, oldest + 1)
         since, before = self._checked_position(after, offset), position_of(self.revision + 1, 0)
         return self._keyspace.events(*keys, since, before, previous=previous)

@@ -249,7 +249,7 @@ def test_recovery_raises_the_revision_above_the_end_of_the_log(deployment):
     deployment.run("user", "add", "shop", "--key", "shop.key")
     deployment.run("auth", "enable")
     with Clerk(deployment.directory / "config.yaml") as clerk:
-        clerk.call(raise_revision(5 * 10**9))
+        clerk.call(raise_revision(2**55))
     deployment.run("fault", "crash", "node1")
     deployment.run("down")
 
@@ -258,7 +258,7 @@ def test_recovery_raises_the_revision_above_the_end_of_the_log(deployment):
     shutil.rmtree(deployment.directory / "data")
     (deployment.directory / "data-recovered").rename(deployment.directory / "data")
     deployment.run("up", "--detach")
-    assert json.loads(deployment.run("backup", "create", "file", "--json"))["revision"] == 6 * 10**9
+    assert json.loads(deployment.run("backup", "create", "file", "--json"))["revision"] > 2**55
 
 
 def test_recovery_from_damaged_data_fails_and_leaves_no_files(deployment):

@@ -1,10 +1,13 @@
-"""The revisions at which restored clusters start."""
+"""The revisions at which restored and recovered clusters start."""
 
 import pytest
 
 from kvorum import Clerk, Compacted, op
+from kvorum.actors.net.keys import read_key
+from kvorum.cluster.recovery import recover_cluster
 from tests.cluster.backup.test_backup import run
-from tests.cluster.harness.cluster import DEADLINE_S
+from tests.cluster.harness.cluster import DEADLINE_S, until
+from tests.storage.formats.contents import opened_node
 
 
 def test_revisions_of_all_earlier_clusters_are_compacted(make_cluster, tmp_path):
@@ -32,6 +35,10 @@ def test_revisions_of_all_earlier_clusters_are_compacted(make_cluster, tmp_path)
                     clerk.space(name).call(op.changes(after=revision))
 
             remembered += [(name, clerk.space(name).put("key", "lost")) for name in names]
+            if cluster is replacements[1]:  # its revisions jump far ahead of the clock
+                clerk.drop_space("a")
+                until(lambda: clerk.create_space("a", sharded=True, splittable=False))
+                remembered.append(("a", clerk.space("a").put("key", "lost")))
     assert max(revision for _, revision in remembered) < 2**53
 
 
@@ -49,3 +56,19 @@ def test_a_revision_ahead_of_the_clock_is_restored_into_a_secured_cluster(make_c
             with pytest.raises(Compacted):
                 clerk.call(op.changes(after=revision))
             revision = clerk.put("key", "lost")
+
+
+def test_a_second_recovery_starts_above_the_first(make_cluster, tmp_path):
+    cluster, starts = make_cluster(1), []
+    with Clerk(cluster.endpoints(), timeout=DEADLINE_S) as clerk:
+        clerk.create_space("sharded", sharded=True)
+        clerk.space("sharded").put("key", "saved")
+    cluster.stop()
+
+    for into in (tmp_path / "first", tmp_path / "second"):
+        recover_cluster(cluster.directory, "node1", 1, into)
+        with opened_node(into / "node1", read_key(into).cluster) as machine:
+            *_, successor = machine.catalog.regions.regions.values()
+            starts.append((machine.revision, successor.revision_offset))
+
+    assert all(first + 1_000 < second for first, second in zip(*starts, strict=True))

@@ -67,7 +67,7 @@ GOLDEN = [
     (op.Request(regions.SplitRegion(Name(b"s"), Key(b"k"), 5)), (34, b"s", b"k", 5)),
     (op.Request(regions.MovePeer(7, 5, 1, 2)), (35, 7, 5, 1, 2)),
     (op.Request(regions.SetRegionLeader(7, 5, 1)), (36, 7, 5, 1)),
-    (op.Request(regions.RecoverRegion(7, 2, 1)), (37, 7, 2, 1, 0)),
+    (op.Request(regions.RecoverRegion(7, 2, 1)), (37, 7, 2, 1, 0, 0)),
     (op.Request(regions.PlaceRegion(7, (1, 2))), (38, 7, (1, 2), ())),
     (op.Request(regions.AdvanceRegion(7, 5, 3)), (39, 7, 5, 3)),
     (op.Request(regions.DropPeer(7, 9)), (40, 7, 9)),
