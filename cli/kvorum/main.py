@@ -20,6 +20,7 @@ if not __debug__:
 MODULES = {
     "up": "cluster",
     "down": "cluster",
+    "init": "init",
     "bootstrap": "bootstrap",
     "status": "cluster",
     "doctor": "doctor",

@@ -35,6 +35,15 @@ def test_the_wheel_contains_exactly_the_product(checkout):
     assert {"kvorum/py.typed", "kvorum/gateways/web/page/index.html"} <= contents
 
 
+def test_init_works_from_the_wheel(checkout, tmp_path):
+    build_wheel(checkout)
+    with ZipFile(next(checkout.glob("dist/*.whl"))) as wheel:
+        wheel.extractall(tmp_path / "site")
+
+    launcher = tmp_path / "site/kvorum/launcher.py"
+    subprocess.run([sys.executable, launcher, "init", "--hosts", "a,b,c"], cwd=tmp_path, check=True)
+
+
 def test_earlier_builds_do_not_end_up_in_the_wheel(checkout):
     first = build_wheel(checkout)
     build_wheel(checkout, "build_editable")

@@ -1,0 +1,73 @@
+"""A stand-in for systemctl, which runs a unit's ExecStart line as the unit's user.
+
+Like systemd, it returns once a Type=notify service has sent READY=1, or a oneshot has exited.
+"""
+
+import os
+import select
+import shlex
+import signal
+import socket
+import subprocess
+import sys
+from configparser import ConfigParser, SectionProxy
+from pathlib import Path
+
+UNITS, RUN = Path("/etc/systemd/system"), Path("/var/units")
+DEADLINE_S = 90
+
+
+def start(name: str, service: SectionProxy) -> None:
+    # The capability only allows reading, in case the checkout is in a private home directory.
+    user, capability = service["User"], "+dac_read_search"
+    command = ["setpriv", "--reuid", user, "--regid", user, "--clear-groups"]
+    command += ["--inh-caps", capability, "--ambient-caps", capability]
+    command += shlex.split(service["ExecStart"])
+    umask = int(service["UMask"], 8)
+    if service["Type"] == "oneshot":
+        subprocess.run(command, cwd="/", env={"PATH": os.defpath}, umask=umask, check=True)
+        return
+    assert service["Type"] == "notify"
+    with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as notifications:
+        notifications.bind("\0notify")
+        notifications.settimeout(DEADLINE_S)
+        environment = {"PATH": os.defpath, "NOTIFY_SOCKET": "@notify"}
+        with Path(os.environ["HOME"], "journal").open("a") as log:
+            process = subprocess.Popen(
+                command,
+                cwd="/",
+                env=environment,
+                umask=umask,
+                stdin=subprocess.DEVNULL,
+                stdout=log,
+                stderr=log,
+            )
+        (RUN / name).write_text(str(process.pid))
+        while b"READY=1" not in notifications.recv(4_096).split(b"\n"):
+            pass
+
+
+def stop(name: str) -> None:
+    process = os.pidfd_open(int((RUN / name).read_text()))
+    signal.pidfd_send_signal(process, signal.SIGTERM)
+    assert select.select([process], [], [], DEADLINE_S)[0], f"{name} did not stop"
+    (RUN / name).unlink()
+
+
+def main(action: str, *words: str) -> None:
+    assert action in {"daemon-reload", "start", "stop"} or (action, words[0]) == ("enable", "--now")
+    RUN.mkdir(exist_ok=True)
+    for word in (word for word in words if word != "--now"):
+        name = word if "." in word else f"{word}.service"
+        unit = ConfigParser(interpolation=None)
+        unit.read_string((UNITS / name).read_text())
+        if name.endswith(".timer"):
+            assert (UNITS / name).with_suffix(".service").exists()
+        elif action == "stop":
+            stop(name)
+        elif not (RUN / name).exists():
+            start(name, unit["Service"])
+
+
+if __name__ == "__main__":
+    main(*sys.argv[1:])

@@ -1,0 +1,159 @@
+"""Runs the commands of docs/deploy.md on hosts that are network and mount namespaces."""
+
+import json
+import os
+import re
+import shutil
+import subprocess
+import sys
+from collections.abc import Iterator
+from contextlib import ExitStack
+from pathlib import Path
+
+import pytest
+import yaml
+
+from kvorum.cluster.testing import LAUNCHER
+from tests import ROOT
+
+HOSTS = [f"10.0.0.{number}" for number in range(1, 5)]
+
+STAND_INS = {
+    "kvorum": f'exec {sys.executable} {LAUNCHER} "$@"',
+    "clerk": f'exec {sys.executable} -m kvorum.cli.clerk.main "$@"',
+    "python": f'exec {sys.executable} "$@"',
+    "systemctl": f'exec {sys.executable} -S {Path(__file__).with_name("systemctl.py")} "$@"',
+    "sudo": 'exec "$@"',
+    "scp": '[ $1 = -r ] && shift; exec cp -r "$1" "$MACHINES/${2%:}/"',
+    "ssh": """
+        export HOME=$MACHINES/$1; shift; ns=/proc/$(cat "$HOME/pid")/ns
+        exec nsenter --net=$ns/net --mount=$ns/mnt --pid=$ns/pid_for_children sh -c "cd && $*"
+    """,
+    "prometheus": '! command -v promtool || exec promtool check config "${1#--config.file=}"',
+}
+
+BOOT = """
+set -e
+mount -t tmpfs disk disk
+for tree in etc opt var; do
+    mkdir disk/$tree disk/$tree.work
+    upper=$PWD/disk/$tree
+    mount -t overlay $tree -o lowerdir=/$tree,upperdir=$upper,workdir=$upper.work /$tree
+done
+install -D "$(command -v kvorum)" /opt/kvorum/bin/kvorum
+echo ready
+cat
+"""
+"""Gives a host its own /etc, /opt and /var. All its processes end when its standard input does."""
+
+FETCH = "import sys, urllib.request; print(urllib.request.urlopen(sys.argv[1]).read().decode())"
+
+
+def blocks(section: str, language: str = "sh") -> str:
+    """Return the code in a section of the page."""
+    text = (ROOT / "docs/deploy.md").read_text().split(f"\n## {section}\n")[1].split("\n## ")[0]
+    code = re.findall(rf"```{language}\n(.*?)```", text, re.DOTALL)
+    assert code
+    return "".join(code)
+
+
+class Site:
+    """A workstation, and hosts on which Kvorum is installed, all on one bridge."""
+
+    def __init__(self, directory: Path, stack: ExitStack) -> None:
+        self.directory, self._stack = directory, stack
+        programs = directory / "bin"
+        programs.mkdir()
+        for name, script in STAND_INS.items():
+            (programs / name).write_text(f"#!/bin/sh\n{script}\n")
+            (programs / name).chmod(0o755)
+        path = f"{programs}:{os.environ['PATH']}:/usr/sbin:/sbin"
+        self._environment = {"PATH": path, "MACHINES": str(directory)}
+        self._machines: dict[str, subprocess.Popen[str]] = {}
+        self._boot("workstation", "--net", "sh", "-c", "echo ready; cat")
+        self.run("ip link add lan up type bridge; ip address add 10.0.0.100/24 dev lan")
+        self.run("ip link set lo up")
+        for number, host in enumerate(HOSTS):
+            pid = self._boot(host, "--net", "--pid", "--fork", "--mount-proc", "sh", "-c", BOOT)
+            self.run(f"""
+                ip link add port{number} up master lan type veth peer name eth0 netns {pid}
+                ssh {host} 'ip address add {host}/24 dev eth0; ip link set eth0 up'
+                ssh {host} ip link set lo up
+            """)
+
+    def run(self, script: str, code: int = 0) -> str:
+        """Run a script on the workstation, in the output of `kvorum init` once that exists."""
+        output = self.directory / "kvorum-deploy"
+        network = f"--net=/proc/{self._machines['workstation'].pid}/ns/net"
+        done = subprocess.run(
+            ["nsenter", network, "sh", "-ec", script],
+            cwd=output if output.exists() else self.directory,
+            env=self._environment,
+            stdin=subprocess.DEVNULL,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.STDOUT,
+            text=True,
+            timeout=300,
+            check=False,
+        )
+        print(script, done.stdout)
+        assert done.returncode == code, f"see the journals in {self.directory}"
+        return done.stdout
+
+    def python(self, program: str, *arguments: str) -> str:
+        return self.run(f"python - {' '.join(arguments)} <<'END'\n{program}\nEND")
+
+    def power_off(self, host: str) -> None:
+        self._machines[host].communicate()
+
+    def _boot(self, name: str, *words: str) -> int:
+        home, pipe = self.directory / name, subprocess.PIPE
+        (home / "disk").mkdir(parents=True)
+        process = subprocess.Popen(
+            ["unshare", *words], cwd=home, env=self._environment, stdin=pipe, stdout=pipe, text=True
+        )
+        self._machines[name] = self._stack.enter_context(process)
+        assert process.stdout is not None
+        if process.stdout.readline() != "ready\n":
+            pytest.skip("namespaces and overlay mounts need root")
+        (home / "pid").write_text(str(process.pid))
+        return process.pid
+
+
+@pytest.fixture
+def site(tmp_path: Path) -> Iterator[Site]:
+    if missing := [tool for tool in ("ip", "unshare", "setpriv") if not shutil.which(tool)]:
+        pytest.skip(f"{missing[0]} is not installed")
+    with ExitStack() as stack:
+        yield Site(tmp_path, stack)
+
+
+def test_deploy_a_cluster_then_replace_a_host_and_restore_a_backup(site):
+    steps = site.run(blocks("Write the files"))
+    for section in ("Start the cluster", "Give applications a login"):
+        site.run(blocks(section))
+        printed = [line for line in blocks(section).splitlines() if line != "kvorum status"]
+        assert [line for line in printed if line not in steps] == []
+    assert "hello" in site.python(blocks("Give applications a login", "python"))
+    anonymous = 'clerk --endpoints 10.0.0.1 --public-key "$(kvorum key show)" get shop/greeting'
+    assert "authentication is enabled" in site.run(anonymous, code=1)
+
+    site.run(blocks("Check backups and monitoring"))
+    config = yaml.safe_load(site.run("cat monitoring/prometheus.yaml"))
+    for target in config["scrape_configs"][0]["static_configs"][0]["targets"]:
+        metrics = site.python(FETCH, f"http://{target}/metrics")
+        assert "\nkvorum_backup_age_seconds" in metrics
+
+    site.power_off("10.0.0.3")
+    site.run(blocks("Replace a host"))
+    admin = "--endpoints 10.0.0.4 --login admin.key"
+    members = json.loads(site.run(f"kvorum member list --json {admin}"))["members"]
+    assert [member["id"] for member in members if member["role"] in {"voter", "leader"}] == [
+        1,
+        2,
+        4,
+    ]
+
+    site.run(f"clerk {admin} put shop/greeting overwritten")
+    assert site.run(blocks("Restore a backup")).split()[-1] == "hello"
+    assert "authentication is enabled" in site.run(anonymous, code=1)
