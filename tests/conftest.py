@@ -37,6 +37,7 @@ SLOW = (
     "tests/cluster/security/",
     "tests/cluster/test_bad_input.py",
     "tests/cluster/test_bootstrap.py",
+    "tests/cluster/test_bootstrap_command.py",
     "tests/cluster/test_damage.py",
     "tests/cluster/test_doctor.py",
     "tests/cluster/test_kill_leader.py",

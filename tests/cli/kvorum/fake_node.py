@@ -33,7 +33,7 @@ from kvorum.messages.client import (
 from kvorum.messages.client_codec import decode_request, encode
 
 
-def run(config: Config, name: str, data: Path, _: threading.Event) -> int:
+def run(config: Config, name: str, data: Path, *_: object) -> int:
     """Stand in for `kvorum.actors.node.run`."""
     address, behaviour = config.node(name), read(data / f"{name}.behaviour")
     stopping = threading.Event()

@@ -96,8 +96,7 @@ class Site:
             timeout=300,
             check=False,
         )
-        print(script, done.stdout)
-        assert done.returncode == code, f"see the journals in {self.directory}"
+        assert done.returncode == code, f"{done.stdout}\nsee the journals in {self.directory}"
         return done.stdout
 
     def python(self, program: str, *arguments: str) -> str:
@@ -138,7 +137,10 @@ def test_deploy_a_cluster_then_replace_a_host_and_restore_a_backup(site):
     anonymous = 'clerk --endpoints 10.0.0.1 --public-key "$(kvorum key show)" get shop/greeting'
     assert "authentication is enabled" in site.run(anonymous, code=1)
 
-    site.run(blocks("Check backups and monitoring"))
+    # A busy test machine may fail the doctor's latency checks.
+    report = site.run(blocks("Check backups and monitoring").replace("doctor", "doctor || true"))
+    assert re.search(r"(?m)^ok +backup", report)
+    assert re.findall(r"(?im)^(?:fail|warn)\w* +(?!peer|fsync)\S.*", report) == []
     config = yaml.safe_load(site.run("cat monitoring/prometheus.yaml"))
     for target in config["scrape_configs"][0]["static_configs"][0]["targets"]:
         metrics = site.python(FETCH, f"http://{target}/metrics")

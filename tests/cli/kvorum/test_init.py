@@ -1,0 +1,109 @@
+"""`kvorum init`. tests/cluster/machines/test_deploy.py deploys its output."""
+
+import shutil
+import ssl
+import subprocess
+from contextlib import suppress
+from pathlib import Path
+
+import pytest
+
+from kvorum.cli.kvorum.main import main
+from kvorum.config import load
+from kvorum.gateways.etcd.transport.port import tls_context
+
+OUTPUT = Path("kvorum-deploy")
+
+
+@pytest.fixture(autouse=True)
+def empty_directory(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+
+
+def secrets() -> dict[Path, bytes]:
+    files = (file for file in OUTPUT.rglob("*") if file.suffix in {".key", ".pem"})
+    return {file: file.read_bytes() for file in files}
+
+
+@pytest.mark.parametrize(
+    ("hosts", "message"),
+    [
+        ("", "invalid host ''"),
+        ("a,,b", "invalid host ''"),
+        ("a:7101,b", "without a user or a port"),
+        ("root@a", "without a user or a port"),
+        ("../a", "invalid host"),
+        ("a..b", "invalid host"),
+        ("10.0.0.256", "invalid host"),
+        ("0.0.0.0", "invalid host"),
+        ("::1", "use an IPv4 address"),
+        ("a,b,A", "a is listed twice"),
+        ("localhost,b,c", "cannot reach localhost"),
+        (",".join(f"h{number}" for number in range(100)), "hosts, not 100"),
+    ],
+    ids=lambda text: text[:20],
+)
+def test_invalid_hosts_are_rejected_before_anything_is_written(hosts, message, capsys):
+    assert main(["init", "--hosts", hosts]) == 2
+    assert message in capsys.readouterr().err
+    assert not OUTPUT.exists()
+
+
+def test_a_directory_with_other_files_is_rejected(capsys):
+    Path("notes").touch()
+    assert main(["init", "--hosts", "a,b,c", "--output", "."]) == 2
+    assert main(["init", "--update", "--output", "."]) == 2
+    assert "is not empty" in capsys.readouterr().err
+    assert list(Path().iterdir()) == [Path("notes")]
+
+
+def test_secrets_are_private_ignored_by_git_and_never_overwritten(capsys):
+    assert main(["init", "--hosts", "a,b,c", "--etcd"]) == 0
+    before = secrets()
+    assert main(["init", "--hosts", "x,y,z"]) == 2
+    assert "already holds a cluster's keys" in capsys.readouterr().err
+    assert main(["init", "--add", "d"]) == 0
+
+    assert secrets().items() > before.items()
+    assert {file.stat().st_mode & 0o777 for file in secrets()} == {0o600}
+    subprocess.run(["git", "init", "--quiet"], check=True)
+    assert subprocess.check_output(["git", "status", "--porcelain"]) == b""
+
+
+def test_changes_keep_the_settings_and_never_reuse_an_id(monkeypatch):
+    assert main(["init", "--hosts", "a,no,c", "--program", "/usr/bin/kvorum"]) == 0
+    monkeypatch.chdir(OUTPUT)
+    with Path("config.yaml").open("a") as file:
+        file.write("logging: {format: json}")
+    assert main(["init", "--remove", "c"]) == 0
+    assert main(["init", "--add", "c"]) == 0
+
+    config = load(Path("hosts/c/config.yaml"))
+    assert [(node.node_id, node.host) for node in config.nodes] == [(1, "a"), (2, "no"), (4, "c")]
+    assert (config.logging.format, config.data_directory) == ("json", Path("/var/lib/kvorum"))
+    assert "=/usr/bin/kvorum node run node4 " in Path("hosts/c/kvorum.service").read_text()
+
+
+@pytest.mark.parametrize("host", ["10.0.0.1", "db.example.com"])
+def test_etcd_clients_accept_a_hosts_certificate(host):
+    assert main(["init", "--hosts", host, "--etcd"]) == 0
+    etcd = load(OUTPUT / "hosts" / host / "config.yaml").etcd
+    assert etcd.cert
+    context = ssl.create_default_context(cafile=OUTPUT / "etcd-ca.crt")
+    context.verify_flags |= ssl.VERIFY_X509_STRICT
+    requests, responses = ssl.MemoryBIO(), ssl.MemoryBIO()
+    client = context.wrap_bio(responses, requests, server_hostname=host)
+    server = tls_context(etcd.cert, etcd.key).wrap_bio(requests, responses, server_side=True)
+    for side in (client, server):
+        with suppress(ssl.SSLWantReadError):
+            side.do_handshake()
+    client.do_handshake()
+
+
+@pytest.mark.skipif(not shutil.which("systemd-analyze"), reason="systemd is not installed")
+def test_systemd_accepts_the_units():
+    assert main(["init", "--hosts", "a", "--program", "/bin/true"]) == 0
+    units = list(OUTPUT.glob("hosts/a/kvorum*"))
+    done = subprocess.run(["systemd-analyze", "verify", *units], capture_output=True, check=True)
+    assert len(units) == 3
+    assert b"kvorum" not in done.stderr  # an unknown setting is only a warning

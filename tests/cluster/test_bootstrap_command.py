@@ -1,0 +1,96 @@
+"""Only `kvorum bootstrap`, or the first local `kvorum up`, creates a cluster."""
+
+import shutil
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
+
+import pytest
+
+from kvorum import Clerk, PermissionDenied
+from kvorum.actors.bootstrap import AWAITING_BOOTSTRAP
+from kvorum.actors.net.keys import FILE, renew_key
+from kvorum.cli.kvorum.main import main
+from kvorum.client.status import StatusPoller
+from kvorum.cluster.testing import free_base_port
+from kvorum.messages.access import operator_secret
+from tests.cluster.harness.cluster import until
+
+ORDINARY_NODE = "tests.cluster.harness.ordinary_node"
+
+
+def bootstrap(cluster, *words: str, data=None):
+    data = data or cluster.directory
+    return main(["bootstrap", "--config", str(cluster.config_file(1)), "--data", str(data), *words])
+
+
+def are_waiting(cluster, *ids: int):
+    reasons = [status.reason for status in cluster.statuses(ids).values()]
+    return reasons == [AWAITING_BOOTSTRAP] * len(ids)
+
+
+def test_bootstrap_is_explicit_and_happens_once(make_cluster, tmp_path, capsys):
+    cluster = make_cluster(2, module=ORDINARY_NODE, start=False, initial_admin=64 * "a")
+    elsewhere = tmp_path / "elsewhere"
+    elsewhere.mkdir()
+    shutil.copy(cluster.directory / FILE, elsewhere)
+    cluster.start(1)
+    assert bootstrap(cluster, "--timeout", "1") == 1
+    assert "no response from node2" in capsys.readouterr().err
+    cluster.start(2)
+    until(lambda: are_waiting(cluster, 1, 2))
+    assert cluster.has_logged(1, f"waiting reason={AWAITING_BOOTSTRAP}")
+
+    with Clerk(cluster.endpoints(), timeout=60) as anonymous, ThreadPoolExecutor() as pool:
+        early_write = pool.submit(anonymous.put, "key", "value")
+        assert bootstrap(cluster) == 0
+        with pytest.raises(PermissionDenied):
+            early_write.result()
+
+    assert bootstrap(cluster, data=elsewhere) == 2
+    assert "already exists (node" in capsys.readouterr().err
+    cluster.stop()
+    assert bootstrap(cluster) == 2
+    assert "holds its data" in capsys.readouterr().err
+
+
+def test_a_single_node_needs_the_cluster_secret_to_bootstrap(make_cluster, tmp_path, capsys):
+    """The cluster's ID is public, so it must not be enough."""
+    cluster = make_cluster(1, module=ORDINARY_NODE)
+    shutil.copy(cluster.directory / FILE, tmp_path)
+    renew_key(tmp_path)
+
+    assert bootstrap(cluster, data=tmp_path) == 2
+    assert "node1 has a different cluster.key" in capsys.readouterr().err
+    assert are_waiting(cluster, 1)
+
+
+def test_an_interrupted_bootstrap_leaves_no_permission(make_cluster):
+    cluster = make_cluster(2, module=ORDINARY_NODE, start=False)
+    cluster.start(1)
+    secret = operator_secret(cluster.key.secret)
+    poller = StatusPoller({"node1": cluster.endpoints()[0]}, 0.1, operator_secret=secret)
+
+    def is_permitted():
+        poller.turn(0.1)
+        poller.permit_bootstrap("node1")
+        return cluster.has_logged(1, "requires all nodes: waiting for node2")
+
+    with closing(poller):
+        until(is_permitted)
+    until(lambda: are_waiting(cluster, 1))
+    cluster.start(2)
+    until(lambda: are_waiting(cluster, 1, 2))
+
+
+def test_up_does_not_bootstrap_a_directory_that_has_lost_its_nodes(tmp_path, capsys):
+    data = ("--data", str(tmp_path))
+    up = ["up", "--detach", "--nodes", "1", "--base-port", str(free_base_port(1)), *data]
+    try:
+        assert main(up) == main(["down", *data]) == 0
+        shutil.rmtree(tmp_path / "node1")
+        assert main(up) == 0
+        assert AWAITING_BOOTSTRAP in capsys.readouterr().err
+        assert main(["status", *data]) == 1
+        assert main(["bootstrap", *data]) == 0
+    finally:
+        main(["down", *data])
