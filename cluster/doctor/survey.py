@@ -130,8 +130,8 @@ def _complete(survey: Survey, encryption: Encryption) -> Survey:
         elif matches:
             matches[0].id, matches[0].is_member = member.node, True
         else:
-            name = member.name or f"node {member.node}"
-            discovered.append(NodeFacts(name, member.client, member.node, is_member=True))
+            label = member.name or f"node {member.node}"
+            discovered.append(NodeFacts(label, member.client, member.node, is_member=True))
     _poll([node for node in discovered if node.endpoint], encryption)
     nodes += discovered
     nodes.sort(key=lambda node: node.id)
