@@ -205,7 +205,9 @@ class MemberChanges:
         directory, old_data = cluster.data / name, cluster.data / f"{name}{DAMAGED}"
         is_joining = node.node_id in self._snapshot.waiting - self._snapshot.damaged
         was_interrupted = old_data.exists() and is_joining
-        if not is_local(node.host):
+        # Behind NAT, only its directory shows that a node runs on this machine.
+        is_here = cluster.config.host.listen_address and (directory.exists() or old_data.exists())
+        if not (is_here or is_local(node.host)):
             raise ConfigError(f"the data of {name} is on {node.host}: run this command there")
         if kind == "voter" and len(self._snapshot.voters) <= 2:
             raise ConfigError(

@@ -201,7 +201,7 @@ def _prepare(selector: Selector) -> ClusterHandle:
     if not cluster.local_nodes:
         raise ConfigError(
             "no node of this cluster is on this machine: check `host` in the config file, or add"
-            " one with `kvorum member add`"
+            " one with `kvorum member add`. Behind NAT, use `kvorum node run NODE` instead"
         )
     return cluster
 

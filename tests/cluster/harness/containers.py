@@ -24,6 +24,7 @@ from typing import Any, NamedTuple
 import pytest
 
 from tests import ROOT
+from tests.cluster.harness.cluster import until
 
 GATEWAY = "10.78.0.1"
 """The address of the test process, which is also the DNS server."""
@@ -255,6 +256,11 @@ def get(host: str, port: int, path: str, body: str | None = None) -> tuple[int, 
         return 0, str(error)
     finally:
         connection.close()
+
+
+def wait_for(host: str, port: int, path: str, body: str | None = None) -> None:
+    """Repeat an HTTP request until it succeeds."""
+    until(lambda: get(host, port, path, body)[0] == 200, TIMEOUT_S, f"{host}:{port}{path}")
 
 
 def _mount_order(mount: Mount) -> int:

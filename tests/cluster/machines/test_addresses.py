@@ -19,6 +19,7 @@ from tests.cluster.harness.containers import (
     Network,
     get,
     private_network,
+    wait_for,
 )
 
 WRITER = """
@@ -47,10 +48,6 @@ def containers(network: Network, count: int, environment: dict[str, str]) -> lis
     return [Container(network, 2 + number, mounts, environment) for number in range(count)]
 
 
-def wait_until_ready(host: str, port: int) -> None:
-    until(lambda: get(host, port, "/readyz")[0] == 200, TIMEOUT_S, f"{host}:{port} is ready")
-
-
 def test_nodes_work_behind_a_port_mapping(network):
     inside = {"client": 5001, "peer": 5002, "web": 5003, "etcd": 5004}
     nodes = [
@@ -67,17 +64,19 @@ def test_nodes_work_behind_a_port_mapping(network):
     for n, machine in enumerate(machines, 1):
         machine.spawn("kvorum", "node", "run", f"n{n}")
         # The probes must work even if the NAT does not route a node's traffic back to it.
-        until(lambda at=machine.address: get(at, inside["web"], "/livez")[0] == 200, TIMEOUT_S)
+        wait_for(machine.address, inside["web"], "/livez")
         for base, port in zip((7100, 7200, 7300, 7400), inside.values(), strict=True):
             network.forward((GATEWAY, base + n), (machine.address, port))
     machines[0].run("kvorum", "bootstrap")
 
     for n in (1, 2):
-        wait_until_ready(GATEWAY, 7300 + n)
-        until(lambda n=n: get(GATEWAY, 7400 + n, "/v3/kv/put", '{"key": "YQ=="}')[0] == 200)
+        wait_for(GATEWAY, 7300 + n, "/readyz")
+        wait_for(GATEWAY, 7400 + n, "/v3/kv/put", '{"key": "YQ=="}')
     members = json.loads(get(GATEWAY, 7401, "/v3/cluster/member/list", "{}")[1])["members"]
     urls = sorted(url for member in members for url in member["clientURLs"])
     assert urls == [f"http://{GATEWAY}:7401", f"http://{GATEWAY}:7402"]
+    # The command finds the node's data, although the advertised address is not this machine's.
+    assert "lose the quorum" in machines[0].run("kvorum", "member", "rebuild", "n1", code=2)
 
 
 def test_nodes_and_clients_survive_slow_lookups_and_follow_new_addresses(network):
@@ -104,16 +103,13 @@ def test_nodes_and_clients_survive_slow_lookups_and_follow_new_addresses(network
         return int(writer.stdout.readline())
 
     assert write() == 20
-    wait_until_ready(machines[2].address, 7301)
+    wait_for(machines[2].address, 7301, "/readyz")
 
     # These lookups block for longer than the client's timeout, so a stall would fail the writes.
     records["n3.test"] = None
     processes[2].kill()
-
-    def are_both_peers_waiting() -> bool:
-        return {each.address for each in machines[:2]} <= network.dns.waiting()
-
-    until(are_both_peers_waiting, TIMEOUT_S)
+    survivors = {each.address for each in machines[:2]}
+    until(lambda: survivors <= network.dns.waiting(), TIMEOUT_S, "both are looking up n3")
     assert write() == 40
 
     # Each name now leads to a node that accepts the cluster's keys, but is the wrong one.

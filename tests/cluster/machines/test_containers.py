@@ -7,6 +7,7 @@ import shutil
 import subprocess
 import sys
 from collections.abc import Iterator
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -27,6 +28,7 @@ from tests.cluster.harness.containers import (
     Network,
     get,
     private_network,
+    wait_for,
 )
 
 DEPLOY = ROOT / "deploy"
@@ -54,10 +56,6 @@ def mounted_files(service: str) -> dict[str, Path]:
     """Return the files of deploy/ that a Compose service mounts, by their path in the container."""
     volumes = (volume.split(":") for volume in COMPOSE["services"][service]["volumes"])
     return {target: DEPLOY / source for source, target, *_ in volumes if source.startswith(".")}
-
-
-def wait_for(address: str, port: int, path: str) -> None:
-    until(lambda: get(address, port, path)[0] == 200, TIMEOUT_S, f"{address}:{port}{path}")
 
 
 def lint(*command: object) -> None:
@@ -148,7 +146,7 @@ class Compose:
             self.start(name)
         for name in names:
             if "healthcheck" not in self._services[name]:
-                until(lambda name=name: self.is_healthy(name), TIMEOUT_S, f"{name} is healthy")
+                until(partial(self.is_healthy, name), TIMEOUT_S, f"{name} is healthy")
 
     def is_healthy(self, name: str) -> bool:
         check = self.containers[name].spawn(*HEALTHCHECK, stderr=subprocess.DEVNULL)
