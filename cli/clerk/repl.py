@@ -79,7 +79,8 @@ def _enable_completion(clerk: Clerk) -> None:
         commands = root.command.list_commands(root)
         readline.set_completer(_completer(clerk, commands, readline.get_begidx))
         readline.set_completer_delims(" ")
-        readline.parse_and_bind("tab: complete")
+        is_libedit = "libedit" in (readline.__doc__ or "")
+        readline.parse_and_bind("bind ^I rl_complete" if is_libedit else "tab: complete")
 
 
 def _completer(
