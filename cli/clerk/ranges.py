@@ -155,7 +155,7 @@ class Query(NamedTuple):
         """Iterate over all matching keys in key order."""
         return clerk.scan(limit=self.limit or None, **self._arguments())
 
-    def count(self, clerk: Clerk) -> op.WithRevision[int]:
+    def count_keys(self, clerk: Clerk) -> op.WithRevision[int]:
         """Count the matching keys, ignoring the limit."""
         request = op.count(
             start=self.start, end=self.end, revision=self.revision, consistency=self.consistency

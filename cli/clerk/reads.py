@@ -146,7 +146,7 @@ def ttl(session: Session, key: bytes, consistency: Consistency) -> None:
 
 
 def _print_count(session: Session, query: Query) -> None:
-    revision, keys = query.count(session.clerk)
+    revision, keys = query.count_keys(session.clerk)
     session.finish(Result({"count": keys, "revision": revision}, b"%d\n" % keys))
 
 

@@ -83,14 +83,14 @@ def export_keys(
 
     clerk, query = session.clerk, Query(*op.key_range(prefix, start, end), **options)
     looks_like_file = prefix == b"-" or (prefix or b"").endswith((b".json", b".jsonl"))
-    if looks_like_file and not query.count(clerk).result:
+    if looks_like_file and not query.count_keys(clerk).result:
         raise ValueError("no key starts with PREFIX; if you meant it as a file name, use --output")
     started, keys, is_stdout = time.monotonic(), 0, is_standard_output(output)
     with atomic_output(output) as file, KeyCounter(hidden=is_stdout and sys.stdout.isatty()) as bar:
 
         def count_keys() -> None:
             with suppress(KvorumError):  # the bar works without a total
-                bar.set_total(query.count(clerk).result)
+                bar.set_total(query.count_keys(clerk).result)
 
         if bar.is_visible:  # in the background, since counting a million keys takes a while
             Thread(target=count_keys, daemon=True).start()
