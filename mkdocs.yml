@@ -87,8 +87,12 @@ nav:
           - Shard a space: scaling.md
           - Serve etcd clients: etcd.md
       - Operations:
+          - Deploy three hosts: deploy.md
+          - Run in containers: containers.md
           - Run in Kubernetes: kubernetes.md
           - Operate a cluster: operating.md
+          - Back up and restore: backup.md
+          - Diagnose problems: doctor.md
           - Secure a cluster: security.md
           - Use the web page: web.md
   - Reference:
@@ -103,6 +107,7 @@ nav:
       - Commands:
           - kvorum: commands/kvorum.md
           - clerk: commands/clerk.md
+      - Configuration: configuration.md
       - Metrics: metrics.md
       - Limits: limits.md
       - Features compared with etcd: features.md
