@@ -8,7 +8,7 @@ import fcntl
 import os
 import re
 from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from contextlib import ExitStack, contextmanager, suppress
 from datetime import datetime
 from pathlib import Path
 from typing import BinaryIO, NamedTuple
@@ -34,7 +34,8 @@ class BackupDirectory:
         self._path = path
         self._header = header
         self._prefix = re.sub(r"[^\w-]", "_", f"{header.cluster}-{header.cluster_id}")
-        self.file = path / f"{self._prefix}.part"
+        self.file = self._partial = path / f"{self._prefix}.part"
+        self._output: BinaryIO | None = None
 
     @contextmanager
     def add(self) -> Iterator[BinaryIO]:
@@ -44,23 +45,21 @@ class BackupDirectory:
             BackupError: Another backup is in progress, or the file is corrupt when read back.
         """
         self._path.mkdir(mode=0o700, parents=True, exist_ok=True)
-        partial = self.file
         flags = os.O_WRONLY | os.O_CREAT | os.O_NOFOLLOW
-        with os.fdopen(os.open(partial, flags, 0o600), "wb") as output:
+        with os.fdopen(os.open(self._partial, flags, 0o600), "wb") as output:
+            self._output = output
             self._lock(output)
             try:
                 output.truncate(0)  # a killed run may have left it
                 yield output
                 output.flush()
                 os.fsync(output.fileno())
-                _verify(partial)
+                _verify(self._partial)
                 sequence = max((number for number, _ in self._listing()), default=0) + 1
                 name = f"{self._prefix}-{sequence:06}-{_timestamp(self._header)}.kvorum"
-                self.file = partial.replace(self._path / name)
+                self.file = self._partial.replace(self._path / name)
             except BaseException:
-                with suppress(OSError):
-                    if _is_named(output, partial):
-                        partial.unlink()
+                self.discard()
                 raise
         # Otherwise a power failure could undo the rename, but not the deletions that follow it.
         directory = os.open(self._path, os.O_RDONLY | os.O_DIRECTORY)
@@ -68,6 +67,15 @@ class BackupDirectory:
             os.fsync(directory)
         finally:
             os.close(directory)
+
+    def discard(self) -> None:
+        """Delete the partial file, unless another run is writing it. This is safe at any moment."""
+        with suppress(OSError, BackupError), ExitStack() as stack:
+            output = self._output
+            if output is None or output.closed:
+                output = stack.enter_context(self._partial.open("r+b"))
+            self._lock(output)
+            self._partial.unlink()
 
     def prune(self, keep: int) -> Pruned:
         """Delete all older backups but `keep - 1`. Call this after `add`.
@@ -113,15 +121,11 @@ class BackupDirectory:
         """Lock the partial file. Only the holder of the lock may write, rename or delete it."""
         with suppress(BlockingIOError, FileNotFoundError):
             fcntl.flock(output, fcntl.LOCK_EX | fcntl.LOCK_NB)
-            if _is_named(output, self.file):
+            if os.path.samestat(os.fstat(output.fileno()), self._partial.stat()):
                 return
         raise BackupError(
             f"another backup of this cluster is being written to {self._path}: wait for it"
         )
-
-
-def _is_named(file: BinaryIO, path: Path) -> bool:
-    return os.path.samestat(os.fstat(file.fileno()), path.stat())
 
 
 def _timestamp(header: BackupHeader) -> str:

@@ -17,7 +17,7 @@ from contextlib import suppress
 from itertools import islice
 from typing import Any, TypeVar
 
-from ..client import USERS, Clerk, NoSuchSpace, Request, op
+from ..client import AUTH_ENABLED, USERS, Clerk, NoSuchSpace, Request, op
 from ..client.revisions import fresh_revision
 from .create import LIST_SPACES, OnProgress
 from .file import DEFAULT_SPACE, BackupBlock, BackupError, BackupReader, Entry
@@ -66,13 +66,13 @@ class Restore:
         is_repeated = record.restore_fingerprint == backup.fingerprint and not force
         self._base = record.restore_revision if is_repeated else 0  # 0 until the restore has begun
         self._is_finished = bool(self._base and record.is_restore_finished)
-        has_users = any(space.name == USERS for space in backup.summary.spaces)
+        self._has_users = any(space.name == USERS for space in backup.summary.spaces)
         self._sharded = {
             space.name: ShardedRestore(clerk, backup, space)
             for space in backup.summary.spaces
             if space.sharding
         }
-        is_deferred = has_users or backup.summary.expiring or self._sharded
+        is_deferred = self._has_users or backup.summary.expiring or self._sharded
         self._has_second_pass = bool(is_deferred) and not force
         self.block_count = backup.block_count
         if self._has_second_pass or self._sharded:
@@ -121,8 +121,21 @@ class Restore:
         revision = max(fresh_revision(header.revision, header.created_at_us), current + 1)
         fingerprint = 0 if self._force else self._backup.fingerprint  # a merge cannot be resumed
         record = op.record_restore(fingerprint, revision, is_finished=is_finished)
-        self._clerk.space("").txn(then=[op.raise_revision(revision), record])
+        last = self._enable_auth() if is_finished else ()
+        self._clerk.space("").txn(then=[op.raise_revision(revision), record, *last])
         return revision
+
+    def _enable_auth(self) -> list[Request[Any]]:
+        """Return the write that enables authentication, if the backup has it enabled.
+
+        It comes last, because it locks out a client that has not logged in.
+        """
+        return [
+            op.in_space(USERS, op.create(key, value))
+            for block in (self._backup.blocks() if self._has_users else ())
+            for key, value, _ in (block.items if block.space == USERS else ())
+            if key == AUTH_ENABLED
+        ]
 
     def _check_sharded_spaces(self) -> None:
         """Raise `BackupError` if the cluster's sharded spaces conflict with the backup.
@@ -159,7 +172,8 @@ class Restore:
     def _second_pass_blocks(self) -> Iterator[BackupBlock]:
         for block in self._unsharded_blocks():
             if block.space == USERS:
-                yield block
+                items = tuple(entry for entry in block.items if entry[0] != AUTH_ENABLED)
+                yield block._replace(items=items)
             elif items := tuple(filter(_ttl, block.items)):
                 yield block._replace(items=items)
 

@@ -29,7 +29,7 @@ from ..kv.commands.compact import REVISION_MAX
 from ..kv.commands.scan import PAGE_BYTES, PAGE_KEYS, SortOrder
 from ..kv.commands.transaction import RESULT_BYTES_MAX, Compare
 from ..kv.commands.validate import LIST_LENGTH_MAX, NESTING_MAX
-from ..messages.access import ADMIN, READ, USERS, WRITE, Permission
+from ..messages.access import ADMIN, AUTH_ENABLED, READ, USERS, WRITE, Permission
 from ..messages.client import (
     KEY_BYTES_LIMIT,
     VALUE_BYTES_LIMIT,
@@ -85,6 +85,7 @@ from .watch import AsyncWatch, Watch
 
 __all__ = [
     "ADMIN",
+    "AUTH_ENABLED",
     "CORRUPT",
     "INTEGER_MAX",
     "KEY_BYTES_LIMIT",

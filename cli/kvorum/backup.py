@@ -8,6 +8,7 @@ from contextlib import AbstractContextManager, contextmanager, suppress
 from functools import partial
 from pathlib import Path
 from threading import Thread
+from types import FrameType
 from typing import BinaryIO
 
 import click
@@ -40,10 +41,6 @@ _fast_option = click.option(
 _without_option = click.option(
     "--without", multiple=True, metavar="SPACE", help="Exclude a space. Repeatable."
 )
-
-
-class _Terminated(BaseException):
-    """The process received SIGTERM."""
 
 
 @click.group(cls=Group)
@@ -137,16 +134,12 @@ def run(
         current = target if is_interactive else client_target(selector, connection)
         _add_backup(current, start, directory, keep)
 
-    try:
-        with _raise_on_sigterm():
-            target = client_target(selector, connection)
-            if every is None:
-                _add_backup(target, start, directory, keep)
-            else:
-                _repeat(back_up_again, every)
-    except _Terminated:
+    with _exit_on_sigterm(ExitCode.OK if every else ExitCode.FAILED):
+        target = client_target(selector, connection)
         if every is None:
-            raise OperationError("stopped by SIGTERM before the backup had finished") from None
+            _add_backup(target, start, directory, keep)
+        else:
+            _repeat(back_up_again, every)
 
 
 @backup.command(examples=["kvorum backup restore monday.kvorum --data /srv/new"])
@@ -264,7 +257,8 @@ def _add_backup(
     with _as_failure(), Clerk(target) as clerk:
         job = start(clerk)
         directory = BackupDirectory(path, job.header)
-        summary = _write(job, directory.add(), path)
+        with _before_sigterm(directory.discard):
+            summary = _write(job, directory.add(), path)
         _record(job, clerk)
     try:
         deleted, unreadable = directory.prune(keep) if keep else ([], [])
@@ -299,18 +293,39 @@ def _repeat(back_up: Callable[[], None], interval_s: float) -> None:
 
 
 @contextmanager
-def _raise_on_sigterm() -> Iterator[None]:
-    """Make SIGTERM unwind the stack, so that a partial file is deleted."""
+def _exit_on_sigterm(code: ExitCode) -> Iterator[None]:
+    """Make SIGTERM end the process at once, even if it is PID 1 in a container.
 
-    def terminate(*_: object) -> None:
-        signal.signal(signal.SIGTERM, signal.SIG_IGN)
-        raise _Terminated
+    An exception would be lost if the signal arrived during a finalizer.
+    """
 
-    previous = signal.signal(signal.SIGTERM, terminate)
+    def stop(*_: object) -> None:
+        with suppress(OSError):
+            os.write(2, b"kvorum: stopped by SIGTERM\n")
+        os._exit(code)
+
+    previous = signal.signal(signal.SIGTERM, stop)
     try:
         yield
     finally:
         signal.signal(signal.SIGTERM, previous)
+
+
+@contextmanager
+def _before_sigterm(clean_up: Callable[[], None]) -> Iterator[None]:
+    """Call `clean_up` before the handler of `_exit_on_sigterm`."""
+    stop = signal.getsignal(signal.SIGTERM)
+    assert callable(stop)
+
+    def handle(number: int, frame: FrameType | None) -> None:
+        clean_up()
+        stop(number, frame)
+
+    signal.signal(signal.SIGTERM, handle)
+    try:
+        yield
+    finally:
+        signal.signal(signal.SIGTERM, stop)
 
 
 @contextmanager

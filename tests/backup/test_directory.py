@@ -61,6 +61,7 @@ def test_concurrent_runs_do_not_disturb_each_other(tmp_path):
         output.flush()
         with pytest.raises(BackupError, match="another backup"):
             add(tmp_path)
+        BackupDirectory(tmp_path, header()).discard()
     second = add(tmp_path)
 
     assert first.prune(1).deleted == []

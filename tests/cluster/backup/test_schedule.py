@@ -66,6 +66,14 @@ def test_a_reader_can_take_and_record_backups(make_cluster, tmp_path, capsys):
     second = capsys.readouterr()
     assert (json.loads(second.out)["deleted"], second.err) == ([json.loads(first.out)["file"]], "")
 
+    new = make_cluster(1)  # enabling authentication must not lock out an anonymous restore
+    new.leader()
+    file = json.loads(second.out)["file"]
+    assert launcher.main(["backup", "restore", file, "--endpoints", *new.endpoints()]) == 0
+    user = Clerk(new.endpoints(), login=keys["some"], timeout=DEADLINE_S)
+    with user, pytest.raises(PermissionDenied):
+        user.get("b")
+
 
 def test_a_schedule_survives_a_full_disk_and_stops_on_sigterm(make_cluster, tmp_path):
     cluster, directory = make_cluster(1), tmp_path / "backups"
