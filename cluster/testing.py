@@ -19,7 +19,7 @@ from ..actors.net.keys import make_key
 from ..client import Target
 from ..client.async_clerk import AsyncClerk
 from ..client.clerk import Clerk
-from ..client.errors import KvorumError
+from ..client.errors import KvorumError, PermissionDenied
 from ..client.status import leadership, poll_once
 from ..client.target import TIMEOUT_S
 from ..config import PREFIX, ConfigError, load, local_nodes
@@ -199,7 +199,8 @@ class Cluster:
                 if exited:
                     raise ClusterFailed(f"{exited[0]} exited: {self._last_log_line(exited[0])}")
                 with suppress(KvorumError):
-                    clerk.get("ready?")
+                    with suppress(PermissionDenied):  # the config has security.initial_admin
+                        clerk.get("ready?")
                     return True
                 if time.monotonic() >= deadline:
                     raise ClusterFailed(

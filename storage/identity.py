@@ -130,7 +130,7 @@ def has_joined(directory: Path) -> bool:
     try:
         lines = (directory / MEMBER_FILE).read_bytes().split(b"\n")[:-1]
         return bool(lines) and _parse_line(lines[-1])["stage"] != MemberStage.WAITING
-    except FileNotFoundError:
+    except OSError:  # it is not a node's directory, or has no `member` file yet
         return False
     except _PARSE_ERRORS:
         return True  # a damaged directory is not an empty one

@@ -6,6 +6,7 @@ from ...messages.codec import INTEGER_MAX
 from ...messages.payload import Payload, SessionOpen, SessionWrite, encode_payload
 from ...messages.peer import COMMAND, Entry
 from ..commands import encode
+from ..commands.command import Key, Name, Value
 from ..commands.put import Put
 from ..commands.spaces import CreateSpace
 from .machine import INITIAL_FEATURE_LEVEL
@@ -32,9 +33,10 @@ def initial_auth_entry(key_digest: str) -> Entry:
         access.USER_PREFIX + INITIAL_ADMIN: access.encode_user(user),
         access.AUTH_ENABLED: b"",
     }
+    space = Name(access.USERS)
     operations = (
-        encode(CreateSpace(access.USERS, INTEGER_MAX, VALUE_BYTES_LIMIT)),
-        *(encode(Put(key, value, access.USERS)) for key, value in records.items()),
+        encode(CreateSpace(space, INTEGER_MAX, VALUE_BYTES_LIMIT)),
+        *(encode(Put(Key(key), Value(value), space)) for key, value in records.items()),
     )
     write = SessionWrite(SESSION, 1, 1, operations, access.OPERATOR)
     payload = Payload(INITIAL_FEATURE_LEVEL, 0, 0, (SessionOpen(SESSION, INTEGER_MAX), write))
