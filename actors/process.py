@@ -5,6 +5,7 @@ import queue
 import signal
 import traceback
 from collections.abc import Callable
+from contextlib import suppress
 from functools import partial
 from pathlib import Path
 from threading import Event
@@ -35,6 +36,8 @@ that an operator must intervene.
 
 FINISHED = -1
 """Returned instead of an exit code when bootstrap or repair is done and the process continues."""
+
+SIGNAL_CHECK_S = 0.5
 
 CORRUPTION_ERRORS = (CorruptRecord, ReadFailed, StateMismatch)
 
@@ -149,7 +152,7 @@ class NodeProcess:
 
     def _wait(self, actors: int) -> str:
         """Wait until the actors must stop, and return the reason."""
-        while (event := self._events.get()) == _CREATED:
+        while (event := self._next_event()) == _CREATED:
             actors -= 1
             # Readiness does not wait for a leader. That needs other nodes or `kvorum bootstrap`,
             # which the operator may start only after `systemctl start` has returned.
@@ -159,6 +162,12 @@ class NodeProcess:
         if self._is_stopping:
             self._notifier.stopping()
         return event
+
+    def _next_event(self) -> str:
+        # If another thread receives a signal, its handler runs only once this thread wakes up.
+        while True:
+            with suppress(queue.Empty):
+                return self._events.get(timeout=SIGNAL_CHECK_S)
 
     def _on_signal(self, *_: object) -> None:
         self._is_stopping = True

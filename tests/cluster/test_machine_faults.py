@@ -3,6 +3,7 @@
 import errno
 import os
 import shutil
+import signal
 import socket
 import time
 from collections.abc import Iterator
@@ -365,3 +366,12 @@ def test_nodes_with_100k_keys_serve_soon_after_a_kill(make_cluster):
     print(f"all three nodes served reads {took_s:.2f} s after starting")
     assert took_s < 20
     assert get(cluster, b"key/000000001") == b"1" * 20
+
+
+def test_a_node_stops_whichever_thread_receives_sigterm(make_cluster):
+    """The kernel may pick any thread, but Python runs handlers only in the main one."""
+    cluster = make_cluster(1)
+    cluster.leader()
+    threads = Path(f"/proc/{cluster.statuses()[1].pid}/task").iterdir()
+    os.kill(max(int(thread.name) for thread in threads), signal.SIGTERM)
+    assert cluster.nodes[1].wait(20) == 0
