@@ -2,6 +2,7 @@
 
 import signal
 import subprocess
+import time
 from collections.abc import Sequence
 from contextlib import suppress
 from enum import Enum
@@ -67,7 +68,8 @@ class Child:
 
     def __init__(self, name: str, command: Sequence[str], log: Path, policy: RestartPolicy) -> None:
         self.name = name
-        self.state = ChildState.STOPPED
+        self._state = ChildState.STOPPED
+        self.since_ms = 0  # the Unix time of the last change of state
         self.reason = ""  # why the process last exited unexpectedly
         self.starts = 0
         self._command = command
@@ -79,6 +81,15 @@ class Child:
         self._due_at = 0.0  # when to send SIGKILL (STOPPING) or to restart (WAITING)
         self._start_again = False
         self._is_partitioned = False
+
+    @property
+    def state(self) -> ChildState:
+        """The state of the process."""
+        return self._state
+
+    @state.setter
+    def state(self, state: ChildState) -> None:
+        self._state, self.since_ms = state, time.time_ns() // 1_000_000
 
     @property
     def pid(self) -> int | None:

@@ -242,6 +242,7 @@ class Supervisor:
         child, response = self._children[node.name], self._response(node)
         return {
             "state": child.state.value,
+            "since_ms": child.since_ms,
             "pid": child.pid,
             "reason": child.reason,
             "responds": response is not None,

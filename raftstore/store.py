@@ -153,6 +153,7 @@ class Store:
             self._to_peers += self._idle.on_heartbeat_due(self.servers())
         for region, trace in list(self._traces.items()):
             trace.on_tick(self.peers[region].raft)
+            trace.members.on_tick(self.peers[region].raft, self.peers[region].senders.silent_ticks)
             if trace.is_watched:
                 self._idle.wake(self.peers[region])  # so that there are heartbeats to look at
             elif region != SYSTEM_REGION:

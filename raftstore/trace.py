@@ -20,7 +20,9 @@ from ..messages.client import (
     TraceRow,
 )
 from ..messages.codec import TAGS
+from ..messages.hello import node_of
 from ..messages.peer import (
+    NOBODY,
     SYSTEM_REGION,
     AppendEntries,
     AppendEntriesReply,
@@ -28,6 +30,7 @@ from ..messages.peer import (
     HeartbeatReply,
     InstallSnapshot,
     InstallSnapshotReply,
+    Membership,
     PeerMessage,
     PreVote,
     PreVoteReply,
@@ -57,6 +60,57 @@ TERMS_MAX = 8
 """The maximum number of recent log terms that are reported to the dashboard."""
 
 
+class MemberTimes:
+    """Records when members changed or failed, for a dashboard that is opened later.
+
+    Args:
+        clock: Returns monotonic microseconds.
+    """
+
+    def __init__(self, clock: Callable[[], int]) -> None:
+        self._clock = clock
+        self._membership: Membership | None = None
+        self._leader = NOBODY  # the last other server that was known to lead
+        self._changed: dict[int, int] = {}  # by node, like the next
+        self._lost: dict[int, int] = {}
+
+    def on_tick(self, raft: Raft, silent_ticks: Callable[[int], int]) -> None:
+        """Look for changes. `silent_ticks` returns the ticks since a follower's last message."""
+        if raft.membership is not self._membership:
+            self._on_membership(raft.membership)
+        if raft.role is Role.LEADER:
+            for server, progress in raft.progress.items():
+                if silent_ticks(server) < raft.config.election_ticks_min:
+                    if self._lost and progress.recent_active:
+                        self._lost.pop(node_of(server), None)
+                elif progress.match_index and server != raft.server_id:  # it failed in this term
+                    self._on_lost(server)
+        elif raft.leader_id != NOBODY:
+            self._leader = raft.leader_id
+            self._lost.clear()  # only the leader sees whether they return
+        elif raft.role is Role.PRE_CANDIDATE and self._leader != NOBODY:
+            self._on_lost(self._leader)
+            self._leader = NOBODY
+
+    def rows(self) -> CounterList:
+        """Return the times, named as in a `RaftView`."""
+        return (
+            *((f"member_{node}", at) for node, at in self._changed.items()),
+            *((f"lost_{node}", at) for node, at in self._lost.items()),
+        )
+
+    def _on_lost(self, server: int) -> None:
+        if node_of(server) not in self._lost:
+            self._lost[node_of(server)] = self._clock()
+
+    def _on_membership(self, membership: Membership) -> None:
+        before, self._membership = self._membership, membership
+        if before is not None and before.voters:  # otherwise this node is only now learning it
+            changed = {*before.voters} ^ {*membership.voters}
+            changed |= before.servers() ^ membership.servers()
+            self._changed |= dict.fromkeys(map(node_of, sorted(changed)), self._clock())
+
+
 class MessageTrace:
     """Records the messages that one peer sends and receives.
 
@@ -70,6 +124,7 @@ class MessageTrace:
 
     Attributes:
         is_watched: Whether a dashboard has asked for the trace recently.
+        members: When the members changed or failed.
     """
 
     def __init__(self, clock: Callable[[], int], region: int = SYSTEM_REGION) -> None:
@@ -79,6 +134,7 @@ class MessageTrace:
         self._sampled: deque[TraceRow] = deque(maxlen=SAMPLED_MAX)
         self._latest = 0  # the time of the latest row; row times are unique
         self.is_watched = False
+        self.members = MemberTimes(clock)
         self._watched_until = 0  # in ticks
         self._sample_interval = 1  # in log entries and in read rounds
         # (direction of the reply, peer) -> last index of the sampled append that awaits the reply
@@ -143,6 +199,7 @@ class MessageTrace:
             ("commit", raft.commit_index),
             ("applied", raft.last_applied),
             ("rounds", raft.round_number),
+            *self.members.rows(),
         )
         snapshots = tuple(
             (peer, sending.acked_offset, sending.total_bytes or sending.expected_bytes)

@@ -173,9 +173,9 @@ class LiveCluster:
             self._start_polling(node)
 
     def _start_polling(self, node: NodeAddress) -> None:
-        self._repeat(COUNTERS_INTERVAL_S, partial(self._poll_counters, node))
+        self._repeat(COUNTERS_INTERVAL_S, partial(self._poll_counters, node.name))
         if not self._region:
-            self._repeat(REGIONS_INTERVAL_S, partial(self._poll_peers, node))
+            self._repeat(REGIONS_INTERVAL_S, partial(self._poll_peers, node.name))
 
     def _stop(self) -> None:
         for task in (*self._tasks, *self._view_requests.values()):
@@ -230,8 +230,8 @@ class LiveCluster:
                 return
         self._views.append((node.name, view, requested_at, _now_us()))
 
-    async def _poll_counters(self, node: NodeAddress) -> None:
-        admin, model = self._clerk.admin, self._model
+    async def _poll_counters(self, name: str) -> None:
+        admin, model, node = self._clerk.admin, self._model, self._model.address(name)
         with suppress(NotApplied):
             model.on_status(node.name, await admin.status(node.client), _now_us())
             model.on_counters(node.name, await admin.counters(node.client), _now_us())
@@ -239,7 +239,8 @@ class LiveCluster:
             for added in model.on_members(node.name, members, _now_us()):
                 self._start_polling(added)
 
-    async def _poll_peers(self, node: NodeAddress) -> None:
+    async def _poll_peers(self, name: str) -> None:
+        node = self._model.address(name)
         if self._model.catalog_version(_now_us()) is not None:
             with suppress(NotApplied):
                 reports = await self._clerk.admin.peers(node.client, timeout=TIMEOUT_S)

@@ -2,6 +2,7 @@
 
 import json
 import re
+import time
 from pathlib import Path
 from typing import Any
 
@@ -18,6 +19,9 @@ pytestmark = pytest.mark.skipif(CHROMIUM is None, reason="Chromium is not instal
 WAIT_MS = 20_000
 HOSTILE = "users/<img src=x onerror=document.title='stolen'>"
 PHONE = {"width": 390, "height": 844}
+FIRST_FRAME = """import("./api.js").then(
+  (api) => new Promise((resolve) => api.subscribe("live", {}, resolve))
+)"""
 
 expect.set_options(timeout=WAIT_MS)
 
@@ -165,3 +169,29 @@ def test_the_page_fits_a_phone_and_follows_its_colour_scheme(cluster, scheme):
     background = page.evaluate("getComputedStyle(document.documentElement).backgroundColor")
     assert background == {"light": "rgb(255, 255, 255)", "dark": "rgb(15, 18, 21)"}[scheme]
     page.close()
+
+
+def test_a_page_reopened_during_an_outage_shows_what_happened_while_it_was_closed(
+    cluster, tmp_path
+):
+    other = BrowserCluster(tmp_path / "data", cluster.browser)
+    other.run("up", "--detach", "--nodes", "3", "--base-port", str(other.base_port))
+    try:
+        with other.open() as page:
+            expect(page.locator("#status")).to_contain_text("Healthy.")
+        other.run("member", "replace", "node2", "node5")
+        for name in "node3", "node5":
+            other.run("fault", "crash", name)
+        reopened_ms = time.time() * 1000
+
+        with other.open() as page:
+            expect(page.locator("#status")).to_contain_text("1 of 3 nodes is up")
+            expect(page.locator(".events")).to_contain_text("node5 was killed")
+            frame = page.evaluate(FIRST_FRAME)
+    finally:
+        other.run("down")
+
+    assert [node["name"] for node in frame["nodes"]] == ["node1", "node3", "node5"]
+    times = {event["text"]: event["at"] for event in frame["events"]}
+    assert times["node5 became a voter"] < times["node5 was killed"] < reopened_ms
+    assert other.errors == []

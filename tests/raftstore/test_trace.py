@@ -19,7 +19,9 @@ from kvorum.messages.peer import (
     RequestVoteReply,
 )
 from kvorum.raft import core
-from kvorum.raftstore.trace import WATCHED_TICKS, MessageTrace
+from kvorum.raft.core import Action, Change
+from kvorum.raft.state.record import Role
+from kvorum.raftstore.trace import WATCHED_TICKS, MemberTimes, MessageTrace
 from tests.network import PAPER, Network, Server
 
 ALL = 1  # the sampling rate that records every append and read round
@@ -186,3 +188,30 @@ def test_a_view_has_the_progress_of_snapshots(network):
     assert leader.view().snapshots == ((3, 0, 0),)
     leader.raft.progress[3].install.expected_bytes = 900
     assert leader.view().snapshots == ((3, 0, 900),)
+
+
+def test_a_leader_records_when_a_member_changed_and_when_it_first_fell_silent(network):
+    raft, times = network.servers[1].raft, MemberTimes(partial(next, count(1)))
+    silent = Counter[int]()
+    times.on_tick(raft, silent.__getitem__)
+    core.propose_membership(raft, [Change(Action.ADD_LEARNER, 4)])
+    silent.update(dict.fromkeys((1, 3, 4), raft.config.election_ticks_min))  # 4 never responded
+
+    for _ in range(2):
+        times.on_tick(raft, silent.__getitem__)
+
+    assert times.rows() == (("member_4", 1), ("lost_3", 2))
+    silent.clear()
+    times.on_tick(raft, silent.__getitem__)
+    assert times.rows() == (("member_4", 1),)
+
+
+def test_a_follower_records_when_it_lost_its_leader(network):
+    raft, times = network.servers[2].raft, MemberTimes(partial(next, count(1)))
+    times.on_tick(raft, int)
+    raft.role, raft.leader_id = Role.PRE_CANDIDATE, 0
+
+    for _ in range(2):
+        times.on_tick(raft, int)
+
+    assert times.rows() == (("lost_1", 1),)

@@ -15,12 +15,18 @@ from ....client import ListedMember, RaftView, Status
 from ....client.trace import RECEIVED, ROLE_CHANGED, ROLES, RPCS, TraceRow, node_of
 from ....config import Config, NodeAddress, member_address
 from ..settings import Report
-from .events import ClusterEvents
+from .events import ClusterEvents, EventTime
 from .history import NO_RATES, LagTracker, Rates, rates_between
 from .messages import Message, MessageMatcher
 
 UNREACHABLE_US = 500_000
 """A node that has not responded for this long is shown as unreachable."""
+
+SETTLE_US = 1_000_000
+"""When polling resumes, the changes that it finds are held back for this long.
+
+They happened while the page was closed, and the responses that tell when have yet to arrive.
+"""
 
 VOTES_MAX, MESSAGES_MAX, ROLE_CHANGES_MAX = 4_000, 10_000, 2_000
 """How many vote messages, other Raft messages and role changes are kept for replays.
@@ -79,6 +85,10 @@ class _NodeState:
     # Maps a term to the IDs of the nodes that voted for this node.
     votes: dict[int, set[int]] = field(default_factory=dict)
 
+    def time_of(self, name: str) -> int | None:
+        """Return a time from the node's Raft view on the gateway's clock, if the view has it."""
+        return self.raft[name] + (self.clock_offset or 0) if name in self.raft else None
+
     @property
     def role(self) -> str | None:
         if self.raft:
@@ -107,6 +117,16 @@ class _NodeState:
         return self.clock_offset
 
 
+@dataclass(slots=True)
+class _Polling:
+    """The last period during which the page was closed, and the nodes were not polled."""
+
+    last_frame_at: int | None = None
+    paused_at: int | None = None  # None if the page has been opened only once
+    resumed_at: int = 0
+    is_settling: bool = False
+
+
 class ClusterModel:
     """The state of the cluster as the page shows it.
 
@@ -126,17 +146,20 @@ class ClusterModel:
         self._epoch_ms = epoch_ms
         self._states = {other.name: _NodeState() for other in config.nodes}
         self._member_kinds: dict[int, str] = {}
+        self._members_index = 0  # the applied index of the node that listed them
+        self._announced_kinds: dict[int, str] = {}  # as of the last membership event
         self._matcher = MessageMatcher()
         self._votes: deque[Message] = deque(maxlen=VOTES_MAX)
         self._other_messages: deque[Message] = deque(maxlen=MESSAGES_MAX)
         self._role_changes: deque[dict[str, Any]] = deque(maxlen=ROLE_CHANGES_MAX)
         self._lag = LagTracker()
         self._last_progress = (0, 0)  # the time and the log progress at the last sampling change
-        self._resumed_at = 0
+        self._polling = _Polling()
 
     def resume(self, now: int) -> None:
         """Record that polling has resumed. Nodes get time to respond before they count as down."""
-        self._resumed_at = now
+        paused_at = self._polling.last_frame_at
+        self._polling = _Polling(paused_at, paused_at, now, is_settling=paused_at is not None)
 
     def on_raft_view(self, name: str, view: RaftView, requested_at: int, now: int) -> None:
         """Record a node's Raft state and the messages that it recently sent and received."""
@@ -145,7 +168,7 @@ class ClusterModel:
         state.raft, state.seen_at = dict(view.state), now
         state.terms, state.snapshots = view.terms, view.snapshots
         self._check_snapshot(name, self.unix_ms(now))
-        node_id = next(node.node_id for node in self.nodes if node.name == name)
+        node_id = self.address(name).node_id
         for row in view.trace:
             if row[1] == ROLE_CHANGED:
                 self._on_role_change(name, row, offset)
@@ -176,38 +199,50 @@ class ClusterModel:
         state.rates = rates_between(state.counters, counters, (now - state.counters_at) / 1e6)
         started_s = counters.get("started_s", 0)
         # A start after polling resumed is reported as a change of state instead.
-        is_unreported = at - RECENT_START_MS < started_s * 1000 < self.unix_ms(self._resumed_at)
+        is_unreported = (
+            at - RECENT_START_MS < started_s * 1000 < self.unix_ms(self._polling.resumed_at)
+        )
         if started_s != state.counters.get("started_s") and is_unreported:
             self.events.on_started(started_s * 1000, name)
         state.counters, state.counters_at = counters, now
         is_full = counters.get("disk_full", 0)
         text = f"{name}'s disk is full" if is_full else f"{name}'s disk has free space again"
-        self.events.on_condition(at, name, "disk", is_full, text)
+        self.events.on_condition(self._event_time(now), name, "disk", is_full, text)
 
     def on_members(
         self, name: str, members: Collection[ListedMember], now: int
     ) -> list[NodeAddress]:
         """Update the membership from the member list that a node reported.
 
-        The first list may come from any node. After that, only the leader's list is used.
+        The leader's list is used. Without a leader, it is that of the most up-to-date node.
 
         Returns:
             The newly discovered nodes, which the caller must start polling.
         """
-        if self._member_kinds and self.role(name) != LEADER:
+        status = self._states[name].status
+        index = status.applied_index if status else 0
+        leaders = [each for each in self._states if self._is_leading(each, now)]
+        is_better = name in leaders or (index > self._members_index and not leaders)
+        if self._member_kinds and not (is_better and index >= self._members_index):
             return []
-        previous = self._member_kinds
         self._member_kinds = {member.node: member.kind for member in members}
-        added = []
-        for member in members:
-            if member.node not in self.names and (address := member_address(member)):
-                added.append(address)
-                self.names[member.node] = address.name
-                self._states[address.name] = _NodeState()
-            if previous and member.node in self.names and previous.get(member.node) != member.kind:
-                self.events.on_member(self.unix_ms(now), self.names[member.node], member.kind)
+        self._members_index = index
+        addresses = {each.node_id: each for each in map(member_address, members) if each}
+        self.nodes = [
+            addresses.get(node.node_id, node)._replace(name=node.name) for node in self.nodes
+        ]
+        added = [address for node, address in addresses.items() if node not in self.names]
+        for address in added:
+            self.names[address.node_id] = address.name
+            self._states[address.name] = _NodeState()
         self.nodes += added
+        if not self._polling.is_settling:
+            self._announce_members(now)
         return added
+
+    def address(self, name: str) -> NodeAddress:
+        """Return a node's current address."""
+        return next(node for node in self.nodes if node.name == name)
 
     def on_report(self, processes: Report) -> None:
         """Record the state of each local node's process, as reported by the supervisor."""
@@ -253,10 +288,11 @@ class ClusterModel:
         messages = self._matcher.take(now)
         for message in messages:
             (self._votes if message.is_vote else self._other_messages).append(message)
-        committed = max(state.raft.get("commit", 0) for state in self._states.values())
-        for name, state in self._states.items():
-            behind = max(0, committed - state.raft.get("applied", 0))
-            self.events.on_state(self.unix_ms(now), name, self._liveness(name, now), behind)
+        polling = self._polling
+        if not polling.is_settling or now - polling.resumed_at >= SETTLE_US:
+            self._announce_members(now)
+            self._announce_states(now)
+            polling.is_settling, polling.last_frame_at = False, now
         shown = (node for node in self.nodes if not self._has_left(node, now))
         return {
             "now": self.unix_ms(now),
@@ -294,6 +330,49 @@ class ClusterModel:
             "states": sorted(changes, key=lambda change: float(change["at"])),
         }
 
+    def _announce_members(self, now: int) -> None:
+        previous, self._announced_kinds = self._announced_kinds, self._member_kinds
+        for node, kind in self._member_kinds.items():
+            if previous and node in self.names and previous.get(node) != kind:
+                when = self._event_time(now, self._reported_times(f"member_{node}", now))
+                self.events.on_member(when, self.names[node], kind)
+
+    def _announce_states(self, now: int) -> None:
+        committed = max(state.raft.get("commit", 0) for state in self._states.values())
+        for node in self.nodes:
+            state, liveness = self._states[node.name], self._liveness(node.name, now)
+            if self._has_left(node, now):
+                continue  # its removal is the event
+            if liveness == "unreachable":
+                times = self._reported_times(f"lost_{node.node_id}", now)
+            elif state.process and "since_ms" in state.process:
+                times = [state.process["since_ms"]]
+            else:
+                times = [state.counters.get("started_s", 0) * 1000]
+            behind = max(0, committed - state.raft.get("applied", 0))
+            self.events.on_state(self._event_time(now, times), node.name, liveness, behind)
+
+    def _reported_times(self, name: str, now: int) -> list[float]:
+        """Return the Unix times that the responding nodes have recorded under `name`."""
+        times = (self._states[self.names[node]].time_of(name) for node in self.up_nodes(now))
+        return [self.unix_ms(at) for at in times if at is not None]
+
+    def _event_time(self, now: int, reported: Collection[float] = ()) -> EventTime:
+        """Date a change that has just been noticed, given the times that were reported for it."""
+        polling, at = self._polling, self.unix_ms(now)
+        if polling.is_settling and polling.paused_at is not None:
+            since = self.unix_ms(polling.paused_at - UNREACHABLE_US)
+        elif polling.paused_at is None and now - polling.resumed_at < SETTLE_US:
+            since = at - RECENT_START_MS
+        else:
+            return EventTime(at)
+        if times := [each for each in reported if since <= each <= at]:
+            return EventTime(min(times), is_reported=True)
+        return EventTime(at, is_dated=not polling.is_settling)
+
+    def _is_leading(self, name: str, now: int) -> bool:
+        return self.role(name) == LEADER and self._liveness(name, now) == "up"
+
     def _liveness(self, name: str, now: int) -> str:
         """Return "up", or the reason why a node does not respond."""
         state = self._states[name]
@@ -302,7 +381,7 @@ class ClusterModel:
         if state.seen_at is not None and now - state.seen_at < UNREACHABLE_US:
             return "up"
         has_restarted = state.process and state.status and state.process["pid"] != state.status.pid
-        is_starting = has_restarted or now - self._resumed_at < UNREACHABLE_US
+        is_starting = has_restarted or now - self._polling.resumed_at < UNREACHABLE_US
         return "starting" if is_starting else "unreachable"
 
     def _has_left(self, node: NodeAddress, now: int) -> bool:
@@ -356,7 +435,7 @@ class ClusterModel:
     def _check_snapshot(self, name: str, at: float) -> None:
         target = (self._snapshot_json(self._states[name]) or {}).get("to")
         text = f"{target} is receiving a snapshot; {name} has compacted the entries it needs"
-        self.events.on_condition(at, name, "snapshot", target, text if target else "")
+        self.events.on_condition(EventTime(at), name, "snapshot", target, text if target else "")
 
     def _on_role_change(self, name: str, row: TraceRow, offset: int) -> None:
         node_time, _, role, term, _, voted_for, commit, last = row

@@ -35,6 +35,15 @@ class ClusterEvent(NamedTuple):
     kind: str
     text: str  # a headline, optionally followed by a semicolon and details
     replay: bool  # whether slow motion can replay it
+    is_dated: bool = True  # if False, it happened at an unknown time before `at`
+
+
+class EventTime(NamedTuple):
+    """When something happened, as far as the gateway can tell."""
+
+    at: float  # Unix time in milliseconds
+    is_dated: bool = True  # False if it happened while nobody was polling, and `at` is only a bound
+    is_reported: bool = False  # a node or the supervisor has recorded the time
 
 
 class ClusterEvents:
@@ -64,21 +73,22 @@ class ClusterEvents:
             self._leader_terms[node] = term
             details = f"votes from {', '.join(sorted({*voters, node}))}" if voters else ""
             headline = f"{node} elected in term {term}"
-            self._add(at, node, "leader", headline, details, replay=True)
+            self._add(EventTime(at), node, "leader", headline, details, replay=True)
         elif led_term is not None:
             details = f"term {term} has started" if term > led_term else "it lost its quorum"
-            self._add(at, node, "follower", f"{node} stepped down", details)
+            self._add(EventTime(at), node, "follower", f"{node} stepped down", details)
 
     def on_started(self, at: float, node: str) -> None:
         """Add a "started" event for a node that is first seen at time `at`."""
-        self._add(at, node, "started", f"{node} was started")
+        self._add(EventTime(at), node, "started", f"{node} was started")
 
-    def on_state(self, at: float, node: str, state: str, behind: int) -> None:
+    def on_state(self, when: EventTime, node: str, state: str, behind: int) -> None:
         """Add an event if a node has gone down or come back since the last call.
 
-        `behind` is the number of committed entries that the node has not yet applied.
+        `behind` is the number of committed entries that the node has not yet applied. A node that
+        is down when it is first seen gets an event only if the time of its failure is known.
         """
-        previous = self._states.get(node, state)
+        previous = self._states.get(node, "up" if when.is_reported else state)
         if state == "starting":
             return  # reported when the node is up
         self._states[node] = state
@@ -87,24 +97,24 @@ class ClusterEvents:
         if state != "up":
             if state in ("unreachable", "stopped", "killed"):
                 self._leader_terms.pop(node, None)  # restarting as a follower is not a step-down
-            self._add(at, node, state, FAILURE_TEXTS[state].format(node))
+            self._add(when, node, state, FAILURE_TEXTS[state].format(node))
         else:
             headline = RECOVERY_TEXTS.get(previous, "{} is back up").format(node)
             details = f"{behind:,} {'entry' if behind == 1 else 'entries'} behind" if behind else ""
-            self._add(at, node, "recovered", headline, details)
+            self._add(when, node, "recovered", headline, details)
 
-    def on_member(self, at: float, node: str, kind: str) -> None:
+    def on_member(self, when: EventTime, node: str, kind: str) -> None:
         """Add an event for a membership change.
 
         `kind` is "voter", "joining", "learner" or "removed".
         """
-        self._add(at, node, "member", MEMBER_TEXTS[kind].format(node))
+        self._add(when, node, "member", MEMBER_TEXTS[kind].format(node))
 
-    def on_condition(self, at: float, node: str, kind: str, value: object, text: str) -> None:
+    def on_condition(self, when: EventTime, node: str, kind: str, value: object, text: str) -> None:
         """Add an event to the page's list if a monitored condition of a node has changed.
 
         Args:
-            at: The time of the observation.
+            when: The time of the change.
             node: The node's name.
             kind: The condition's name, such as "disk".
             value: The condition's current value, such as whether the disk is full.
@@ -113,11 +123,20 @@ class ClusterEvents:
         previous = self._conditions.get((node, kind), value)
         self._conditions[node, kind] = value
         if value != previous and text:
-            self._add(at, node, kind, text)
+            self._add(when, node, kind, text)
 
     def _add(
-        self, at: float, node: str, kind: str, text: str, details: str = "", *, replay: bool = False
+        self,
+        when: EventTime,
+        node: str,
+        kind: str,
+        text: str,
+        details: str = "",
+        *,
+        replay: bool = False,
     ) -> None:
         self.last_id += 1
         text = f"{text}; {details}" if details else text
-        self._recent.append(ClusterEvent(self.last_id, at, node, kind, text, replay))
+        self._recent.append(
+            ClusterEvent(self.last_id, when.at, node, kind, text, replay, when.is_dated)
+        )

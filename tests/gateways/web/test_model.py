@@ -1,5 +1,7 @@
 """Building frames, events and metrics from node responses."""
 
+from typing import Any
+
 import pytest
 
 from kvorum.config import load
@@ -207,3 +209,47 @@ def test_the_sampling_rate_is_a_power_of_two_under_load(model):
     model.on_raft_view("node2", busy, 2 * SECOND, 2 * SECOND)
 
     assert model.sample_every == 1024
+
+
+def reopen_during_outage(model, *times: tuple[str, int]) -> dict[str, Any]:
+    """Close the page at 1 s. At 100 s, node5 has replaced node2, and only node1 is running."""
+    listed = [ListedMember(node, "voter", "", f"127.0.0.1:710{node}", "") for node in (1, 2, 3)]
+    model.resume(0)
+    all_respond(model, SECOND)
+    model.on_status("node2", status(), SECOND)
+    model.on_members("node2", listed, SECOND)
+    model.next_frame(SECOND)
+
+    listed[1] = listed[1]._replace(kind="removed")
+    listed.append(ListedMember(5, "voter", "node5", "127.0.0.1:7105", "127.0.0.1:7205"))
+    model.resume(100 * SECOND)
+    model.on_status("node1", status("node1")._replace(applied_index=20), 100 * SECOND)
+    model.on_members("node1", listed, 100 * SECOND)
+    for now in 100 * SECOND, 102 * SECOND:
+        latest = view(clock=CLOCK + now)
+        model.on_raft_view("node1", latest._replace(state=(*latest.state, *times)), now, now)
+        frame: dict[str, Any] = model.next_frame(now)
+    return frame
+
+
+def test_without_a_leader_the_members_come_from_the_most_up_to_date_node(model):
+    nodes = reopen_during_outage(model)["nodes"]
+    assert [(node["name"], node["member"]) for node in nodes] == [
+        (name, "voter") for name in ("node1", "node3", "node5")
+    ]
+
+
+def test_events_while_the_page_was_closed_keep_their_time_or_are_marked_as_undated(model):
+    times = ("member_5", CLOCK + 40 * SECOND), ("lost_5", CLOCK + 60 * SECOND)
+    reopen_during_outage(model, *times)
+    assert {event.text: event.is_dated and event.at for event in model.events.after(0)} == {
+        "node5 became a voter": 40_000,
+        "node2 was removed": False,
+        "node3 is unreachable": False,
+        "node5 is unreachable": 60_000,
+    }
+
+
+def test_a_member_that_has_moved_is_polled_at_its_new_address(model):
+    model.on_members("node1", [ListedMember(2, "voter", "node2", "new:1", "new:2")], SECOND)
+    assert model.address("node2").client == "new:1"

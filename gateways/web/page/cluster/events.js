@@ -70,10 +70,12 @@ export class Events {
       ? el("button", { className: "link", onclick: () => this.#onReplay(event) }, "replay")
       : null;
     const text = el(event.kind === "leader" ? "strong" : "span", {}, headline);
+    const date = new Date(event.at).toLocaleString();
+    const title = event.is_dated ? date : `While the page was closed, before ${date}`;
     return el(
       "li",
       {},
-      el("time", {}, timeOfDay(event.at)),
+      el("time", { title }, event.is_dated ? timeOfDay(event.at) : "earlier"),
       el("div", {}, text, link, detail ? el("p", {}, detail) : null),
     );
   }
