@@ -140,6 +140,7 @@ class MemberChanges:
         self._regions = regions
         self._listener = listener
         self._force = force
+        self._obstacle = ""  # why the node that is awaited cannot catch up
         self._snapshot = poller.poll_all()
         if not self._snapshot.listed:
             raise ConfigError("no node is responding: see `kvorum status`")
@@ -284,7 +285,7 @@ class MemberChanges:
 
         if self._wait(node, has_caught_up):
             return ChangeResult(f"{node.name} is a learner and has caught up", node)
-        return _pending(node)
+        return self._pending(node)
 
     def _make_voter(self, node: NodeAddress) -> ChangeResult:
         # Registering a node that is being drained cancels its removal.
@@ -296,7 +297,7 @@ class MemberChanges:
             return bool(snapshot.leader) and node.node_id in snapshot.voters & snapshot.active
 
         is_done = self._wait(node, is_voting)
-        return ChangeResult(f"{node.name} is a voter", node) if is_done else _pending(node)
+        return ChangeResult(f"{node.name} is a voter", node) if is_done else self._pending(node)
 
     def _register(self, node: NodeAddress, *, voter: bool, risk: str = _PROMOTION_RISK) -> None:
         """Write a node's address and role to the cluster's desired membership.
@@ -369,9 +370,23 @@ class MemberChanges:
                 f"waiting for {node.name}: start it at {node.client} (peer_port {node.peer_port}),"
                 " and make sure that it runs nowhere else"
             )
-        is_done = self._poller.wait_for(node, condition, self._listener.on_progress)
+        is_done = self._poller.wait_for(node, condition, self._on_progress)
         self._snapshot = self._poller.poll()
         return is_done
+
+    def _on_progress(self, progress: CatchUpProgress) -> None:
+        if progress.obstacle and progress.obstacle != self._obstacle:
+            self._listener.on_notice(f"waiting for {progress.node}, because {progress.obstacle}")
+        self._obstacle = progress.obstacle
+        self._listener.on_progress(progress)
+
+    def _pending(self, node: NodeAddress) -> ChangeResult:
+        message = (
+            f"{node.name} will join once it is running and has caught up: see `kvorum member list`"
+        )
+        if self._obstacle:
+            message = f"{node.name} has not joined yet, because {self._obstacle}"
+        return ChangeResult(message, node, done=False)
 
     def _check_regions(self, risk: Callable[[RegionMap, int, str], str], node: NodeAddress) -> None:
         def check(snapshot: MembersSnapshot) -> str:
@@ -500,13 +515,6 @@ def _unrepaired(node_id: int, regions: RegionMap) -> list[RegionInfo]:
         for region in regions.serving
         if any(peer.node == node_id and peer.state != "voter" for peer in region.peers)
     ]
-
-
-def _pending(node: NodeAddress) -> ChangeResult:
-    message = (
-        f"{node.name} will join once it is running and has caught up: see `kvorum member list`"
-    )
-    return ChangeResult(message, node, done=False)
 
 
 def _with_address(node: NodeAddress, address: str) -> NodeAddress:

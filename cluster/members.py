@@ -1,5 +1,6 @@
 """Polls the nodes for the current membership, and waits for a node to catch up."""
 
+import shutil
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import suppress
@@ -20,6 +21,7 @@ from ..messages.client import ListedMember, Status
 from ..messages.hello import DAMAGED_ROLE, MemberStage
 from .child import ChildState
 from .handle import ClusterHandle
+from .network import is_local
 
 POLL_INTERVAL_S = 0.1
 FIRST_POLL_TIMEOUT_S = 1.0
@@ -120,6 +122,7 @@ class CatchUpProgress(NamedTuple):
     applied_index: int
     commit_index: int
     snapshot_bytes: int  # the size of the snapshot data received so far
+    obstacle: str = ""  # what is likely to keep it from catching up
 
 
 class MembersPoller:
@@ -199,7 +202,7 @@ class MembersPoller:
         Raises:
             ConfigError: The node refused to start.
         """
-        applied = received = 0
+        applied, received, obstacle = 0, 0, ""
         progressed_at = checked_at = time.monotonic()
         while (now := time.monotonic()) - progressed_at < STALL_TIMEOUT_S:
             snapshot = self.poll()
@@ -210,11 +213,14 @@ class MembersPoller:
             if now - checked_at >= SNAPSHOT_CHECK_S:
                 checked_at = now
                 self._check_started(node)
-                if status:
-                    received = self._counters(node).get("snapshot_bytes", received)
+                counters = self._counters(node) if status else {}
+                received = counters.get("snapshot_bytes", received)
+                obstacle = self._full_disk(node, counters, snapshot)
             if (applied, received) != before:
                 progressed_at = now
-            on_progress(CatchUpProgress(node.name, applied, snapshot.commit_index, received))
+            on_progress(
+                CatchUpProgress(node.name, applied, snapshot.commit_index, received, obstacle)
+            )
         return False
 
     def discard_responses(self) -> None:
@@ -230,6 +236,23 @@ class MembersPoller:
         with Clerk(Target([node.client], None, self._encryption)) as clerk, suppress(NotApplied):
             return clerk.admin.counters(node.client, timeout=COUNTERS_TIMEOUT_S)
         return {}
+
+    def _full_disk(
+        self, node: NodeAddress, counters: Mapping[str, int], snapshot: MembersSnapshot
+    ) -> str:
+        """Say whose disk is full, the node's or the leader's. Return "" if neither is."""
+        data, reserve = self._cluster.data, self._cluster.config.storage.disk_reserve_bytes
+        if counters.get("disk_full"):
+            return f"the disk of {node.name} is full: free space on {node.host}"
+        if not counters and is_local(node.host):  # it may lack the space even to start
+            with suppress(OSError):
+                directory = data / node.name if (data / node.name).exists() else data
+                if shutil.disk_usage(directory).free < reserve:
+                    return f"the disk of {node.name} is full: free space in {directory}"
+        leader = snapshot.nodes.get(snapshot.leader)
+        if leader and self._counters(leader).get("disk_full"):
+            return f"the disk of the leader, {leader.name}, is full: delete keys or free space"
+        return ""
 
     def _check_started(self, node: NodeAddress) -> None:
         report = self._cluster.reports().get(node.name)

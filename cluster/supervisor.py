@@ -1,5 +1,6 @@
 """Runs this machine's nodes as child processes, restarts them, and monitors the whole cluster."""
 
+import errno
 import time
 from collections.abc import Callable, Sequence
 from typing import NamedTuple, Protocol
@@ -217,7 +218,12 @@ class Supervisor:
         self._non_voters = {member.node for member in members if member.kind != "voter"}
         known = self._known_members.merge(members, self._config.nodes)
         if known != self._known_members:
-            write_members_file(self._config.data_directory, known)  # nodes read it on startup
+            try:
+                write_members_file(self._config.data_directory, known)  # nodes read it on startup
+            except OSError as error:
+                if error.errno not in {errno.ENOSPC, errno.EDQUOT}:
+                    raise
+                return  # the running nodes keep serving, and the next turn tries again
             self._known_members = known
             previous = self._config.nodes
             self._config = self._config.with_nodes(known.nodes(previous))

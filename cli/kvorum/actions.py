@@ -21,7 +21,7 @@ class CatchUpDisplay:
         warn(message)
 
     def on_progress(self, progress: CatchUpProgress) -> None:
-        name, applied, committed, snapshot_bytes = progress
+        name, applied, committed, snapshot_bytes, _ = progress
         amount = f"{applied:,} of {committed:,} entries"
         if snapshot_bytes and not applied:
             amount = f"{snapshot_bytes / 1e6:,.1f} MB of the snapshot"

@@ -40,6 +40,7 @@ from ..region.watches import RANGES_MAX
 from .metrics import HostProbe, OperationTotals, SampleHistory, ServerMetrics
 
 JOINING = "the node is catching up with the cluster and does not vote yet"
+JOINING_DISK_FULL = "the node cannot catch up with the cluster, because its disk is full"
 REMOVED = "the node was removed from the cluster; stop it and delete its data"
 
 INITIAL_MEMBER = MemberAddress("", "", "")
@@ -239,7 +240,7 @@ class Admin:
         )
 
     def _why_not_participating(self) -> str:
-        """Return why this node is not an active member: REMOVED or JOINING. Return "" if it is."""
+        """Return why this node is not an active member, or "" if it is."""
         machine, server_id = self._system.machine, self._info.server_id
         desired = machine.catalog.members.get(self._info.node, INITIAL_MEMBER)
         voters, outgoing, learners, *_ = machine.membership
@@ -250,7 +251,9 @@ class Admin:
             return "" if voters == (server_id,) else REMOVED  # the last voter has the only copy
         is_voter = server_id in voters and server_id in (outgoing or voters)
         is_permanent_learner = server_id in learners and not desired.votes
-        return "" if is_voter or is_permanent_learner else JOINING
+        if is_voter or is_permanent_learner:
+            return ""
+        return JOINING if self._host.disk.has_space else JOINING_DISK_FULL
 
     def _counters(self) -> CounterList:
         machine, regions = self._system.machine, self._regions.values()
