@@ -9,16 +9,22 @@ import os
 import shutil
 import tempfile
 import time
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from pathlib import Path
 from typing import NamedTuple
 
 from ..actors.host import first_start, members_file
 from ..actors.net import keys as cluster_key
-from ..config import DAMAGED, LAUNCHER_RECORD, OLDER
+from ..config import DAMAGED, LAUNCHER_RECORD, OLDER, ConfigError
 
 LOCK = "launcher.lock"
 SOCKET = "launcher.ipc"
+
+RECOVERY_MARKER = "recovery.incomplete"
+"""Exists from the start of `kvorum recover` until the new cluster's data is complete."""
+
+GITIGNORE, GITIGNORE_TEXT = ".gitignore", "# This directory holds the cluster's secret key.\n*\n"
 
 NODE_FILES = {"member", "member.key", "creating", "log", "state", "regions"}
 """The names of the files and directories that a node creates in its own directory."""
@@ -58,6 +64,56 @@ def acquire_supervisor_lock(data: Path) -> bool:
             return False
         time.sleep(0.01)
     return True
+
+
+def check_recovery_finished(data: Path) -> None:
+    """Raise `ConfigError` if the directory is the result of a failed or interrupted recovery."""
+    if os.path.lexists(data / RECOVERY_MARKER):
+        raise ConfigError(
+            f"the recovery into {data} did not finish, so it holds no usable data: run `kvorum"
+            " recover` again on the old data directory, or delete this one"
+        )
+
+
+@contextmanager
+def recovery_target(data: Path) -> Iterator[None]:
+    """Create an empty data directory that cannot be used unless the `with` block succeeds.
+
+    What an earlier, unfinished recovery left in the directory is deleted.
+
+    Raises:
+        ConfigError: The directory has other contents, or another recovery is writing to it.
+    """
+    marker = data / RECOVERY_MARKER
+    check_recovery_target(data)
+    data.mkdir(mode=0o700, parents=True, exist_ok=True)
+    with marker.open("a") as lock:
+        if not _lock(lock.fileno(), fcntl.LOCK_EX):
+            raise ConfigError(f"another recovery into {data} is running: wait for it to finish")
+        data.chmod(0o700)
+        _clear_recovery(data)
+        (data / GITIGNORE).write_text(GITIGNORE_TEXT)
+        cluster_key.sync_directory(data)
+        cluster_key.sync_directory(data.parent)
+        try:
+            yield
+        except BaseException:
+            _clear_recovery(data)  # the marker stays, or `kvorum up` would create an empty cluster
+            raise
+        cluster_key.sync_directory(data)
+        marker.unlink()
+        cluster_key.sync_directory(data)
+
+
+def check_recovery_target(data: Path) -> None:
+    """Raise `ConfigError` unless `data` is missing, empty or left by an unfinished recovery."""
+    is_reusable = data.is_dir() and ((data / RECOVERY_MARKER).exists() or not any(data.iterdir()))
+    if data.exists() and not is_reusable:
+        raise ConfigError(f"{data} already exists: choose another directory with --into")
+
+
+def _clear_recovery(data: Path) -> None:
+    remove(data, [path for path in data.iterdir() if path.name not in {RECOVERY_MARKER, GITIGNORE}])
 
 
 def has_supervisor(data: Path) -> bool:
@@ -126,6 +182,8 @@ def cluster_files(data: Path, names: Iterable[str]) -> list[Path]:
         data / name for name in (LAUNCHER_RECORD, SOCKET, LOCK, members_file.FILE, cluster_key.FILE)
     ]
     files.append(data / first_start.FILE)
+    if (data / GITIGNORE).is_file() and (data / GITIGNORE).read_bytes() == GITIGNORE_TEXT.encode():
+        files.append(data / GITIGNORE)
     return [path for path in files if path.exists() and not _is_foreign(path)]
 
 

@@ -11,7 +11,7 @@ from ..actors.net.keys import FILE as KEY_FILE
 from ..actors.net.keys import make_key, read_cluster_id, read_key
 from ..config import Config, ConfigError, NodeAddress, find_config, load, setting_variables
 from .control import Report, send_request
-from .data_directory import LauncherRecord, has_supervisor, read_record
+from .data_directory import LauncherRecord, check_recovery_finished, has_supervisor, read_record
 from .network import is_local
 
 SUPERVISOR_TIMEOUT_S = 5.0
@@ -74,13 +74,15 @@ class ClusterHandle(NamedTuple):
                 unless `selector` specifies other nodes or another config file.
 
         Raises:
-            ConfigError: The config file or members.json is invalid.
+            ConfigError: The config file or members.json is invalid, or the data directory is the
+                result of an unfinished recovery.
         """
         explicit_file = selector.config
         file = explicit_file or find_config()
         selector = selector._replace(config=file)
         config = selector.load()
         data = config.data_directory.absolute()
+        check_recovery_finished(data)
         selector = selector._replace(config=_absolute(file), data=data)
         has_layout = selector.nodes is not None or selector.base_port is not None
         record = read_record(data) if use_record and not has_layout else None

@@ -1,7 +1,6 @@
 """Builds a new cluster from one node's data after a quorum has been lost permanently."""
 
-import shutil
-from contextlib import closing
+from contextlib import ExitStack, closing
 from pathlib import Path
 from typing import NamedTuple
 
@@ -30,12 +29,14 @@ from ..messages.payload import (
 from ..messages.peer import COMMAND, MEMBERSHIP, SYSTEM_REGION, Entry, Membership
 from ..raft.membership import memberships_in
 from ..storage.boot import RecoveredState, load_region
-from ..storage.directory import NodeDirectory, copy_node, open_node
-from ..storage.errors import REBUILD_HINT, Damaged, DiskFailed, OutOfSpace, StorageUnusable
+from ..storage.directory import NodeDirectory, copy_node, lock_node, open_environments
+from ..storage.errors import REBUILD_HINT, STATE, Damaged, DiskFailed, OutOfSpace, StorageUnusable
 from ..storage.identity import Identity
-from ..storage.lmdb_env import ReadFailed, sync_directory
+from ..storage.lmdb_env import ReadFailed
 from ..storage.log import LogStore
-from ..storage.state import UNMAP_BYTES, StateStore
+from ..storage.peers import check_state
+from ..storage.state import StateStore
+from .data_directory import recovery_target
 from .salvage import RegionPlan, copy_peers, intact_peers, plan_regions
 
 RECOVERY_HINT = "recover from another node, or restore a backup"
@@ -62,15 +63,18 @@ def recover_cluster(data: Path, name: str, node: int, into: Path | None) -> Reco
         data: The old cluster's data directory.
         name: The name of the surviving node.
         node: The ID of the surviving node.
-        into: The new data directory, or None to only inspect the node's data.
+        into: The new data directory, or None to only verify and inspect the node's data. If the
+            recovery fails, the directory is marked as unusable.
 
     Raises:
         ConfigError: The node has no usable data, or the copy failed.
     """
     key = read_key(data)
     try:
-        directory = open_node(data / name, Identity(key.cluster, node), create_member_key)
-        with closing(directory):
+        with ExitStack() as stack:
+            if into is not None:
+                stack.enter_context(recovery_target(into))
+            directory = _open_verified(data / name, Identity(key.cluster, node), stack)
             stage = directory.member.state.stage
             if stage is MemberStage.WAITING or (end := _last_position(_load(directory))) == (0, 0):
                 raise ConfigError(f"{name} has no data in {data}")
@@ -84,8 +88,22 @@ def recover_cluster(data: Path, name: str, node: int, into: Path | None) -> Reco
         raise ConfigError(
             f"{data / name} cannot be copied: {error}. If it is damaged, {RECOVERY_HINT}"
         ) from None
+    except OSError as error:
+        raise ConfigError(f"{data / name} cannot be copied: {error}") from None
     except (StorageUnusable, OutOfSpace, DiskFailed, UnsupportedFeatureLevel) as error:
         raise ConfigError(str(error).replace(REBUILD_HINT, RECOVERY_HINT)) from None
+
+
+def _open_verified(path: Path, identity: Identity, stack: ExitStack) -> NodeDirectory:
+    """Open a node's directory after reading every page and row of its state.
+
+    The new cluster has no other copy from which to repair damage. Loading the log checks all of it.
+    """
+    member = stack.enter_context(closing(lock_node(path, identity, create_member_key)))
+    check_state(identity, path / STATE)
+    directory = open_environments(member)
+    stack.callback(directory.close_environments)
+    return directory
 
 
 def _load(directory: NodeDirectory) -> RecoveredState:
@@ -101,29 +119,15 @@ def _last_position(saved: RecoveredState) -> tuple[int, int]:
 def _copy(
     directory: NodeDirectory, name: str, into: Path, known: KnownMembers, plan: RegionPlan
 ) -> None:
-    """Copy the surviving node's data to `into`, the data directory of the recovered cluster.
-
-    The directory has a temporary name until the copy is complete.
-    """
+    """Copy the surviving node's data to `into`, the data directory of the recovered cluster."""
     node = directory.member.identity.node
-    temporary = into.with_name(f"{into.name}.part")
-    if temporary.exists():  # only the operator knows whether it is safe to delete
-        raise ConfigError(f"{temporary} is left over from an interrupted recovery: remove it")
-    temporary.mkdir(mode=0o700, parents=True)
-    try:
-        identity = Identity(make_key(temporary).cluster, node)
-        write_members_file(temporary, known._replace(cluster_id=identity.cluster))
-        copy_node(directory, temporary / name, identity, create_member_key)
-        copy_peers(directory, temporary / name, identity, plan)
-        with closing(open_node(temporary / name, identity)) as copy:
-            _force_single_voter(copy, server_of(node, copy.member.state), plan)
-    except BaseException:
-        shutil.rmtree(temporary)
-        raise
-    sync_directory(temporary)
-    temporary.rename(into)
-    # If a power failure undid the rename, the new cluster's writes would vanish with the directory.
-    sync_directory(into.parent)
+    identity = Identity(make_key(into).cluster, node)
+    write_members_file(into, known._replace(cluster_id=identity.cluster))
+    copy_node(directory, into / name, identity, create_member_key)
+    copy_peers(directory, into / name, identity, plan)
+    with ExitStack() as stack:
+        copy = _open_verified(into / name, identity, stack)
+        _force_single_voter(copy, server_of(node, copy.member.state), plan)
 
 
 def _force_single_voter(copy: NodeDirectory, server: int, plan: RegionPlan) -> None:
@@ -134,9 +138,6 @@ def _force_single_voter(copy: NodeDirectory, server: int, plan: RegionPlan) -> N
     have received responses to writes that are now lost.
     """
     log, state = LogStore(copy.log), StateStore(copy.state)
-    verifier = state.new_verifier()
-    while not verifier.is_done:  # the new cluster will have no other copy to repair it from
-        state.verify(verifier, UNMAP_BYTES)
     saved = load_region(log, state, SYSTEM_REGION)
     hard_state, base, entries, _ = saved
     _, members = memberships_in(base, entries)[-1]

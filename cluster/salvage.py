@@ -125,8 +125,10 @@ def _unused_store(catalog: RegionCatalog, node: int) -> int:
 
 
 def copy_peers(source: NodeDirectory, path: Path, identity: Identity, plan: RegionPlan) -> None:
-    """Copy the region replicas listed in `plan` from a surviving node to the directory `path`."""
+    """Copy the region replicas in `plan` to the node directory `path`, and verify the copies."""
     states = PeerDirectory(source.path, source.member.identity, 0)
+    copies = PeerDirectory(path, identity, 0)
     for region, peer in plan.peers:
         with closing(states):
             copy_peer(states.open(region, peer).disk.environment, path, identity)
+        check_state(identity, copies.path(region, peer))

@@ -264,8 +264,15 @@ def open_environment(
 
 
 def copy_environment(source: lmdb.Environment, path: Path, identity: Identity) -> None:
-    """Write a compacted copy of an environment into the directory `path`, under a new identity."""
-    source.copy(str(path), compact=True)
+    """Write a compacted copy of an environment into the directory `path`, under a new identity.
+
+    Raises:
+        StorageUnusable: The copy cannot be written, for example because the disk is full.
+    """
+    try:
+        source.copy(str(path), compact=True)
+    except lmdb.Error as error:
+        raise StorageUnusable(f"cannot copy {source.path()} to {path}: {error}") from error
     copy = _open(path, READERS_MAX, MAP_BYTES, metasync=True)
     with closing(copy), Disk(copy).transaction() as txn:
         txn.put(IDENTITY_KEY, identity.encode())

@@ -78,6 +78,10 @@ ErrorFactory = Callable[[Failed | Unknown, Command | None, SizeLimits, str], Exc
 """Builds a failed request's exception from its outcome, command, size limits and error details."""
 
 _LISTS_ADDRESSES = {ErrorCode.UNAUTHENTICATED, ErrorCode.INVALID_CREDENTIALS, ErrorCode.BAD_VERSION}
+_OUTDATED_KEY = (
+    ", which did not accept the local cluster.key: after a recovery or a key rotation, select the"
+    " data directory that has the new one"
+)
 
 
 class Target(NamedTuple):
@@ -283,6 +287,8 @@ class Connections:
             diagnosis = f"tried {request.endpoint}"
         elif outcome.code in _LISTS_ADDRESSES:
             diagnosis = f"tried {', '.join(self._tried())}"
+            if outcome.code is ErrorCode.UNAUTHENTICATED and self.router.is_operator:
+                diagnosis += _OUTDATED_KEY
         command = None if isinstance(request, NodeRequest) else request.command
         return make_error(outcome, command, self.router.limits, diagnosis)
 

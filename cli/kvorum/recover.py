@@ -8,6 +8,7 @@ import click
 
 from ...actors.net.keys import FILE, client_port_keys, read_key
 from ...client.status import leadership
+from ...cluster.data_directory import check_recovery_target
 from ...cluster.handle import ClusterHandle, Selector
 from ...cluster.recovery import recover_cluster
 from ...cluster.regions import show_range
@@ -40,8 +41,8 @@ from .selection import cluster_options, node_argument, node_fields, selector_arg
 def recover(selector: Selector, name: str, into: Path | None, *, yes: bool) -> None:
     """Recover from the permanent loss of a quorum.
 
-    Copies the data of NODE into a new cluster in which it is the only voter. Writes that NODE had
-    not received are lost. The old data is not modified.
+    Verifies the data of NODE, and copies it into a new cluster in which it is the only voter.
+    Writes that NODE had not received are lost. The old data is not modified.
     """
     cluster = ClusterHandle.select(selector)
     node, data = cluster.config.node(name), cluster.data
@@ -113,5 +114,4 @@ def _check(cluster: ClusterHandle, name: str, into: Path) -> None:
         raise ConfigError(f"{name} has no data in {cluster.data}")
     if not (cluster.data / FILE).exists():
         raise ConfigError(f"there is no {FILE} in {cluster.data}: restore that file from a copy")
-    if into.exists():
-        raise ConfigError(f"{into} already exists: choose another directory with --into")
+    check_recovery_target(into)

@@ -28,6 +28,7 @@ class Authenticator:
         self._has_credentials = credentials is not None
         self._user, self._password, self.secret = credentials or Credentials()
         self.is_required = False
+        self.is_operator = bool(self.secret) and not self._user
 
     def require(self) -> bool:
         """Make the client log in on every connection from now on.

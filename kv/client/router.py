@@ -118,6 +118,11 @@ class Router:
         return self._shared.authenticator.secret
 
     @property
+    def is_operator(self) -> bool:
+        """Whether the client logs in with cluster.key, rather than as a user."""
+        return self._shared.authenticator.is_operator
+
+    @property
     def endpoints(self) -> tuple[str, ...]:
         """The configured endpoints, plus those learned from the cluster."""
         return self._id_ranges[0].endpoints if 0 in self._id_ranges else self._initial_endpoints

@@ -940,7 +940,10 @@ class Session:
             if is_current:
                 self._shared.authenticator.on_refused()
                 self._handshake.on_login_ended()
-                self.fail_all(ErrorCode(reply.code))
+                code = ErrorCode(reply.code)
+                if code is ErrorCode.INVALID_CREDENTIALS and self._shared.authenticator.is_operator:
+                    code = ErrorCode.UNAUTHENTICATED  # it only found an outdated cluster.key
+                self.fail_all(code)
             return True
         if self._handshake.is_logging_in and reply.code == ErrorCode.OVERLOADED:
             self._switch("logins are rate limited")

@@ -12,13 +12,15 @@ from pathlib import Path
 import pytest
 import yaml
 
-from kvorum import Clerk, Compacted, MembershipRejected, op
+from kvorum import Clerk, Compacted, MembershipRejected, PermissionDenied, op
 from kvorum.cli.kvorum import main as launcher
+from kvorum.cluster import members as members_module
 from kvorum.kv.client.op import raise_revision
 from tests.cli.kvorum.sandbox import free_base_port
 from tests.cluster.harness.cluster import until
 from tests.cluster.stress import turnover
 from tests.cluster.stress.turnover import TurnoverLoad
+from tests.smalldisk import mounted
 
 COMMAND_S = 120.0
 
@@ -71,6 +73,8 @@ def deployment(tmp_path) -> Iterator[Deployment]:
     deployment = Deployment(tmp_path)
     yield deployment
     deployment.run("down")
+    if (tmp_path / "data-recovered/cluster.key").exists():
+        deployment.run("down", "--data", "data-recovered")
 
 
 def test_a_cluster_grows_and_shrinks_under_load(deployment):
@@ -210,6 +214,14 @@ def test_a_reserved_outage_holds_for_commands_and_clients_on_any_machine(deploym
     assert not (deployment.directory / "data/node3.damaged").exists()
 
 
+def test_adding_a_node_on_a_full_disk_says_why_it_waits(deployment, monkeypatch):
+    monkeypatch.setattr(members_module, "STALL_TIMEOUT_S", 3.0)
+    deployment.configure(1)
+    deployment.run("up", "--detach")
+    with mounted(deployment.directory / "data/node2", 4096):
+        assert "the disk of node2 is full" in deployment.run("member", "add", "node2", code=1)
+
+
 def test_no_request_fails_during_node_turnover(tmp_path):
     """One node is killed, wiped and replaced, and then all restart as in an upgrade."""
     assert turnover.run(tmp_path, nodes=3, clerks=1, steps=4, seconds=0) == []
@@ -255,13 +267,18 @@ def test_recovery_raises_the_revision_above_the_end_of_the_log(deployment):
 
     deployment.run("recover", "node1", "--yes")
 
+    deployment.run("up", "--detach", "--data", "data-recovered")
+    refusal = pytest.raises(PermissionDenied, match=r"authentication is enabled.*cluster\.key")
+    with Clerk(deployment.directory / "config.yaml") as clerk, refusal:  # it reads the old key
+        clerk.get("a")
+    deployment.run("down", "--data", "data-recovered")
     shutil.rmtree(deployment.directory / "data")
     (deployment.directory / "data-recovered").rename(deployment.directory / "data")
     deployment.run("up", "--detach")
     assert json.loads(deployment.run("backup", "create", "file", "--json"))["revision"] > 2**55
 
 
-def test_recovery_from_damaged_data_fails_and_leaves_no_files(deployment):
+def test_recovery_from_damaged_data_fails_and_its_directory_cannot_be_started(deployment):
     """The error does not suggest `rebuild`, because there is no majority to resync from."""
     deployment.configure(1)
     deployment.run("up", "--detach")
@@ -272,8 +289,27 @@ def test_recovery_from_damaged_data_fails_and_leaves_no_files(deployment):
     deployment.run("fault", "crash", "node1")
     deployment.run("down")
     state = deployment.directory / "data/node1/state/data.mdb"
-    state.write_bytes(state.read_bytes().replace(b"intact", b"broken"))
+    intact = state.read_bytes()
+    state.write_bytes(intact.replace(b"intact", b"broken"))
 
     assert "recover from another node" in deployment.run("recover", "node1", "--yes", code=2)
 
-    assert list(deployment.directory.glob("data-*")) == []
+    for start in ("up", "--detach"), ("node", "run", "node1"), ("key", "create"):
+        assert "did not finish" in deployment.run(*start, "--data", "data-recovered", code=2)
+    state.write_bytes(intact)
+    deployment.run("recover", "node1", "--yes")
+    assert (deployment.directory / "data-recovered/.gitignore").read_text().endswith("\n*\n")
+    deployment.run("wipe", "--yes", "--data", "data-recovered")
+    assert not (deployment.directory / "data-recovered").exists()
+
+
+def test_inspecting_a_survivor_finds_damage_that_replaying_its_log_does_not(deployment):
+    deployment.configure(1)
+    deployment.run("up", "--detach")
+    with Clerk(deployment.directory / "config.yaml") as clerk:
+        clerk.put("a", "intact")
+    deployment.run("down")
+    state = deployment.directory / "data/node1/state/data.mdb"
+    state.write_bytes(state.read_bytes().replace(b"intact", b"broken"))
+
+    assert "recover from another node" in deployment.run("recover", "node1", code=2)
