@@ -132,7 +132,7 @@ def test_a_membership_change_records_the_voters_that_respond_after_it_was_propos
 
     peer.propose(MEMBER_CHANGE, HAS_SPACE)
     peer.propose(Propose(SYSTEM_REGION, 8, b"later"), HAS_SPACE)
-    entries = []
+    entries: list[Entry] = []
     while not entries:
         peer.tick()
         for server in 2, 4:

@@ -225,10 +225,11 @@ def reopen_during_outage(model, *times: tuple[str, int]) -> dict[str, Any]:
     model.resume(100 * SECOND)
     model.on_status("node1", status("node1")._replace(applied_index=20), 100 * SECOND)
     model.on_members("node1", listed, 100 * SECOND)
+    frame: dict[str, Any] = {}
     for now in 100 * SECOND, 102 * SECOND:
         latest = view(clock=CLOCK + now)
         model.on_raft_view("node1", latest._replace(state=(*latest.state, *times)), now, now)
-        frame: dict[str, Any] = model.next_frame(now)
+        frame = model.next_frame(now)
     return frame
 
 
