@@ -174,9 +174,12 @@ def test_detects_a_wiped_node_that_votes(monkeypatch):
     def skip_handshake(bootstrap):
         if not bootstrap.decision:
             nodes = sorted({bootstrap._node, *bootstrap._others})
-            bootstrap._decide(MemberStage.INITIAL, tuple((node, 1) for node in nodes))
+            bootstrap.decision = bootstrap.state._replace(
+                stage=MemberStage.INITIAL, initial_members=tuple((node, 1) for node in nodes)
+            )
 
-    monkeypatch.setattr(Bootstrap, "_end_rounds", skip_handshake)
+    monkeypatch.setattr(Bootstrap, "permit", skip_handshake)
+    monkeypatch.setattr(Bootstrap, "revoke", skip_handshake)
     override(monkeypatch, {"voters": 3, "faults": {"lose_disk": 20, "crash": 20}})
 
     assert_detected("(election|state machine) safety")
