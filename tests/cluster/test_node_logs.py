@@ -86,7 +86,7 @@ def test_a_listen_error_names_the_address_and_the_cause():
             listen(HOST, port)
     assert str(taken.value) == f"cannot listen at {HOST}:{port}: Address already in use"
     with pytest.raises(
-        PortUnavailable, match=r"^cannot listen at no.such.invalid:1: [A-Z][a-z ]+$"
+        PortUnavailable, match=r"^cannot listen at no.such.invalid:1: [A-Z][a-z ]+; check the host"
     ):
         listen("no.such.invalid", 1)
     if os.geteuid():
