@@ -92,7 +92,8 @@ nav:
           - Run in Kubernetes: kubernetes.md
           - Operate a cluster: operating.md
           - Back up and restore: backup.md
-          - Diagnose problems: doctor.md
+          - Check a cluster: doctor.md
+          - Troubleshoot and recover: troubleshooting.md
           - Secure a cluster: security.md
           - Use the web page: web.md
   - Reference:
@@ -107,8 +108,11 @@ nav:
       - Commands:
           - kvorum: commands/kvorum.md
           - clerk: commands/clerk.md
+          - scripting.md
       - Configuration: configuration.md
       - Metrics: metrics.md
+      - logs.md
+      - data-directory.md
       - Limits: limits.md
       - Features compared with etcd: features.md
       - Benchmarks:
