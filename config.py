@@ -391,7 +391,7 @@ def load(
         base_port: Replaces `nodes` with local nodes whose client ports start at `base_port + 1`.
         log_format: Overrides `logging.format`.
         etcd_port: Overrides `etcd.port`.
-        environment: Its `VARIABLES` override the file, and the other arguments override them.
+        environment: Variables that override the file. The other arguments take precedence.
 
     Raises:
         ConfigError: The file cannot be read, a value is invalid, or a variable is misspelled.
@@ -418,7 +418,7 @@ def setting_variables(environment: Mapping[str, str]) -> dict[str, str]:
     """Return the variables in `environment` that override a setting. Empty ones do not.
 
     Raises:
-        ConfigError: The name of a variable is almost that of a setting.
+        ConfigError: A variable looks like a misspelled setting.
     """
     variables = _own_variables(environment)
     for name in sorted(variables.keys() - VARIABLES.keys()):

@@ -86,9 +86,9 @@ etcd:  # the etcd gateway; needs kvorum[etcd]; clients have full access until `k
 host:  # how a node uses its machine
   listen_address: null      # the address to bind, for example 0.0.0.0; null: the node's host
   listen_client_port: null  # the port to bind behind a port mapping; null: the node's client_port
-  listen_peer_port: null    # ... null: the node's peer_port
-  listen_web_port: null     # ... null: the node's client_port + web.port_offset
-  listen_etcd_port: null    # ... null: the node's port according to the etcd section
+  listen_peer_port: null    # likewise; null: the node's peer_port
+  listen_web_port: null     # likewise; null: the node's client_port + web.port_offset
+  listen_etcd_port: null    # likewise; null: the node's port from the etcd section
   cpu_affinity: true        # pin a node's threads to one core, which lowers latency (Linux only)
 
 supervisor:  # how `kvorum up` manages node processes

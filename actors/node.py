@@ -243,7 +243,7 @@ class Node:
         self._saved = saved._replace(base=base)
 
     def _write_initial_auth(self) -> None:
-        """Make enabling authentication the first entry of a new cluster's log, if it asks for that.
+        """Enable authentication in a new cluster's first log entry, if it has an initial admin.
 
         Every initial member writes the same committed entry before it first runs Raft, so no client
         request can precede it.

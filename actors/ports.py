@@ -34,7 +34,7 @@ REASON_TICKS = 10
 """A node reports why it is waiting only after this many ticks, because most waits are shorter."""
 
 PERMIT_S = 1.0
-"""How long a `BootstrapRequest` is valid, so that an interrupted command leaves no permission."""
+"""How long a `BootstrapRequest` is valid, so that it expires if the command is interrupted."""
 
 
 class StandbyPort:

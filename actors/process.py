@@ -59,7 +59,7 @@ class NodeProcess:
         data: The data directory, which contains cluster.key and a subdirectory for each node.
         log: The node's event log.
         partitioned: While this is set, all traffic to and from other nodes is dropped.
-        notifier: Is told when the node's ports are open, and when the node stops.
+        notifier: Notifies systemd when the node's ports are open, and when the node stops.
 
     Attributes:
         path: The node's own directory.

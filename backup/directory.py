@@ -50,7 +50,7 @@ class BackupDirectory:
             self._output = output
             self._lock(output)
             try:
-                output.truncate(0)  # a killed run may have left it
+                output.truncate(0)  # a killed run may have left a partial file
                 yield output
                 output.flush()
                 os.fsync(output.fileno())
@@ -78,7 +78,7 @@ class BackupDirectory:
             self._partial.unlink()
 
     def prune(self, keep: int) -> Pruned:
-        """Delete all older backups but `keep - 1`. Call this after `add`.
+        """Delete all but the newest `keep` backups. Call this after `add`.
 
         A file that is truncated or unreadable is not deleted, and does not count as a backup.
         """
@@ -94,7 +94,7 @@ class BackupDirectory:
             except (BackupError, OSError) as error:
                 pruned.unreadable.append(str(error))
                 continue
-            if not self._was_named_for(file, header):
+            if not self._matches_name(file, header):
                 continue
             if kept < keep:
                 kept += 1
@@ -103,7 +103,7 @@ class BackupDirectory:
                 pruned.deleted.append(file)
         return pruned
 
-    def _was_named_for(self, file: Path, header: BackupHeader) -> bool:
+    def _matches_name(self, file: Path, header: BackupHeader) -> bool:
         is_same_cluster = header.cluster_id == self._header.cluster_id
         return is_same_cluster and file.stem.endswith(_timestamp(header))
 

@@ -93,7 +93,7 @@ class Restore:
         Raises:
             BackupError: Another client wrote to the cluster during the restore.
         """
-        if self._is_finished:  # repeating it would bring back the users that were deleted since
+        if self._is_finished:  # repeating it would recreate users that have since been deleted
             return
         self._base = self._base or self._raise_revision(is_finished=False)
         blocks = islice(self._numbered_blocks(), self.blocks_done, None)

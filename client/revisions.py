@@ -9,9 +9,10 @@ ahead of all its predecessors. That time stays below 2**53, where floats are exa
 import time
 
 REVISION_GAP = 10**9
-"""The fewest revisions that are skipped if the clock cannot be relied on."""
+"""The minimum number of revisions to skip if the clock is unreliable."""
 
 _CYCLE_US = 10**12
+"""The clock modulo this is added to the gap, so that two such restores still differ."""
 
 
 def fresh_revision(saved: int, saved_at_us: int | None = None) -> int:

@@ -31,10 +31,10 @@ def bootstrap_cluster(
     Args:
         config: Lists the initial members. Its data directory must contain cluster.key.
         timeout_s: How long to wait for the nodes to start and elect a leader.
-        on_wait: Is called regularly with what the bootstrap is waiting for.
+        on_wait: Called periodically with what the bootstrap is waiting for.
 
     Raises:
-        ConfigError: The cluster already exists, or a node has another key or identity.
+        ConfigError: The cluster already exists, or a node has a different key or identity.
         OperationError: The timeout expired.
     """
     key, deadline = read_key(config.data_directory), time.monotonic() + timeout_s
@@ -49,7 +49,7 @@ def bootstrap_cluster(
             _check_nodes(config, key.cluster, statuses, has_begun=has_begun)
             if leader := _serving_leader(poller, statuses):
                 return leader
-            # A node reports its reason after a second, in which existing members can contact it.
+            # Nodes report this reason only after a second, so existing members can respond first.
             reasons = [status.reason for status in statuses.values()]
             has_begun |= reasons == [AWAITING_BOOTSTRAP] * len(config.nodes)
             if has_begun:
@@ -97,9 +97,9 @@ def _check_nodes(
             )
         if CLUSTER_EXISTS in status.reason or NOT_A_MEMBER in status.reason:
             raise _already_exists(f"{name} has found one of its members")
-        # An initial member has no reason to report, unlike a node that has joined another cluster.
-        has_joined_other = status.role == MemberStage.NEW or status.reason
-        if status.role != MemberStage.WAITING and (has_joined_other or not has_begun):
+        # `reason` is empty on an initial member, but set on a node that is joining a cluster.
+        is_joining = status.role == MemberStage.NEW or status.reason
+        if status.role != MemberStage.WAITING and (is_joining or not has_begun):
             raise _already_exists(f"{name} belongs to it")
 
 

@@ -140,7 +140,7 @@ class MemberChanges:
         self._regions = regions
         self._listener = listener
         self._force = force
-        self._obstacle = ""  # why the node that is awaited cannot catch up
+        self._obstacle = ""  # why the joining node cannot catch up
         self._snapshot = poller.poll_all()
         if not self._snapshot.listed:
             raise ConfigError("no node is responding: see `kvorum status`")
@@ -207,8 +207,8 @@ class MemberChanges:
         is_joining = node.node_id in self._snapshot.waiting - self._snapshot.damaged
         was_interrupted = old_data.exists() and is_joining
         # Behind NAT, only its directory shows that a node runs on this machine.
-        is_here = cluster.config.host.listen_address and (directory.exists() or old_data.exists())
-        if not (is_here or is_local(node.host)):
+        has_data = cluster.config.host.listen_address and (directory.exists() or old_data.exists())
+        if not (has_data or is_local(node.host)):
             raise ConfigError(f"the data of {name} is on {node.host}: run this command there")
         if kind == "voter" and len(self._snapshot.voters) <= 2:
             raise ConfigError(
@@ -343,8 +343,8 @@ class MemberChanges:
                 try:
                     clerk.call(request)
                 except MembershipRejected as error:
-                    may_pass = error.code in {ErrorCode.QUORUM_AT_RISK, ErrorCode.MEMBER_BUSY}
-                    if not may_pass or time.monotonic() >= deadline:
+                    is_retryable = error.code in {ErrorCode.QUORUM_AT_RISK, ErrorCode.MEMBER_BUSY}
+                    if not is_retryable or time.monotonic() >= deadline:
                         voters = self._snapshot.voters
                         counts = {"total": len(voters), "others": len(voters - {node_id})}
                         text = _REJECTIONS.get(error.code, risk)

@@ -38,7 +38,7 @@ class Selector(NamedTuple):
     def load(self, recorded: Mapping[str, str] | None = None) -> Config:
         """Load the config file, and override its settings with variables and these options.
 
-        `recorded` has the variables of the last `kvorum up`, which this process's own override.
+        `recorded` has the variables of the last `kvorum up`. The environment overrides them.
         """
         return load(
             self.config,

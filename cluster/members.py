@@ -122,7 +122,7 @@ class CatchUpProgress(NamedTuple):
     applied_index: int
     commit_index: int
     snapshot_bytes: int  # the size of the snapshot data received so far
-    obstacle: str = ""  # what is likely to keep it from catching up
+    obstacle: str = ""  # why it cannot catch up, if known
 
 
 class MembersPoller:
@@ -240,7 +240,7 @@ class MembersPoller:
     def _full_disk(
         self, node: NodeAddress, counters: Mapping[str, int], snapshot: MembersSnapshot
     ) -> str:
-        """Say whose disk is full, the node's or the leader's. Return "" if neither is."""
+        """Return a message if the node's or the leader's disk is full, or else ""."""
         data, reserve = self._cluster.data, self._cluster.config.storage.disk_reserve_bytes
         if counters.get("disk_full"):
             return f"the disk of {node.name} is full: free space on {node.host}"

@@ -87,7 +87,7 @@ groups:
           action: "Use the dashboard to find the slowest stage, or find the busiest client."
 
       - alert: KvorumBackupTooOld
-        # For daily backups. Adjust the limit to your schedule. A lagging node reports an older one.
+        # For daily backups. Adjust the limit to your schedule. `min` ignores lagging nodes.
         expr: min by (job) (kvorum_backup_age_seconds) > 26 * 3600
         for: 5m
         labels: {severity: warning}

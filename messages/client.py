@@ -255,7 +255,7 @@ class BootstrapRequest(NamedTuple):
     """Permit a waiting node to create a new cluster, for a short time. The response is `Status`."""
 
     request_id: int
-    secret: str  # the operator's, hex-encoded
+    secret: str  # the operator's secret, hex-encoded
 
 
 class MembersRequest(NamedTuple):

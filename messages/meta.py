@@ -112,7 +112,7 @@ class Meta(NamedTuple):
     regions: RegionCatalog = NO_REGIONS  # only in the system region
     shard: Shard | None = None  # only in the other regions
     backups: BackupRecord = BackupRecord()
-    outages: Mapping[int, int] = {}  # until when each server counts as down for a move or rebuild
+    outages: Mapping[int, int] = {}  # by server ID: when its outage reservation expires
 
 
 def encode_meta(meta: Meta) -> bytes:

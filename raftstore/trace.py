@@ -71,8 +71,8 @@ class MemberTimes:
         self._clock = clock
         self._membership: Membership | None = None
         self._leader = NOBODY  # the last other server that was known to lead
-        self._changed: dict[int, int] = {}  # by node, like the next
-        self._lost: dict[int, int] = {}
+        self._changed: dict[int, int] = {}  # by node: when its membership last changed
+        self._lost: dict[int, int] = {}  # by node: when it stopped responding
 
     def on_tick(self, raft: Raft, silent_ticks: Callable[[int], int]) -> None:
         """Look for changes. `silent_ticks` returns the ticks since a follower's last message."""

@@ -1,7 +1,7 @@
 """Marks a data directory whose cluster.key is new, and has never been used by a cluster.
 
 Only in such a directory does `kvorum up` bootstrap a local cluster by itself. A directory that has
-lost its nodes' data, or that holds a copy of cluster.key, has no mark.
+lost its nodes' data, or that holds a copy of cluster.key, has no marker.
 """
 
 from pathlib import Path
@@ -23,7 +23,7 @@ def is_first_start(data: Path) -> bool:
 
 
 def end_first_start(data: Path) -> None:
-    """Durably remove the mark. A node calls this before it first takes part in a cluster."""
+    """Durably remove the marker. A node calls this before it first takes part in a cluster."""
     if is_first_start(data):
         (data / FILE).unlink(missing_ok=True)
         sync_directory(data)

@@ -1,7 +1,7 @@
 """Resolves host names in the background, so that sockets connect only to numeric addresses.
 
 libzmq would resolve a name on its I/O thread, where a slow lookup stalls every other connection. It
-would also stay connected to an address that has since passed to another node.
+would also stay connected to an address that has been reassigned to another node.
 """
 
 import math
@@ -14,10 +14,10 @@ from contextlib import suppress
 from ...config import Config, NodeAddress
 
 REFRESH_S = 1.0
-"""The result of a lookup is refreshed when it is used after this long."""
+"""How long the result of a lookup is cached before its next use refreshes it."""
 
 FIRST_LOOKUP_S = 0.02
-"""How long the first use of a name waits. A fast lookup then does not cost a retry."""
+"""How long the first use of a name waits for the lookup, to avoid a retry if DNS is fast."""
 
 
 class _Name:
@@ -80,8 +80,7 @@ def is_unknown(endpoint: str) -> bool:
 def connect_locally(config: Config, node: NodeAddress) -> None:
     """Make this process reach `node`, which runs on this machine, at its listen address.
 
-    A node's probes and gateways must not depend on DNS, or on a NAT that routes traffic back to
-    its sender.
+    A node's probes and gateways must not depend on DNS or on hairpin NAT.
     """
     host, port = config.listen_address(node, "client")
     host = "127.0.0.1" if host == "0.0.0.0" else host  # noqa: S104 - only compared

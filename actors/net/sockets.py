@@ -46,7 +46,7 @@ class PortUnavailable(Exception):  # noqa: N818 - it names a condition
 
 
 class HostUnresolved(PortUnavailable):
-    """The host name to listen on does not resolve. Unlike other failures, this may pass."""
+    """The host name to listen on does not resolve. Unlike other failures, this may be temporary."""
 
 
 _LISTEN_ADVICE = "check the host, or set host.listen_address to 0.0.0.0 or a local address"

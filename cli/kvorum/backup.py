@@ -75,7 +75,7 @@ def create(
         summary = _write(job, atomic_output(file), file)
         _record(job, clerk)
     _report("backed up", job.header, summary, started, stderr=is_standard_output(file))
-    _warn_of_limits(job, summary)
+    _warn_of_limitations(job, summary)
 
 
 @backup.command(
@@ -130,7 +130,7 @@ def run(
     )
 
     def back_up_again() -> None:
-        # The members and the keys may have changed, but a password can be asked for only once.
+        # The members and the keys may have changed, but a password can be read only once.
         current = target if is_interactive else client_target(selector, connection)
         _add_backup(current, start, directory, keep)
 
@@ -159,8 +159,8 @@ def restore(selector: Selector, connection: ConnectionOptions, file: Path, *, fo
         job = Restore(clerk, reader, force=force)
         if (reader.header.created_at_us or 0) > time.time() * 1e6:
             warn(
-                f"the backup is dated {reader.header.created_at}, so a clock is wrong. If it is"
-                " this machine's, restart the clients that used an earlier restore"
+                f"the backup is dated {reader.header.created_at}, which is in the future. If this"
+                " machine's clock is wrong, restart the clients that used an earlier restore"
             )
         if job.blocks_done:
             warn(f"resuming: {job.blocks_done:,} of {job.block_count:,} blocks already restored")
@@ -236,7 +236,7 @@ def _record(job: Backup, clerk: Clerk) -> None:
         warn(f"the backup is complete, but may not be recorded in the cluster's metrics: {error}")
 
 
-def _warn_of_limits(job: Backup, summary: BackupSummary) -> None:
+def _warn_of_limitations(job: Backup, summary: BackupSummary) -> None:
     if job.lacks_users:
         warn(
             "the backup has no users or roles, and will not enable authentication when it is"
@@ -270,7 +270,7 @@ def _add_backup(
     details += "".join(f"\ndeleted {file}" for file in deleted)
     files = {"file": str(directory.file), "deleted": list(map(str, deleted))}
     _report("backed up", job.header, summary, started, details, files)
-    _warn_of_limits(job, summary)
+    _warn_of_limitations(job, summary)
     for reason in unreadable:
         warn(f"{reason}. It does not count toward --keep: repair or delete it")
 

@@ -37,7 +37,7 @@ COLOURS = {Result.OK: "green", Result.WARNING: "yellow", Result.FAILED: "red"}
     show_default=True,
     callback=parse_duration,
     metavar="DURATION",
-    help="How old the last backup may be.",
+    help="The maximum age of the last backup.",
 )
 @cluster_options
 @connection_options

@@ -52,11 +52,11 @@ INSTALL = """\
         "kvorum init --add 10.0.0.4",
     ],
 )
-@click.option("--hosts", metavar="HOST,...", help="The hosts of a new cluster: DNS names or IPv4.")
+@click.option("--hosts", metavar="HOST,...", help="A new cluster's DNS names or IPv4 addresses.")
 @click.option("--cluster", metavar="NAME", help="The new cluster's name. Default: kvorum.")
 @click.option("--add", multiple=True, metavar="HOST", help="Add a host to the files. Repeatable.")
 @click.option("--remove", multiple=True, metavar="HOST", help="Remove a host. Repeatable.")
-@click.option("--update", is_flag=True, help="Write the hosts' files again from config.yaml.")
+@click.option("--update", is_flag=True, help="Regenerate the hosts' files from config.yaml.")
 @click.option("--etcd", is_flag=True, help="Serve the etcd API on port 2379, with TLS.")
 @click.option(
     "--program",
@@ -68,7 +68,7 @@ INSTALL = """\
     "--output",
     type=click.Path(path_type=Path, file_okay=False),
     metavar="DIR",
-    help=f"The directory. Default: ./{DIRECTORY}, or the current one if this command wrote it.",
+    help=f"The output directory. Default: ./{DIRECTORY}, or . if `kvorum init` created it.",
 )
 def init(
     hosts: str | None,

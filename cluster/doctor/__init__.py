@@ -1,1 +1,1 @@
-"""`kvorum doctor`: survey.py collects facts about a cluster, and checks.py judges them."""
+"""`kvorum doctor`: survey.py collects facts about a cluster, and checks.py evaluates them."""

@@ -1,4 +1,4 @@
-"""Judges a survey, and says how to fix each problem. docs/doctor.md lists the thresholds."""
+"""Evaluates a survey, and says how to fix each problem. docs/doctor.md lists the thresholds."""
 
 import math
 import shlex
@@ -101,7 +101,7 @@ def _running_node(survey: Survey, node: NodeFacts, status: Status) -> Finding:
         return finding(result, status.reason, "Follow the node's progress in its log.")
     if status.term and not status.leader and survey.leader:
         fix = "Check that the node and the leader can reach each other's peer ports."
-        return finding(WARNING, f"{status.role} at {node.endpoint}, and knows no leader", fix)
+        return finding(WARNING, f"{status.role} at {node.endpoint}, with no known leader", fix)
     return finding(OK, f"{status.role} at {node.endpoint}")
 
 
@@ -316,14 +316,14 @@ def _access(survey: Survey) -> Iterator[Finding]:
         )
     else:
         yield finding(OK, "disabled, but the nodes listen only on loopback")
-    for check, judge in (("encryption", _encryption), ("web page", _page), ("etcd port", _etcd)):
+    for check, evaluate in (("encryption", _encryption), ("web page", _page), ("etcd port", _etcd)):
         for node in survey.nodes:
             if "on_network" not in node.counters:
                 yield _unreported(check, node)
             elif not node.counters["on_network"]:
                 yield Finding(check, node.name, OK, "not exposed to the network")
             else:
-                yield Finding(check, node.name, *judge(node.counters, has_auth))
+                yield Finding(check, node.name, *evaluate(node.counters, has_auth))
 
 
 def _encryption(counters: Mapping[str, int], _has_auth: int | None) -> tuple[Result, str, str]:

@@ -56,7 +56,7 @@ def in_background(function: Callable[[], T], timeout_s: float) -> Callable[[], T
 
 
 def sync_times_ms(directory: Path) -> list[float]:
-    """Time synced writes to an unnamed file in the directory, and return the times in order."""
+    """Time synced writes to an unnamed file in the directory, and return the times, sorted."""
     times: list[float] = []
     deadline = time.monotonic() + PROBE_S
     with tempfile.TemporaryFile(dir=directory, buffering=0) as file:

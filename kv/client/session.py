@@ -942,7 +942,7 @@ class Session:
                 self._handshake.on_login_ended()
                 code = ErrorCode(reply.code)
                 if code is ErrorCode.INVALID_CREDENTIALS and self._shared.authenticator.is_operator:
-                    code = ErrorCode.UNAUTHENTICATED  # it only found an outdated cluster.key
+                    code = ErrorCode.UNAUTHENTICATED  # an outdated cluster.key is not a login
                 self.fail_all(code)
             return True
         if self._handshake.is_logging_in and reply.code == ErrorCode.OVERLOADED:

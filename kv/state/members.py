@@ -1,8 +1,8 @@
 """The changes that commands can make to the desired membership, and the checks on them.
 
 Whether a change is safe depends on which voters are healthy, and on the changes that were accepted
-before it but have not taken effect yet. The leader writes the former into the log entry, and the
-latter are in the catalog, so every replica reaches the same decision (decision 0064).
+before it but have not taken effect yet. The log entry has the voters' health, and the catalog has
+the pending changes, so every replica reaches the same decision (decision 0064).
 """
 
 from ...messages.errors import ErrorCode
@@ -15,8 +15,8 @@ from .system import Catalog
 OUTAGE_MS = 30_000
 """How long a voter counts as down after its move or rebuild was accepted.
 
-By then the leader sees the node's real state. The limit also frees the cluster from the reservation
-of an interrupted command.
+By then the leader's health check shows whether the node is down. The timeout also releases the
+reservation of an interrupted command.
 """
 
 
@@ -97,7 +97,7 @@ class MemberEditor:
 
     @property
     def _voters(self) -> int:
-        """The number of voters in the worst case: only the healthy ones have finished leaving."""
+        """The worst-case number of voters: pending removals of unhealthy voters do not count."""
         return len(self._servers.keys() - (self._leaving & self._responding - self._reserved))
 
     def _is_taken(self, node: int, member: MemberAddress) -> bool:

@@ -104,8 +104,8 @@ class CatalogEditor:
     def create_space(self, space: ShardedSpace, revision_min: int) -> None:
         """Add a sharded space with one region, which has no peers yet.
 
-        The space's first revision is at least `revision_min`. It is no higher than that if no space
-        can have been dropped, so that a restored space does not get ahead of a later restore.
+        The space's first revision is at least `revision_min`. If no space has ever been dropped,
+        it is exactly that, so that a restored space stays below the revisions of a later restore.
         """
         catalog = self.catalog
         is_exact = revision_min and len(catalog.regions) == catalog.last_region

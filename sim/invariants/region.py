@@ -200,10 +200,10 @@ class ReferenceMachine(StateMachine):
     def _check_voters(self) -> None:
         """Check that a membership change saw the actual voters, and did not remove them all."""
         voters = tuple(server for server, _ in self.settings.voters)
-        is_actual = voters == (self.membership.voters or voters)
-        assert voters and is_actual, f"membership: a change was checked against voters {voters}"
-        is_left = any(self.catalog.members.get(node_of(server), True) for server in voters)
-        assert is_left, "membership: the last voter was removed"
+        is_current = voters == (self.membership.voters or voters)
+        assert voters and is_current, f"membership: a change was checked against voters {voters}"
+        has_voter = any(self.catalog.members.get(node_of(server), True) for server in voters)
+        assert has_voter, "membership: the last voter was removed"
 
     def _check_sessions(self) -> None:
         """Check that idle sessions expire as soon as the replicated clock passes their timeout."""

@@ -23,9 +23,9 @@ UNREACHABLE_US = 500_000
 """A node that has not responded for this long is shown as unreachable."""
 
 SETTLE_US = 1_000_000
-"""When polling resumes, the changes that it finds are held back for this long.
+"""How long events are delayed after polling resumes.
 
-They happened while the page was closed, and the responses that tell when have yet to arrive.
+They happened while the page was closed, and the nodes have not reported their times yet.
 """
 
 VOTES_MAX, MESSAGES_MAX, ROLE_CHANGES_MAX = 4_000, 10_000, 2_000
@@ -214,7 +214,7 @@ class ClusterModel:
     ) -> list[NodeAddress]:
         """Update the membership from the member list that a node reported.
 
-        The leader's list is used. Without a leader, it is that of the most up-to-date node.
+        The leader's list is used. Without a leader, the most up-to-date node's list is.
 
         Returns:
             The newly discovered nodes, which the caller must start polling.
@@ -358,7 +358,7 @@ class ClusterModel:
         return [self.unix_ms(at) for at in times if at is not None]
 
     def _event_time(self, now: int, reported: Collection[float] = ()) -> EventTime:
-        """Date a change that has just been noticed, given the times that were reported for it."""
+        """Return the time of a newly noticed change, preferring the times that nodes reported."""
         polling, at = self._polling, self.unix_ms(now)
         if polling.is_settling and polling.paused_at is not None:
             since = self.unix_ms(polling.paused_at - UNREACHABLE_US)
