@@ -15,7 +15,7 @@ from ..messages.codec import CodecError
 from ..messages.hello import MemberStage, MemberState, parse_initial_members
 from .errors import REBUILD_HINT, Damaged, StorageUnusable
 
-FORMAT = 6
+FORMAT = 7
 """The version of the on-disk format. A node refuses to open any other version."""
 
 MEMBER_FILE = "member"
@@ -87,7 +87,7 @@ class MemberFile:
             owner = Identity(*(fields[name] for name in Identity._fields))
             _check_owner(self.directory, owner, self.identity)
             members = parse_initial_members(fields["initial_members"])
-            stage, admin = MemberStage(fields["stage"]), fields.get("initial_admin", "")
+            stage, admin = MemberStage(fields["stage"]), fields["initial_admin"]
             self.state = MemberState(fields["incarnation"], stage, members, admin)
         except _PARSE_ERRORS as error:
             raise StorageUnusable(
@@ -154,7 +154,8 @@ def _parse_line(line: bytes) -> dict[str, Any]:
 def _check_owner(path: Path, owner: Identity, expected: Identity) -> None:
     if owner.format != expected.format:
         raise StorageUnusable(
-            f"{path} uses storage format {owner.format}; this version requires {expected.format}"
+            f"{path} uses storage format {owner.format}; this version requires {expected.format}:"
+            " take a backup with the version that wrote it, and restore that into a new cluster"
         )
     if owner.cluster != expected.cluster:
         raise StorageUnusable(

@@ -83,6 +83,9 @@ def write_unflushed_data(clerk: Clerk) -> None:
     clerk.create_space("late")
     clerk.space("late").put("key", "value")
     clerk.delete_range("l", "long")
+    clerk.admin.set_member(7, "node7", "host7:1", "host7:2")
+    clerk.admin.remove_member(9)
+    clerk.call(op.record_backup(1_000))
 
 
 if __name__ == "__main__":
