@@ -44,7 +44,9 @@ from ..messages.peer import (
     NOBODY,
     SYSTEM_REGION,
     AppendEntries,
+    AppendEntriesReply,
     Heartbeat,
+    HeartbeatReply,
     PeerAddress,
     PeerMessage,
     ServerMessage,
@@ -243,6 +245,8 @@ class Peer:
         else:
             assert not isinstance(message, PeerAddress | StoreHeartbeat), "these are for the store"
             core.step(self.raft, message)
+            if self._health_check is not None:
+                self._health_check.on_message(message)
 
     def on_local(self, message: ToRaft) -> None:
         """Handle a message from another thread of this node. Proposals go to `propose` instead."""
@@ -515,6 +519,13 @@ class HealthCheck:
         self._senders = senders
         self._started_at = raft.clock
         self._commit_index = raft.commit_index
+        self._responded: set[int] = set()
+
+    def on_message(self, message: PeerMessage) -> None:
+        """Record a response. A server that cannot hear the leader may still send other messages."""
+        is_response = isinstance(message, AppendEntriesReply | HeartbeatReply)
+        if is_response and self._raft.clock > self._started_at:
+            self._responded.add(message.source)
 
     def result(self) -> Voters | None:
         """Return the voters and their health, or None if some may still respond."""
@@ -525,7 +536,7 @@ class HealthCheck:
         for server in raft.membership.voters:
             silent = self._senders.silent_ticks(server)
             is_current = raft.progress[server].match_index >= self._commit_index
-            is_healthy = server == raft.server_id or (silent < elapsed and is_current)
+            is_healthy = server == raft.server_id or (server in self._responded and is_current)
             if not is_healthy and max(silent, elapsed) < raft.config.election_ticks_max:
                 return None
             voters.append((server, is_healthy))

@@ -43,6 +43,7 @@ from kvorum.messages.peer import (
     InstallSnapshot,
     InstallSnapshotReply,
     Membership,
+    PreVote,
     PreVoteReply,
     RequestVoteReply,
     Snapshot,
@@ -117,7 +118,7 @@ MEMBER_CHANGE = Propose(
 
 
 def test_a_membership_change_records_the_voters_that_respond_after_it_was_proposed():
-    """Server 3 responds only before the proposal, and server 4 lacks a committed entry."""
+    """Server 3 can only send after the proposal, and server 4 lacks a committed entry."""
     peer = new_peer((1, 2, 3, 4))
     while peer.raft.role is Role.FOLLOWER:
         peer.tick()
@@ -137,6 +138,7 @@ def test_a_membership_change_records_the_voters_that_respond_after_it_was_propos
         peer.tick()
         for server in 2, 4:
             peer.on_remote(HeartbeatReply(0, server, 1, 1, 0))
+        peer.on_remote(PreVote(0, 3, 1, 2, 1, 1))
         peer.raft.progress[3].recent_active = True  # so that the leader does not step down
         entries = [entry for write in peer.turn().to_writer for entry in write.entries]
 
