@@ -253,9 +253,7 @@ class Admission:
                 return index, ErrorCode.UNSUPPORTED
         if region.id != SYSTEM_REGION:
             return self._check_sharded_write(region, user, operations)
-        if user and (denied := self._first_denied(region, user, operations)) is not None:
-            return denied, ErrorCode.PERMISSION_DENIED
-        return None
+        return self._first_denied(region, user, operations) if user else None
 
     def _may_serve(self, region: Region, user: bytes | None) -> bool:
         """Return whether a region of a sharded space may accept a user's requests right now.
@@ -294,26 +292,28 @@ class Admission:
 
     def _first_denied(
         self, region: Region, user: bytes, operations: tuple[Operation, ...]
-    ) -> int | None:
-        """Return the index of the first write that the user has no permission for.
+    ) -> tuple[int, ErrorCode] | None:
+        """Return the index and the error of the first write that the user has no permission for.
 
         Return None if there is no such write. This early check only keeps forbidden writes out of
         the log. Permissions are checked again when an entry is applied.
 
         A new leader may have outdated permissions, so it skips the check until it has applied an
-        entry of its own term.
+        entry of its own term. A membership change delays all writes, so it must be retried instead.
         """
         system, guard = self._regions[SYSTEM_REGION], self._auth.guard(user)
-        if guard is None or not system.is_caught_up_leader:
+        if guard is None:
             return None
+        if not system.is_caught_up_leader:
+            return (0, ErrorCode.OVERLOADED) if self._write_validator.changes_members else None
         for index, operation in enumerate(operations):
             command = decode(operation)
             if not guard.allows_command(command):
-                return index
+                return index, ErrorCode.PERMISSION_DENIED
             if type(command) is Revoke and not region.machine.read_view(user).may_revoke(
                 command.lease, user
             ):
-                return index
+                return index, ErrorCode.PERMISSION_DENIED
         return None
 
     def _salt(self, name: bytes) -> str:

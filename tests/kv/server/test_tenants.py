@@ -301,3 +301,13 @@ def test_a_forbidden_write_is_denied_before_the_log_and_when_it_is_applied(write
     node.term = 4
     assert node.write(b"ann", write) == DENIED
     assert node.machine.applied_index == index + 1
+
+
+def test_a_user_cannot_make_a_new_leader_hold_all_writes_for_a_health_check():
+    node = Tenants()
+    index = node.machine.applied_index
+    node.server.on_raft(node.region.role._replace(term=4))
+    node.term = 4
+
+    assert node.write(b"ann", op.remove_member(2)) == ErrorCode.OVERLOADED
+    assert node.machine.applied_index == index
