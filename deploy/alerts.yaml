@@ -95,6 +95,15 @@ groups:
           summary: "The last backup of {{ $labels.job }} is {{ $value | humanizeDuration }} old."
           action: "Read the log of `kvorum backup run`, and check that it is still scheduled."
 
+      - alert: KvorumBackupInFuture
+        # The client supplies the time. A future one would silence KvorumBackupTooOld.
+        expr: max by (job) (kvorum_backup_timestamp_seconds) > time() + 600
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The last backup of {{ $labels.job }} is dated in the future."
+          action: "Correct the clock of the host that takes backups, and take another backup."
+
       - alert: KvorumNoBackup
         expr: max by (job) (kvorum_backup_timestamp_seconds) == 0
         for: 1h

@@ -76,9 +76,12 @@ tests:
       - {series: 'kvorum_backup_age_seconds{job="kvorum-daily", instance="b"}', values: 200000x70}
       - {series: 'kvorum_backup_age_seconds{job="kvorum-old", instance="a"}', values: 93000+60x70}
       - {series: 'kvorum_backup_timestamp_seconds{job="kvorum-never", instance="a"}', values: 0x70}
+      - {series: 'kvorum_backup_timestamp_seconds{job="kvorum-ahead", instance="a"}', values: 9000x70}
+      - {series: 'kvorum_backup_age_seconds{job="kvorum-ahead", instance="a"}', values: 0x70}
     promql_expr_test:
       - expr: count by (alertname, job) (ALERTS{alertstate="firing"})
         eval_time: 65m
         exp_samples:
           - {labels: '{alertname="KvorumBackupTooOld", job="kvorum-old"}', value: 1}
+          - {labels: '{alertname="KvorumBackupInFuture", job="kvorum-ahead"}', value: 1}
           - {labels: '{alertname="KvorumNoBackup", job="kvorum-never"}', value: 1}
