@@ -20,7 +20,7 @@ class Pruned(NamedTuple):
     """The outcome of applying the retention limit."""
 
     deleted: list[Path]
-    unreadable: list[str]  # why each file that was neither counted nor deleted was skipped
+    skipped: list[str]  # for each file that was neither counted nor deleted, the reason
 
 
 class BackupDirectory:
@@ -80,7 +80,9 @@ class BackupDirectory:
     def prune(self, keep: int) -> Pruned:
         """Delete all but the newest `keep` backups. Call this after `add`.
 
-        A file that is truncated or unreadable is not deleted, and does not count as a backup.
+        A file that is truncated or unreadable is not deleted, and does not count as a backup. The
+        same goes for one with a higher revision than the new backup: the cluster has then lost
+        data, for example because it was bootstrapped again with the same key.
         """
         files = [file for _, file in self._listing()]
         older = files[: files.index(self.file)] if self.file in files else []
@@ -92,11 +94,13 @@ class BackupDirectory:
             except FileNotFoundError:  # a concurrent run has deleted it
                 continue
             except (BackupError, OSError) as error:
-                pruned.unreadable.append(str(error))
+                pruned.skipped.append(str(error))
                 continue
             if not self._matches_name(file, header):
                 continue
-            if kept < keep:
+            if header.revision > self._header.revision:
+                pruned.skipped.append(f"{file} has a higher revision than the cluster")
+            elif kept < keep:
                 kept += 1
             else:
                 file.unlink(missing_ok=True)

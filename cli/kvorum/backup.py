@@ -261,7 +261,7 @@ def _add_backup(
             summary = _write(job, directory.add(), path)
         _record(job, clerk)
     try:
-        deleted, unreadable = directory.prune(keep) if keep else ([], [])
+        deleted, skipped = directory.prune(keep) if keep else ([], [])
     except OSError as error:
         raise OperationError(
             f"created {directory.file}, but cannot delete old backups: {describe_error(error)}"
@@ -271,8 +271,8 @@ def _add_backup(
     files = {"file": str(directory.file), "deleted": list(map(str, deleted))}
     _report("backed up", job.header, summary, started, details, files)
     _warn_of_limitations(job, summary)
-    for reason in unreadable:
-        warn(f"{reason}. It does not count toward --keep: repair or delete it")
+    for reason in skipped:
+        warn(f"{reason}. It does not count toward --keep: delete it if you do not need it")
 
 
 def _repeat(back_up: Callable[[], None], interval_s: float) -> None:

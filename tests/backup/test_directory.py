@@ -6,14 +6,14 @@ from kvorum.backup.directory import BackupDirectory
 from kvorum.backup.file import BackupError, BackupHeader, BackupWriter
 
 
-def header(year=2030, cluster_id="aa"):
-    return BackupHeader(cluster_id, "kvorum", 1, f"{year}-01-01T00:00:00.000+00:00")
+def header(year=2030, cluster_id="aa", revision=1):
+    return BackupHeader(cluster_id, "kvorum", revision, f"{year}-01-01T00:00:00.000+00:00")
 
 
-def add(path, year=2030, cluster_id="aa"):
-    directory = BackupDirectory(path, header(year, cluster_id))
+def add(path, year=2030, cluster_id="aa", revision=1):
+    directory = BackupDirectory(path, header(year, cluster_id, revision))
     with directory.add() as output:
-        BackupWriter(output, header(year, cluster_id)).finish(0)
+        BackupWriter(output, header(year, cluster_id, revision)).finish(0)
     return directory
 
 
@@ -38,6 +38,15 @@ def test_only_intact_backups_of_the_same_cluster_are_counted_or_deleted(tmp_path
     assert deleted == [oldest]
     assert set(tmp_path.iterdir()) == before - {oldest}
     assert truncated.name in reason
+
+
+def test_backups_of_an_emptied_cluster_do_not_displace_those_with_its_data(tmp_path):
+    with_data, empty = add(tmp_path, revision=500), add(tmp_path)
+
+    deleted, (reason,) = add(tmp_path).prune(1)
+
+    assert deleted == [empty.file]
+    assert with_data.file.name in reason
 
 
 def test_a_backup_that_fails_verification_leaves_no_file(tmp_path):
