@@ -127,7 +127,7 @@ def site(tmp_path: Path) -> Iterator[Site]:
         yield Site(tmp_path, stack)
 
 
-def test_deploy_a_cluster_then_replace_a_host_and_restore_a_backup(site):
+def test_deploy_a_cluster_then_replace_a_host_restore_a_backup_and_recover(site):
     steps = site.run(blocks("Write the files"))
     for section in ("Start the cluster", "Give applications a login"):
         site.run(blocks(section))
@@ -159,3 +159,7 @@ def test_deploy_a_cluster_then_replace_a_host_and_restore_a_backup(site):
     site.run(f"clerk {admin} put shop/greeting overwritten")
     assert site.run(blocks("Restore a backup")).split()[-1] == "hello"
     assert "authentication is enabled" in site.run(anonymous, code=1)
+
+    site.run(f"clerk {admin} put shop/greeting after-the-backup")
+    site.run("kvorum member transfer node1")  # so that the survivor has the write
+    assert site.run(blocks("Recover from a lost quorum")).split()[-1] == "after-the-backup"
