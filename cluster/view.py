@@ -45,7 +45,7 @@ class ClusterView(NamedTuple):
     cluster: str
     leadership: Leadership
     nodes: tuple[NodeView, ...]
-    configured: Nodes = ()  # the nodes in this machine's config file; empty means all nodes
+    configured: Nodes | None = ()  # the config file's nodes; empty if all, None without a config
     regions: RegionMap | None = None  # None if they were not read
 
     @property
@@ -87,6 +87,8 @@ class ClusterView(NamedTuple):
 
         Each message tells the operator how to resolve the difference.
         """
+        if self.configured is None:
+            return
         for node in self.nodes:
             name, membership = node.address.name, self.membership(node)
             if membership == "removed":
@@ -99,7 +101,7 @@ class ClusterView(NamedTuple):
             if member.kind == "removed":
                 continue
             if member.node not in configured:
-                name = member.name or f"node {member.node}"
+                name = member.name or _placeholder_name(member.node)
                 where = f" at {member.client}" if member.client else ""
                 yield f"{name}{where} is a member but is not configured: add it to the config file"
             elif member.client not in {"", configured[member.node].client}:
@@ -138,9 +140,8 @@ class StatusReader:
             raise OperationError(f"no node responded at {', '.join(by_name)}")
         nodes: dict[int, NodeAddress] = {}
         for endpoint, response in responses.items():
-            host, _, port = endpoint.rpartition(":")
             status = response.status
-            nodes[status.node] = NodeAddress(status.name, status.node, host, int(port), 0)
+            nodes[status.node] = _client_address(status.name, status.node, endpoint)
         name = next(iter(responses.values())).status.cluster
         return cls(name, tuple(nodes.values()), encryption, None)
 
@@ -176,21 +177,33 @@ class StatusReader:
 
     def _discover_members(self, responses: Mapping[str, NodeReport]) -> None:
         if listed := self._view({}, responses).listed:
-            addresses = (member_address(member) for member in listed if member.kind != "removed")
-            self._nodes = KnownMembers("", tuple(filter(None, addresses))).nodes(self._configured)
+            members = [member for member in listed if member.kind != "removed"]
+            addresses = tuple(filter(None, map(member_address, members)))
+            nodes = KnownMembers("", addresses).nodes(self._configured)
+            ids = {node.node_id for node in nodes}
+            # The member list has an initial member's client address, but not its name.
+            nodes += tuple(
+                _client_address(_placeholder_name(member.node), member.node, member.client)
+                for member in members
+                if member.node not in ids and member.client.rpartition(":")[2].isdecimal()
+            )
+            self._nodes = nodes if self._local else tuple(sorted(nodes, key=lambda n: n.node_id))
 
     def _view(self, reports: Report, responses: Mapping[str, NodeReport]) -> ClusterView:
         nodes = []
         for address in self._nodes:
             response, report = responses.get(address.name), reports.get(address.name)
-            if response and not is_from(response.status, self._name, self._cluster_id, address):
+            named = address
+            if response and address.name == _placeholder_name(address.node_id):
+                named = address._replace(name=response.status.name)
+            if response and not is_from(response.status, self._name, self._cluster_id, named):
                 response = None  # some other process is listening on that port
             pid = response.status.pid if response else report["pid"] if report else None
             state = ChildState(report["state"]) if report else None
             error = report["reason"] if report and state is ChildState.REFUSED else ""
-            nodes.append(NodeView(address, state, pid, response, error))
+            nodes.append(NodeView(named if response else address, state, pid, response, error))
         statuses = [node.response.status for node in nodes if node.response]
-        configured = self._configured if self._local else ()
+        configured = self._configured if self._local else None
         return ClusterView(self._name, leadership(statuses), tuple(nodes), configured)
 
 
@@ -221,6 +234,15 @@ def check_identity(cluster: ClusterHandle) -> None:
                     f"{cluster.config.node(name).client} belongs to a different cluster than the"
                     f" one in {cluster.data}: select that cluster with --data, or stop it"
                 )
+
+
+def _client_address(name: str, node_id: int, endpoint: str) -> NodeAddress:
+    host, _, port = endpoint.rpartition(":")
+    return NodeAddress(name, node_id, host, int(port), 0)
+
+
+def _placeholder_name(node_id: int) -> str:
+    return f"node {node_id}"  # a real name cannot contain a space
 
 
 def _endpoints(nodes: Nodes, reports: Report) -> dict[str, str]:

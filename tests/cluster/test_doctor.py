@@ -77,6 +77,25 @@ def test_a_cluster_is_healthy_until_its_links_and_nodes_fail(make_cluster, docto
     assert results["descriptors", f"node{second}"] == "skipped"
 
 
+def test_one_endpoint_is_enough_to_see_the_whole_cluster(make_cluster, capsys):
+    cluster = make_cluster(3, **SLOW_ELECTIONS)
+    leader, (first, second) = cluster.leader(), cluster.followers()
+    cluster.caught_up()
+    remote = "--endpoints", cluster.nodes[first].endpoint.replace("127.0.0.1", "localhost")
+    cluster.pause(second)
+
+    assert launcher.main(["member", "list", "--json", *remote]) == 0
+    rows = json.loads(capsys.readouterr().out)["members"]
+    assert {row["id"]: (row["name"], row["role"], row["note"]) for row in rows} == {
+        leader: (f"node{leader}", "leader", ""),
+        first: (f"node{first}", "voter", ""),
+        second: (f"node {second}", "voter", "not responding"),
+    }
+    assert launcher.main(["status", *remote]) == 0
+    output = capsys.readouterr().out
+    assert "2 of 3 nodes up" in output and "config" not in output
+
+
 def test_a_running_node_reports_its_limit_version_and_backup(make_cluster, doctor, monkeypatch):
     cluster = make_cluster(1, **SLOW_ELECTIONS)
     remote = "--endpoints", cluster.nodes[cluster.leader()].endpoint
