@@ -1,5 +1,6 @@
 """Commands for a whole cluster: `up`, `down`, `status`, `logs` and `wipe`."""
 
+import math
 import os
 import signal
 import sys
@@ -7,6 +8,7 @@ import time
 
 import click
 
+from ...actors.host.systemd import Notifier
 from ...cluster import data_directory, detach, operations
 from ...cluster.child import REFUSED_CODE, ChildState
 from ...cluster.handle import ClusterHandle, OperationError, Selector
@@ -246,9 +248,16 @@ def _supervise(
     def node_command(name: str) -> list[str]:
         return subprocess_command(cluster, "node", "run", name, "--supervisor", str(pid))
 
+    notifier = Notifier() if waiter else Notifier.from_environment()  # only in the foreground
+    waiter = waiter or StartupWaiter(math.inf, lambda error: None if error else notifier.ready())
     supervisor = Supervisor(cluster.config, node_command, endpoint, observer, waiter)
+
+    def stop(*_: object) -> None:
+        notifier.stopping()
+        supervisor.request_stop()
+
     for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
-        signal.signal(number, lambda *_: supervisor.request_stop())
+        signal.signal(number, stop)
     data_directory.write_record(cluster.data, cluster.record(pid, endpoint))
     try:
         raise click.exceptions.Exit(supervisor.run())

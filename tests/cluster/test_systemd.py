@@ -12,6 +12,7 @@ import pytest
 
 from kvorum.actors.host.systemd import Notifier
 from kvorum.actors.net.keys import make_key
+from kvorum.cli.kvorum import main as launcher
 from kvorum.cluster.testing import LAUNCHER, Cluster, free_base_port
 from tests.cluster.harness.cluster import DEADLINE_S
 
@@ -56,6 +57,18 @@ def test_node_that_cannot_listen_is_never_ready(tmp_path, manager):
         assert run_node(stack, tmp_path, base_port).wait(DEADLINE_S) == 2
     assert manager.recv(1_000) == b"STATUS=starting"
     assert manager.recv(1_000).startswith(b"STATUS=refused: cannot listen at")
+
+
+def test_supervisor_is_ready_once_its_cluster_serves(tmp_path, manager):
+    options = ["--data", str(tmp_path), "--base-port", str(free_base_port(1)), "--nodes", "1"]
+    with ExitStack() as stack:
+        up = stack.enter_context(subprocess.Popen([sys.executable, str(LAUNCHER), "up", *options]))
+        stack.callback(up.kill)
+        assert manager.recv(1_000) == b"READY=1"
+        assert launcher.main(["status", "--data", str(tmp_path)]) == 0
+        up.terminate()
+        assert manager.recv(1_000).startswith(b"STOPPING=1")
+        assert up.wait(DEADLINE_S) == 0
 
 
 def test_test_cluster_ignores_the_environment_of_its_parent(manager, monkeypatch):
