@@ -7,8 +7,10 @@ monitoring/ are derived from them and from the templates in deploy/, and can be 
 import json
 import os
 import re
+import shutil
 import tempfile
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
 from pathlib import Path
 from typing import Protocol
 
@@ -79,8 +81,16 @@ class Certificates(Protocol):
     def issue(self, authority: str, node: str, host: str) -> str: ...
 
 
-def create(directory: Path, cluster: str, hosts: Sequence[str], *, etcd: bool) -> Config:
-    """Write the config and the keys of a new cluster.
+def is_deployment(directory: Path) -> bool:
+    """Return whether `kvorum init` wrote this directory."""
+    return (directory / HOSTS).is_dir() and (directory / KEY_FILE).exists()
+
+
+@contextmanager
+def create(directory: Path, cluster: str, hosts: Sequence[str], *, etcd: bool) -> Iterator[Config]:
+    """Write the config and the keys of a new cluster. The `with` block writes the other files.
+
+    If anything fails, the directory is emptied, so that the command can be run again.
 
     Raises:
         ConfigError: The name or a host is invalid, or the directory is not empty.
@@ -89,7 +99,7 @@ def create(directory: Path, cluster: str, hosts: Sequence[str], *, etcd: bool) -
     text = NEW_CONFIG.format(cluster=json.dumps(cluster), digest=digest_of(secret).hex())
     text = _edit(text, _add_nodes((), hosts, 0), (), etcd=etcd)
     _parse(text)
-    if (directory / KEY_FILE).exists():
+    if (directory / KEY_FILE).exists() and (directory / CONFIG).exists():
         raise ConfigError(
             f"{directory} already holds a cluster's keys: use --add, --remove or --update to change"
             " that cluster's files, or --output for another cluster"
@@ -97,12 +107,19 @@ def create(directory: Path, cluster: str, hosts: Sequence[str], *, etcd: bool) -
     directory.mkdir(mode=0o700, parents=True, exist_ok=True)
     if any(directory.iterdir()):
         raise ConfigError(f"{directory} is not empty: choose a new directory with --output")
-    _write(directory / ".gitignore", "# This directory holds secret keys.\n*\n")
-    public_key = client_port_keys(make_key(directory)).public.hex()
-    login = {"user": INITIAL_ADMIN.decode(), "secret": secret.hex(), "public_key": public_key}
-    _write_secret(directory / ADMIN_KEY, json.dumps(login) + "\n")
-    _write(directory / CONFIG, text)
-    return _load(directory)
+    try:
+        _write(directory / ".gitignore", "# This directory holds secret keys.\n*\n")
+        public_key = client_port_keys(make_key(directory)).public.hex()
+        login = {"user": INITIAL_ADMIN.decode(), "secret": secret.hex(), "public_key": public_key}
+        _write_secret(directory / ADMIN_KEY, json.dumps(login) + "\n")
+        _write(directory / CONFIG, text)
+        yield _load(directory)
+    except BaseException:
+        for name in (HOSTS, MONITORING):
+            shutil.rmtree(directory / name, ignore_errors=True)
+        for name in (CONFIG, KEY_FILE, ADMIN_KEY, ETCD_CA_KEY, ETCD_CA, ".gitignore"):
+            (directory / name).unlink(missing_ok=True)
+        raise
 
 
 def change(directory: Path, add: Sequence[str], remove: Sequence[str], *, etcd: bool) -> Config:
@@ -278,6 +295,8 @@ def _write(path: Path, text: str, mode: int = 0o644) -> None:
             os.fchmod(descriptor, mode)
             os.fsync(descriptor)
         Path(temporary).replace(path)
+    except OSError as error:
+        raise ConfigError(f"cannot write {path}: {error.strerror}") from None
     finally:
         Path(temporary).unlink(missing_ok=True)
     sync_directory(path.parent)

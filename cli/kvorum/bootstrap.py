@@ -4,9 +4,10 @@ import time
 
 import click
 
+from ...actors.net.keys import FILE as KEY_FILE
 from ...cluster.bootstrap import bootstrap_cluster
 from ...cluster.handle import ClusterHandle, Selector
-from ...config import seconds
+from ...config import ConfigError, seconds
 from ..commands import Command
 from ..output import ExitCode, report, warn
 from .selection import cluster_options
@@ -38,7 +39,13 @@ def bootstrap(selector: Selector, timeout: float) -> None:
     the cluster already exists, the command changes nothing.
     """
     seconds("--timeout", timeout)
-    config = ClusterHandle.select(selector).config
+    cluster = ClusterHandle.select(selector)
+    config = cluster.config
+    if cluster.selector.config is None and not (cluster.data / KEY_FILE).exists():
+        raise ConfigError(
+            f"there is no config file, and no {KEY_FILE} in {cluster.data}: run this in the"
+            " directory that `kvorum init` wrote, or pass --config and --data"
+        )
     notice_at, shown = time.monotonic() + NOTICE_DELAY_S, set[str]()
 
     def on_wait(obstacle: str) -> None:

@@ -9,7 +9,7 @@ import time
 import click
 
 from ...actors.host.systemd import Notifier
-from ...cluster import data_directory, detach, operations
+from ...cluster import data_directory, deployment, detach, operations
 from ...cluster.child import REFUSED_CODE, ChildState
 from ...cluster.handle import ClusterHandle, OperationError, Selector
 from ...cluster.logs import LogTail, log_path, merge_tails
@@ -17,7 +17,7 @@ from ...cluster.members import MembersPoller
 from ...cluster.regions import RegionReader
 from ...cluster.supervisor import Observer, StartupWaiter, Supervisor
 from ...cluster.view import StatusReader
-from ...config import ConfigError, seconds
+from ...config import ConfigError, is_loopback, seconds
 from ..commands import Command
 from ..options import ConnectionOptions, connection_options
 from ..output import ExitCode, print_json, report, wants_json, warn
@@ -125,7 +125,9 @@ def status(selector: Selector, connection: ConnectionOptions, *, watch: bool) ->
         screen.console().print(screen.overview(view), *screen.lags(view), sep="\n", highlight=False)
     else:
         endpoints = ", ".join(node.address.client for node in view.nodes)
-        raise OperationError(f"no node responded at {endpoints}: start them with `kvorum up`")
+        is_local = all(is_loopback(node.address.host) for node in view.nodes)
+        advice = "start them with `kvorum up`" if is_local else "start them, or check the firewall"
+        raise OperationError(f"no node responded at {endpoints}: {advice}")
     if not view.leadership.leader or (view.regions and view.regions.leaderless):
         raise click.exceptions.Exit(ExitCode.FAILED)
 
@@ -173,6 +175,11 @@ def logs(selector: Selector, name: str | None, lines: int, *, follow: bool) -> N
 def wipe(selector: Selector, *, yes: bool) -> None:
     """Delete all data of a stopped cluster."""
     cluster = ClusterHandle.select(selector)
+    if deployment.is_deployment(cluster.data) and not cluster.local_nodes:
+        raise ConfigError(
+            f"{cluster.data} holds the keys of a deployed cluster, not its data: run this command"
+            " on each host"
+        )
     operations.check_stopped(cluster)
     files = operations.cluster_files(cluster)
     if not files:

@@ -7,7 +7,6 @@ from pathlib import Path
 
 import click
 
-from ...actors.net.keys import FILE as KEY_FILE
 from ...cluster import deployment
 from ...config import Config, ConfigError
 from ..commands import Command
@@ -94,17 +93,15 @@ def init(
         raise ConfigError(f"--program is {program!r}: it must be an absolute path without spaces")
     if etcd:
         require_etcd_extra()
-    is_inside = Path(deployment.HOSTS).is_dir() and Path(KEY_FILE).exists()
-    directory = output or (Path() if is_inside else DIRECTORY)
+    directory = output or (Path() if deployment.is_deployment(Path()) else DIRECTORY)
     if hosts is None:
         config = deployment.change(directory, add, remove, etcd=etcd)
-    else:
-        names = [host.strip() for host in hosts.split(",")]
-        config = deployment.create(directory, cluster or "kvorum", names, etcd=etcd)
-    program = _write_files(directory, config, program)
-    if hosts is None:
+        _write_files(directory, config, program)
         steps = _change_steps(directory, config, len(add), remove)
     else:
+        names = [host.strip() for host in hosts.split(",")]
+        with deployment.create(directory, cluster or "kvorum", names, etcd=etcd) as config:
+            program = _write_files(directory, config, program)
         steps = _new_cluster_steps(directory, config, program)
     report(
         f"wrote the files of cluster {config.cluster} to {directory.absolute()}\n{steps}",

@@ -1,5 +1,6 @@
 """`kvorum init`. tests/cluster/machines/test_deploy.py deploys its output."""
 
+import errno
 import shutil
 import ssl
 import subprocess
@@ -55,6 +56,31 @@ def test_a_directory_with_other_files_is_rejected(capsys):
     assert main(["init", "--update", "--output", "."]) == 2
     assert "is not empty" in capsys.readouterr().err
     assert list(Path().iterdir()) == [Path("notes")]
+
+
+@pytest.mark.parametrize("file", ["admin.key", "install.sh"])
+def test_a_full_disk_is_reported_and_the_same_command_works_later(file, monkeypatch, capsys):
+    replace = Path.replace
+
+    def fail(source: Path, target: Path) -> Path:
+        if target.name == file:
+            raise OSError(errno.ENOSPC, "No space left on device")
+        return replace(source, target)
+
+    with monkeypatch.context() as patch:
+        patch.setattr(Path, "replace", fail)
+        assert main(["init", "--hosts", "a,b,c"]) == 2
+    assert f"{file}: No space left on device" in capsys.readouterr().err
+    assert main(["init", "--hosts", "a,b,c"]) == 0
+
+
+def test_commands_in_the_wrong_directory_say_so_and_delete_no_key(monkeypatch, capsys):
+    assert main(["init", "--hosts", "192.0.2.1"]) == 0
+    assert main(["bootstrap"]) == 2
+    assert "the directory that `kvorum init` wrote" in capsys.readouterr().err
+    monkeypatch.chdir(OUTPUT)
+    assert main(["wipe", "--yes"]) == 2
+    assert Path("cluster.key").exists()
 
 
 def test_secrets_are_private_ignored_by_git_and_never_overwritten(capsys):
