@@ -72,7 +72,7 @@ def read_members_file(data: Path) -> KnownMembers:
     A missing file, or one from a previous cluster, means that there are no changes.
 
     Raises:
-        ConfigError: The file is corrupt.
+        ConfigError: The file is corrupt, or this user may not read it.
     """
     empty = KnownMembers(read_cluster_id(data))
     # Ignoring a corrupt file would start the nodes in config.yaml, which may have been removed.
@@ -89,6 +89,11 @@ def read_members_file(data: Path) -> KnownMembers:
         )
     except FileNotFoundError:
         return empty
+    except PermissionError:
+        raise ConfigError(
+            f"permission to read {data / FILE} is denied: run this as the user that runs the node,"
+            " for example with `sudo -u kvorum`"
+        ) from None
     except (ValueError, TypeError, RecursionError):
         raise corrupt from None
     if checksum != _checksum(members):

@@ -68,6 +68,15 @@ def test_corrupt_members_file_is_rejected(tmp_path):
             read_members_file(tmp_path)
 
 
+def test_unreadable_data_directory_says_which_user_to_be(tmp_path, monkeypatch):
+    def deny(_path):
+        raise PermissionError
+
+    monkeypatch.setattr("pathlib.Path.read_text", deny)
+    with pytest.raises(ConfigError, match="as the user that runs the node"):
+        read_members_file(tmp_path)
+
+
 def test_no_cluster_is_bootstrapped_next_to_data_of_unknown_nodes(sandbox, capsys):
     """This happens if members.json is lost after all initial members were removed."""
     (sandbox.data / "node7").mkdir(parents=True)
