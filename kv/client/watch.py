@@ -188,9 +188,11 @@ class WatchLoop:
         """Handle a COMPACTED error for `request`, and return whether the watch can continue.
 
         `first_available` is the oldest revision whose events remain. The watch cannot continue if
-        its long poll failed and it still needs older events.
+        its long poll failed and it still needs older events, or if it is far ahead of the region.
         """
-        has_gap = first_available > self.after + 1
+        assert isinstance(request.command, Changes)
+        is_ahead = first_available <= request.command.after + 1
+        has_gap = is_ahead or first_available > self.after + 1
         if request is self._waiting_request:
             self._waiting_request = None
             return not has_gap

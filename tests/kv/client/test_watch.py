@@ -36,6 +36,13 @@ def test_compaction_during_a_notification_does_not_end_a_quiet_watch():
     assert list(loop.events) == [Event(b"", None, 9, 0, None)]
 
 
+def test_a_watch_that_is_far_ahead_of_its_region_ends():
+    """Its revision comes from a cluster or a space that has been replaced."""
+    loop = WatchLoop(after=10**15)
+
+    assert not loop.on_compacted(loop.requests(0)[0], first_available=8)
+
+
 def test_a_notification_for_a_known_revision_sends_only_catch_up_reads():
     loop = WatchLoop(after=5)
     loop.request_progress(4)
