@@ -23,7 +23,7 @@ USERS_MAX = 100
 WATCHES_PER_CLERK_MAX = 8_000
 """The most watches that share one Kvorum client. It is just below a node's limit per connection."""
 
-INVALID_LOGIN = ".00"
+INVALID_LOGIN = "(invalid token).00"
 """The login used for a call with a forged or expired token. The nodes always reject it.
 
 The gateway does not reject such a token itself, because some clients send their expired token with
