@@ -1,5 +1,6 @@
 """A simulated operator, who removes, re-adds and wipes nodes, and raises and disarms alarms."""
 
+from collections import Counter
 from collections.abc import Callable
 
 from ...kv.commands.alarms import SetAlarm
@@ -13,6 +14,13 @@ from .node import endpoints
 
 LEARNER_CHANCE = 0.3
 """The chance that a node is added as a learner and promoted later."""
+
+CHECKED_REMOVALS_MAX = 10
+"""The removal of a node with an even number is forced only after this many attempts.
+
+With a tiny log, each attempt can put a slow voter another snapshot behind, so the quorum check
+would rightly refuse them all.
+"""
 
 
 class Operator:
@@ -34,6 +42,7 @@ class Operator:
         self._timeline = cluster.timeline
         self._system = cluster.env.invariants
         self._submit = submit
+        self._removal_attempts = Counter[int]()
         self._timeline.after(self.reconcile_ticks * TICK, self._reconcile)
 
     def remove(self, number: int) -> None:
@@ -77,7 +86,9 @@ class Operator:
         if has_server_id and server_of(number, member_state) in self._system.membership.removed:
             self._replace(number)
         elif is_desired and is_leaving:
-            self._submit(RemoveMember(number, force=number % 2))  # even nodes are checked
+            self._removal_attempts[number] += 1
+            force = number % 2 or self._removal_attempts[number] > CHECKED_REMOVALS_MAX
+            self._submit(RemoveMember(number, force=int(force)))
         elif is_leaving and self._has_left(number):  # it was wiped before it was removed
             self._roster.set_leaving(number, is_leaving=False)
         elif not (is_desired or is_leaving):
