@@ -237,9 +237,9 @@ def _read_result(value: object) -> Result:
 
 
 def _check_code(code: object, *rest: object) -> None:
-    """Validate a result's status code. An error code must be followed by an integer in `rest`."""
-    if _read_integer(code) != ErrorCode.OK:
-        _read_integer(rest[0] if rest else None)
+    """Validate a status code other than OK, which must be followed by an integer in `rest`."""
+    _read_integer(code)
+    _read_integer(rest[0] if rest else None)
 
 
 def _read_counters(value: object) -> CounterList:
