@@ -51,7 +51,6 @@ from .client import (
     WriteResponse,
 )
 from .codec import INTEGER_MAX, CodecError
-from .errors import ErrorCode
 from .packing import pack
 
 REQUEST_OVERHEAD_BYTES = 512 * 1024

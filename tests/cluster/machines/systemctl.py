@@ -4,12 +4,12 @@ Like systemd, it returns once a Type=notify service has sent READY=1, or a onesh
 """
 
 import os
-import select
 import shlex
 import signal
 import socket
 import subprocess
 import sys
+import time
 from configparser import ConfigParser, SectionProxy
 from pathlib import Path
 
@@ -48,9 +48,11 @@ def start(name: str, service: SectionProxy) -> None:
 
 
 def stop(name: str) -> None:
-    process = os.pidfd_open(int((RUN / name).read_text()))
-    signal.pidfd_send_signal(process, signal.SIGTERM)
-    assert select.select([process], [], [], DEADLINE_S)[0], f"{name} did not stop"
+    pid, deadline = int((RUN / name).read_text()), time.monotonic() + DEADLINE_S
+    os.kill(pid, signal.SIGTERM)
+    while Path(f"/proc/{pid}/exe").exists():  # false for a zombie too
+        assert time.monotonic() < deadline, f"{name} did not stop"
+        time.sleep(0.02)
     (RUN / name).unlink()
 
 

@@ -1,6 +1,6 @@
 """Runs a scenario against an empty store and records the responses."""
 
-from os.path import commonprefix
+from itertools import zip_longest
 from typing import Any
 
 from kvorum.gateways.etcd.protobuf import etcdserverpb_pb2 as pb
@@ -38,7 +38,10 @@ def transcript(connection: EtcdConnection, steps: list[Step]) -> list[Any]:
 def assert_same(kvorum: list[str], etcd: list[str]) -> None:
     """Fail at the first differing response, showing the steps before it."""
     for index, (ours, theirs) in enumerate(zip(kvorum, etcd, strict=True)):
-        offset = len(commonprefix([ours, theirs]))  # noqa: RUF071 - not paths
+        if ours == theirs:
+            continue
+        pairs = enumerate(zip_longest(ours, theirs))
+        offset = next(position for position, (left, right) in pairs if left != right)
         window = slice(max(0, offset - CONTEXT), offset + CONTEXT)
         assert ours[window] == theirs[window], "\n".join(
             line[:CONTEXT] for line in etcd[: index + 1]
