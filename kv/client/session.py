@@ -638,6 +638,7 @@ class Session:
         self._reads = ReadQueue(CALLS_MAX, region)
         self._watches = ReadQueue(CALLS_MAX, region)  # their responses may take a minute
         self._read_flow_control = FlowControl(random)
+        self._outbox: list[Outgoing] = []  # for a previous server, to be sent in the next turn
         self._members_at = now + MEMBERS_S if len(self.endpoints) > 1 else now
         self._is_at_follower = False  # stayed there because all reads were stale reads
         self._result_from = ""
@@ -720,7 +721,7 @@ class Session:
             watches.resend_lost(now)
         if watches.early_results:
             self._completed += watches.claim_early_results()
-        messages: list[Outgoing] = []
+        messages, self._outbox = self._outbox, []
         if watches.cancelled:
             messages += self._cancellations()
         if self.has_work and now >= self._selector.not_before:
@@ -832,7 +833,7 @@ class Session:
             return
         needs_leader = self._writes.pending or self._watches.pending or not self._reads.all_stale
         if (is_current and needs_leader) or self._selector.is_overdue(self._now):
-            self._switch("not the leader", reply.leader)
+            self._redirect("not the leader", reply.leader)
         elif is_current:
             self._is_at_follower = True
 
@@ -866,7 +867,7 @@ class Session:
             self.stale_responses += 1
             self._reads.resend(reply.request_id)
             if endpoint == self.endpoint:
-                self._switch("stale response")
+                self._redirect("stale response")
             return
         completed = self._reads.on_response(reply)
         self._completed += completed
@@ -921,7 +922,7 @@ class Session:
         if reply.code == ErrorCode.UNAUTHENTICATED:
             self._log_in(endpoint)
         elif reply.code in REDIRECTS:
-            self._switch("not the leader", reply.leader)
+            self._redirect("not the leader", reply.leader)
         elif is_write:
             self._shared.observer.on_retry(endpoint, "it cannot accept writes now")
             self._writer.back_off(reply, self._now)
@@ -965,7 +966,7 @@ class Session:
                 self._writer.resend_all()
         elif reply.code == ErrorCode.REGION_NOT_FOUND and not reply.session:
             if endpoint == self.endpoint and reply.number >= self._first_id:
-                self._switch("the region is not on this node", reply.leader)
+                self._redirect("the region is not on this node", reply.leader)
         else:
             return False
         return True
@@ -985,6 +986,13 @@ class Session:
             if self._result_from:
                 self._shared.observer.on_server_change(self._result_from, endpoint)
             self._result_from = endpoint
+
+    def _redirect(self, cause: str, leader: str | None = None) -> None:
+        """Switch away from a server that is responding, and tell it to drop the long polls."""
+        watches = self._watches
+        watches.cancelled += watches.sent_ids
+        self._outbox += self._cancellations()
+        self._switch(cause, leader)
 
     def _switch(self, cause: str, leader: str | None = None) -> None:
         """Switch to another server, and resend all pending calls to that server.

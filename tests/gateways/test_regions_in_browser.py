@@ -115,6 +115,7 @@ def test_a_region_can_be_selected_and_left(clerk, page):
 
 def test_keys_can_be_browsed_and_watched_across_regions(clerk, page):
     page.keyboard.press("k")
+    until(lambda: watched_ranges(page) == 1, what="the page is watching the default space")
     page.get_by_label("Space").select_option("orders")
     expect(page.locator(".keys li")).to_have_text([re.compile("ada/plan"), re.compile("zoe/plan")])
     page.locator(".keys button").first.click()
@@ -124,13 +125,13 @@ def test_keys_can_be_browsed_and_watched_across_regions(clerk, page):
         clerk.space("orders").put("ada/plan", "changed")
         return "changed" in page.locator(".keys li").first.inner_text()
 
-    until(lambda: is_watching(page), what="the page is watching")
+    until(lambda: watched_ranges(page) == 2, what="the page is watching only the two regions")
     until(shows_a_write)
 
 
-def is_watching(page):
+def watched_ranges(page):
     script = "import('./api.js').then((api) => api.getJson('watches'))"
-    return len(page.evaluate(script)["items"]) == 2
+    return len(page.evaluate(script)["items"])
 
 
 def test_a_split_and_a_move_can_be_watched(cluster, clerk, page):

@@ -757,6 +757,19 @@ def test_a_waiting_read_that_is_resent_to_the_same_server_cancels_the_old_one():
     assert ("a", CancelRead(read.request_id)) in client.turn(1.0)
 
 
+def test_a_waiting_read_that_is_redirected_is_cancelled_on_the_follower():
+    client = Harness(("a",))
+    client.router.read(WAIT, ReadCall("watch", encode(changes(after=1).command), NEVER))
+    (read,) = [request for _, request in client.turn() if isinstance(request, ReadRequest)]
+    _, other = client.send_read()
+
+    client.receive("a", ErrorResponse(0, other.request_id, ErrorCode.NOT_LEADER, "b"))
+
+    assert [sent for sent in client.turn() if sent[0] == "a"] == [
+        ("a", CancelRead(read.request_id))
+    ]
+
+
 def test_a_waiting_read_that_is_cancelled_before_the_turn_is_never_sent():
     client = Harness()
     call = ReadCall("watch", encode(changes(after=1).command), NEVER)
