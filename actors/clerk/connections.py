@@ -55,6 +55,9 @@ once.
 CONNECT_S = 0.1
 """How long frames wait for a new connection before the server counts as unreachable."""
 
+ADDRESS_S = 1.0
+"""How long to try one address of a host name before moving on to its next address."""
+
 RECONNECT_S = 1.5
 """The period of silence after which a server is reconnected when a request to it times out.
 
@@ -139,12 +142,13 @@ class Connection:
     def events(self) -> int:
         return get_option(self.socket, EVENTS)
 
-    def has_moved(self) -> bool:
-        """Return whether the server's host name no longer has the address of this connection.
+    def has_moved(self, now: float) -> bool:
+        """Return whether the server should now be reached at another address of its host name.
 
         If the name has just been resolved for the first time, the socket is connected instead.
         """
-        address = resolve(self.endpoint, self.address if self.is_up else "")
+        has_failed = not self.is_up and now - self.created_at >= ADDRESS_S
+        address = resolve(self.endpoint, self.address, has_failed=has_failed)
         if address and not self.address:
             self.address = address
             self.socket.connect(f"tcp://{address}")
@@ -318,7 +322,7 @@ class Connections:
         """Follow servers to their new addresses, and find out why they are unreachable."""
         self._maintain_at = now + REFRESH_S
         for connection in list(self._by_endpoint.values()):
-            if connection.has_moved():
+            if connection.has_moved(now):
                 self.disconnect(connection.endpoint)
                 self.router.on_unreachable(connection.endpoint, now)
         if self._probe and self._by_endpoint:

@@ -5,10 +5,13 @@ cluster key can connect, and each node also proves its identity with its own pri
 Connections are one-way: a response is sent on the responder's own outgoing socket.
 """
 
+import time
 from collections import Counter
 from collections.abc import Callable, Iterable, Mapping
 from functools import partial
 from threading import Event
+
+import zmq
 
 from ...messages.codec import MEMBERS_MAX, CodecError
 from ...messages.envelope import (
@@ -37,7 +40,10 @@ from ..loop import send
 from .keys import ClusterKey, CurveKeys, peer_port_keys
 from .listener import Listener
 from .resolver import resolve
-from .sockets import PEER_DOMAIN, Context, Socket, tcp_dealer
+from .sockets import PEER_DOMAIN, Context, Socket, get_option, tcp_dealer
+
+CONNECT_S = 2.0
+"""How long a node may be unreachable at one address of its host name before the next is tried."""
 
 RECEIVED_BYTES_MAX = 4_096
 """The message size limit of an outgoing connection, which only ever receives the ZMTP handshake."""
@@ -93,6 +99,7 @@ class PeerTransport:
         self._endpoints: dict[int, str] = {}
         self._addresses: dict[int, str] = {}  # what the endpoints last resolved to
         self._connections: dict[int, Socket] = {}
+        self._connected_at: dict[int, float] = {}  # when each was opened, or last seen connected
         self._bulk_connections: dict[int, Socket] = {}
         self._seeds = dict(endpoints)
         self.set_endpoints({})
@@ -109,10 +116,15 @@ class PeerTransport:
 
     def follow_addresses(self) -> None:
         """Reconnect to each node whose host name has a new address. Call this periodically."""
-        desired = {
-            peer: resolve(endpoint, self._addresses.get(peer, ""))
-            for peer, endpoint in self._endpoints.items()
-        }
+        now = time.monotonic()
+        desired, connected_at = {}, {}
+        for peer, endpoint in self._endpoints.items():
+            current, seen_at = self._addresses.get(peer, ""), self._connected_at.get(peer, now)
+            is_up = current and get_option(self._connections[peer], zmq.EVENTS) & zmq.POLLOUT
+            has_failed = not is_up and now - seen_at >= CONNECT_S
+            desired[peer] = resolve(endpoint, current, has_failed=has_failed)
+            connected_at[peer] = now if is_up or desired[peer] != current else seen_at
+        self._connected_at = connected_at
         for connections in (self._connections, self._bulk_connections):
             for peer, _ in self._addresses.items() - desired.items():
                 connections.pop(peer).close()

@@ -52,8 +52,9 @@ class NodeProbe:
             except zmq.Again:
                 break
             self._on_reply(frames[0], now)
-        previous, self._address = self._address, resolve(self._endpoint, self._address)
-        if self._address != previous or now - self._active_at >= RECONNECT_S:
+        previous, is_silent = self._address, now - self._active_at >= RECONNECT_S
+        self._address = resolve(self._endpoint, previous, has_failed=is_silent)
+        if self._address != previous or is_silent:
             # libzmq never retries a failed handshake, and would queue requests for a paused node.
             self._socket.close()
             self._socket, self._active_at, self.status = self._connect(), now, None

@@ -28,6 +28,18 @@ class _Name:
         self.is_unknown = False
         self._host = host
         self._due_at = 0.0
+        self._failed: list[str] = []  # the most recent failure is last
+
+    def choose(self, current: str, *, has_failed: bool) -> str:
+        """Keep a working address. Otherwise pick the one that failed longest ago, or never."""
+        addresses = self.addresses
+        if current in addresses and not has_failed:
+            return current
+        failed = [address for address in self._failed if address in addresses]
+        if current in addresses:
+            failed = [*(address for address in failed if address != current), current]
+        self._failed = failed
+        return next(iter([address for address in addresses if address not in failed] or failed), "")
 
     def refresh(self) -> None:
         if time.monotonic() < self._due_at:
@@ -55,11 +67,16 @@ _local_endpoints: dict[str, str] = {}
 os.register_at_fork(after_in_child=_names.clear)  # the child has no threads to finish the lookups
 
 
-def resolve(endpoint: str, current: str = "") -> str:
+def resolve(endpoint: str, current: str = "", *, has_failed: bool = False) -> str:
     """Return the numeric `address:port` of an endpoint, or "" if it is not known yet.
 
-    Call this periodically to follow changes. If the name has several addresses, `current` is
-    preferred.
+    Call this periodically to follow changes. If the name has several addresses, they are tried in
+    turn until one works.
+
+    Args:
+        endpoint: The `host:port` to resolve.
+        current: The result of the previous call.
+        has_failed: The caller could not connect to `current`.
     """
     endpoint = _local_endpoints.get(endpoint, endpoint)
     host, _, port = endpoint.rpartition(":")
@@ -67,8 +84,8 @@ def resolve(endpoint: str, current: str = "") -> str:
         return endpoint
     name = _names.get(host) or _names.setdefault(host, _Name(host))
     name.refresh()
-    addresses = [f"{address}:{port}" for address in name.addresses]
-    return current if current in addresses else next(iter(addresses), "")
+    address = name.choose(current.rpartition(":")[0], has_failed=has_failed)
+    return address and f"{address}:{port}"
 
 
 def is_unknown(endpoint: str) -> bool:

@@ -1,5 +1,6 @@
 """Which connection a node uses for which messages, and whose messages it accepts."""
 
+import socket
 import time
 from random import Random
 from threading import Event
@@ -20,7 +21,12 @@ HEARTBEAT = Heartbeat(0, 1, 2, 3, 4, 5)
 DEADLINE_S = 30.0
 
 
-def test_heartbeats_do_not_share_a_connection_with_entries_or_snapshot_chunks(tmp_path):
+@pytest.mark.parametrize("host", ["127.0.0.1", "first-address-is-dead.test"])
+def test_heartbeats_do_not_share_a_connection_with_entries_or_snapshot_chunks(
+    tmp_path, monkeypatch, host
+):
+    records = [(0, 0, 0, "", (address, 0)) for address in ("127.0.0.9", "127.0.0.1")]
+    monkeypatch.setattr(socket, "getaddrinfo", lambda *_: records)
     key = make_key(tmp_path)
     keys = peer_port_keys(key)
     bootstrap = Bootstrap(
@@ -30,13 +36,14 @@ def test_heartbeats_do_not_share_a_connection_with_entries_or_snapshot_chunks(tm
         other.setsockopt(zmq.CURVE_SERVER, 1)
         other.setsockopt(zmq.CURVE_SECRETKEY, keys.secret)
         port = other.bind_to_random_port("tcp://127.0.0.1")
-        endpoints = {2: f"127.0.0.1:{port}"}
+        endpoints = {2: f"{host}:{port}"}
         transport = PeerTransport(
             context, key, keys, 1, ("127.0.0.1", 0), endpoints, bootstrap, Event()
         )
         connections: dict[bytes, list[PeerMessage]] = {}
         deadline = time.monotonic() + DEADLINE_S
         while len(connections) < 2 and time.monotonic() < deadline:
+            transport.follow_addresses()
             transport.send([CHUNK, APPEND, HEARTBEAT])  # lost until both connections are open
             while other.poll(10):
                 connection, frame = other.recv_multipart()

@@ -100,6 +100,14 @@ def test_an_unknown_host_does_not_stop_the_other_endpoints(cluster, public_key):
         assert clerk.put("among unknown hosts", "1")
 
 
+def test_every_address_of_a_host_name_is_tried(cluster, monkeypatch):
+    records = [(0, 0, 0, "", (f"127.0.0.{last}", 0)) for last in (8, 9, 1)]
+    monkeypatch.setattr(socket, "getaddrinfo", lambda *_: records)
+    endpoint = cluster.endpoints[0].replace("127.0.0.1", "several-addresses.test")
+    with Clerk(endpoint, public_key="none", timeout=30) as clerk:
+        assert clerk.put("through the last address", "1")
+
+
 def test_an_endpoint_that_was_skipped_for_lack_of_a_key_is_named():
     with Clerk("192.0.2.1,127.0.0.1:1") as clerk:
         error = wait_for_error(clerk, ErrorCode.CONNECTION_REFUSED)
