@@ -747,7 +747,9 @@ def _parse_variable(name: str, text: str) -> object:
     except (yaml.YAMLError, ValueError, RecursionError, ConfigError) as error:
         raise ConfigError(f"{name} is not valid YAML: {_one_line(error)}") from None
     if setting != "nodes":
-        return _convert(name, text if document is None else document, annotation)
+        # YAML reads text that ends in a colon, such as `::`, as a mapping.
+        is_text = document is None or text.endswith(":")
+        return _convert(name, text if is_text else document, annotation)
     try:
         return _parse_nodes(document)
     except ConfigError as error:
