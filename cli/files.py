@@ -21,6 +21,22 @@ FILE = click.Path(path_type=Path, allow_dash=True, readable=False)
 """The click type of a file argument. Click does not check that the file exists or is readable."""
 
 
+class _Directory(click.Path):
+    def convert(
+        self,
+        value: str | os.PathLike[str],
+        param: click.Parameter | None,
+        ctx: click.Context | None,
+    ) -> str | bytes | os.PathLike[str]:
+        if value == "":  # usually an unset shell variable; pathlib would read it as "."
+            self.fail("the path is empty; use `.` for the current directory", param, ctx)
+        return super().convert(value, param, ctx)
+
+
+OUTPUT_DIRECTORY = _Directory(path_type=Path, file_okay=False, readable=False)
+"""The click type of a directory that a command writes to. It need not exist yet."""
+
+
 @contextmanager
 def seekable_input(path: Path) -> Iterator[BinaryIO]:
     """Open a file for reading. Standard input is first copied to a temporary file."""

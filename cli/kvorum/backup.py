@@ -25,7 +25,14 @@ from ...config import ConfigError
 from ...messages.codec import INTEGER_MAX
 from ..commands import Group, describe_error
 from ..durations import parse_duration
-from ..files import FILE, STANDARD_STREAM, atomic_output, is_standard_output, seekable_input
+from ..files import (
+    FILE,
+    OUTPUT_DIRECTORY,
+    STANDARD_STREAM,
+    atomic_output,
+    is_standard_output,
+    seekable_input,
+)
 from ..options import ConnectionOptions, connection_options
 from ..output import ExitCode, format_table, print_json, report, wants_json, warn
 from ..progress import KeyCounter
@@ -88,7 +95,7 @@ def create(
         ExitCode.FAILED: "The backup failed, or an old one could not be deleted.",
     },
 )
-@click.argument("directory", type=click.Path(path_type=Path, file_okay=False, readable=False))
+@click.argument("directory", type=OUTPUT_DIRECTORY)
 @click.option(
     "--keep",
     type=click.IntRange(min=1),

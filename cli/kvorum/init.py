@@ -10,6 +10,7 @@ import click
 from ...cluster import deployment
 from ...config import Config, ConfigError
 from ..commands import Command
+from ..files import OUTPUT_DIRECTORY
 from ..output import report, warn
 from .selection import require_etcd_extra
 
@@ -65,7 +66,7 @@ INSTALL = """\
 @click.option(
     "-o",
     "--output",
-    type=click.Path(path_type=Path, file_okay=False),
+    type=OUTPUT_DIRECTORY,
     metavar="DIR",
     help=f"The output directory. Default: ./{DIRECTORY}, or . if `kvorum init` created it.",
 )

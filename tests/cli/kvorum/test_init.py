@@ -50,6 +50,12 @@ def test_invalid_hosts_are_rejected_before_anything_is_written(hosts, message, c
     assert not OUTPUT.exists()
 
 
+@pytest.mark.parametrize("command", [("init", "--hosts", "a,b,c", "-o"), ("backup", "run")])
+def test_an_empty_directory_name_does_not_mean_the_current_directory(command, capsys):
+    assert main([*command, ""]) == 2
+    assert "the path is empty" in capsys.readouterr().err
+
+
 def test_a_directory_with_other_files_is_rejected(capsys):
     Path("notes").touch()
     assert main(["init", "--hosts", "a,b,c", "--output", "."]) == 2
