@@ -53,15 +53,19 @@ def test_watchers_receive_every_event_once_and_in_order(make_cluster):
         slow.is_reading.clear()
         advance(without=slow)
         clerk.admin.compact(writer.revision)
-        last = max(status.commit_index for status in cluster.statuses().values())
+        # A running watch can read compacted events until a flush deletes them.
+        probes = [
+            stack.enter_context(poll_nodes([endpoint], 0)) for endpoint in cluster.endpoints()
+        ]
         until(
-            lambda: all(status.applied_index >= last for status in cluster.statuses().values()),
-            what="all nodes apply the compaction",
+            lambda: all(isinstance(poll(slow.next_request()), int) for poll in probes),
+            what="all nodes delete the compacted events",
         )
+        restarts = len(slow.reports)
         slow.is_reading.set()
         advance()
 
-    assert slow.reports[1:], "the slow watcher must be told about the compaction"
+    assert slow.reports[restarts:], "the slow watcher must be told about the compaction"
     assert any(cluster.has_logged(node, INSTALLED) for node in cluster.ids)
     for watcher in watchers:
         for report in watcher.reports:

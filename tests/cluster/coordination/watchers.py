@@ -70,7 +70,7 @@ class Watcher(BackgroundLoop):
     def work(self) -> None:
         """Poll once, and record the response's revision as a progress notification."""
         self.is_reading.wait()
-        response = self._poll(self._watching.next())
+        response = self._poll(self.next_request())
         if isinstance(response, int):
             assert response > self.revision, "an available revision was reported as compacted"
             self._begin(response)
@@ -79,6 +79,10 @@ class Watcher(BackgroundLoop):
             self.reports[-1].responses.append([*response.events, notification])
             self._watching.take(response)
             self.revision = response.revision
+
+    def next_request(self) -> Request[WatchResponse]:
+        """Return the poll that this watcher would send next."""
+        return self._watching.next()
 
     def _begin(self, after: int) -> None:
         self.reports.append(WatchReport(*key_range(PREFIX), after, **self._options))

@@ -5,11 +5,9 @@ Like systemd, it returns once a Type=notify service has sent READY=1, or a onesh
 
 import os
 import shlex
-import signal
 import socket
 import subprocess
 import sys
-import time
 from configparser import ConfigParser, SectionProxy
 from pathlib import Path
 
@@ -48,11 +46,9 @@ def start(name: str, service: SectionProxy) -> None:
 
 
 def stop(name: str) -> None:
-    pid, deadline = int((RUN / name).read_text()), time.monotonic() + DEADLINE_S
-    os.kill(pid, signal.SIGTERM)
-    while Path(f"/proc/{pid}/exe").exists():  # false for a zombie too
-        assert time.monotonic() < deadline, f"{name} did not stop"
-        time.sleep(0.02)
+    pid = int((RUN / name).read_text())
+    script = f"kill {pid}; while [ -e /proc/{pid}/exe ]; do sleep 0.02; done"  # a zombie has no exe
+    subprocess.run(["sh", "-ec", script], check=True, timeout=DEADLINE_S)
     (RUN / name).unlink()
 
 
