@@ -95,7 +95,7 @@ def password_secret(password: str, salt: str) -> bytes:
 
 
 def operator_secret(cluster_secret: bytes) -> bytes:
-    """Derive the operator's login secret from the secret in cluster.key."""
+    """Derive the login secret of the operator, the built-in superuser, from cluster.key."""
     return hmac.digest(cluster_secret, b"operator", "sha256")
 
 

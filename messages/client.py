@@ -68,7 +68,11 @@ class Welcome(NamedTuple):
 
 
 class Login(NamedTuple):
-    """Authenticate this connection as a user. An empty secret requests the password's salt."""
+    """Authenticate this connection as a user.
+
+    For a password login, `secret` is derived from the password and a salt. To get the salt, the
+    client first sends this request with an empty `secret`.
+    """
 
     request_id: int
     user: str
@@ -76,7 +80,7 @@ class Login(NamedTuple):
 
 
 class LoginResponse(NamedTuple):
-    """Confirms a login, or returns the requested salt."""
+    """Confirms a login, or answers a client's request for a user's password salt."""
 
     request_id: int
     user: str  # empty for the operator and in a salt response
@@ -86,8 +90,9 @@ class LoginResponse(NamedTuple):
 class OpenSession(NamedTuple):
     """Open a session under a random ID chosen by the client.
 
-    The request is refused once the replicated clock has passed `before_ms`. Otherwise a message
-    delayed for hours could reopen an expired session, and its writes would be executed twice.
+    `before_ms` is a deadline on the cluster's clock, which is replicated through the log. Without
+    it, a request delayed for hours could reopen an expired session, and that session's writes could
+    be executed twice.
     """
 
     request_id: int
@@ -157,8 +162,9 @@ class WriteResponse(NamedTuple):
 class Sealed(NamedTuple):
     """The response to a write request in a region that has been split or dropped.
 
-    It has the results of the session's writes up to sequence number `through`. Later writes were
-    not executed and never will be, so the client sends them to the regions that replace this one.
+    The region executed the session's writes up to sequence number `through`, and `batches` holds
+    their results. It will never execute the later writes, so after a split the client resends them
+    to the new regions.
     """
 
     session: int
@@ -179,8 +185,9 @@ class ReadRequest(NamedTuple):
 class ReadResponse(NamedTuple):
     """The results of a ReadRequest's operations, starting with the one at index `offset`.
 
-    A result is a value, None, or an array that starts with an error code. A large response is split
-    into several messages, which were all read at the same revision.
+    Each result is a value, None, or, if the operation failed, an array that starts with an error
+    code. A large response is split into several messages, whose results were all read at the same
+    revision.
     """
 
     request_id: int
@@ -190,10 +197,11 @@ class ReadResponse(NamedTuple):
 
 
 class WatchUpdate(NamedTuple):
-    """A response to a long poll that has the option REPEAT.
+    """One of several responses to a watch request that has the REPEAT option.
 
-    Unless this update is the last, the server keeps the poll open, as if the client had sent it
-    again with the revision of this result. Updates can be lost, so the client must check `after`.
+    Unless `is_last` is set, the server keeps the request open and sends the next events without
+    being asked. An update can be lost, so the client must check that `after` is the revision that
+    it has reached.
     """
 
     request_id: int
@@ -252,7 +260,10 @@ class Status(NamedTuple):
 
 
 class BootstrapRequest(NamedTuple):
-    """Permit a waiting node to create a new cluster, for a short time. The response is `Status`."""
+    """Give a node that has not joined a cluster permission to create a new one.
+
+    The permission expires after a short time. The response is `Status`.
+    """
 
     request_id: int
     secret: str  # the operator's secret, hex-encoded

@@ -236,7 +236,7 @@ def _read_result(value: object) -> Result:
 
 
 def _check_code(code: object, *rest: object) -> None:
-    """Validate a status code other than OK, which must be followed by an integer in `rest`."""
+    """Raise CodecError unless an error code and the value after it, `rest[0]`, are integers."""
     _read_integer(code)
     _read_integer(rest[0] if rest else None)
 

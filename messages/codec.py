@@ -175,8 +175,6 @@ def _parse(data: bytes) -> object:
     """
     if len(data) > FRAME_BYTES_MAX:
         raise CodecError(f"frame of {len(data)} bytes exceeds the limit of {FRAME_BYTES_MAX}")
-    # The worst cases measured under these limits: 3 kB of nested array headers briefly take 32 MiB
-    # (1024 levels of 4096 pointers), and a full frame of single-integer arrays takes 350 MiB.
     try:
         return msgpack.unpackb(
             data,

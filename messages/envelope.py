@@ -1,12 +1,12 @@
-"""The frame between two nodes: cluster ID, source, target, and a batch of messages.
+"""The format of a frame between two nodes: cluster ID, source, target, and messages.
 
-Every frame carries the IDs, not just the first one on a connection, so that no node talks to a
-foreign cluster after a disk swap or an address reuse. The cluster ID alone is not enough, because
-empty directories can bootstrap a second cluster with the same cluster.key. Frames with Raft
-messages therefore also carry the incarnations of both nodes, as the sender knows them.
+Every frame on a connection carries these IDs, so that no node talks to another cluster after a disk
+swap or an address reuse. The cluster ID alone is not enough, because nodes with empty data
+directories can bootstrap a second cluster from the same cluster.key file. Frames with Raft messages
+therefore also carry the incarnations (data directory IDs) of both nodes.
 
-Every frame has a checksum. TCP's is weak, and a term with one flipped bit would be stored by a
-quorum forever.
+Every frame also has a checksum, because TCP's is weak. A single flipped bit in a Raft term would
+otherwise spread to the other nodes and be stored permanently.
 """
 
 from collections.abc import Iterable
@@ -59,7 +59,11 @@ def pack_messages(
     incarnations: tuple[int, int],
     messages: Iterable[PeerMessage],
 ) -> list[bytes]:
-    """Encode messages into frames, in order. They nearly always fit into one."""
+    """Encode messages, in order, into frames from node `source` to node `target`.
+
+    `incarnations` holds the IDs of those two nodes' data directories. The messages nearly always
+    fit into one frame.
+    """
     frames: list[bytes] = []
     batch: list[bytes] = []
     size = 0

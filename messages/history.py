@@ -1,4 +1,4 @@
-"""The types that describe a key and its place in the history of a space."""
+"""Types for stored keys and for their MVCC history, the changes made at each revision."""
 
 from collections.abc import Callable, Sequence
 from operator import itemgetter
@@ -76,7 +76,7 @@ class Chunk(NamedTuple):
 
 
 class EventChunk(NamedTuple):
-    """The result of one history read: as many changes as a bounded amount of work allows."""
+    """One page of key changes read from the MVCC history, limited by the work of reading it."""
 
     rows: list[Row]  # the key after each change
     previous: list[Row | None]  # the key before each change; empty unless it was requested

@@ -52,7 +52,10 @@ class Proposed(NamedTuple):
 
 
 class ProposalRefused(NamedTuple):
-    """The proposal was not appended to the log."""
+    """Raft's response to a `Propose` message that it did not append to the log.
+
+    `code` gives the reason, such as a full disk or this node not being the leader.
+    """
 
     region: int
     number: int
@@ -117,7 +120,7 @@ class LogStatusRequest(NamedTuple):
 
 
 class LogStatus(NamedTuple):
-    """The peer's log indexes and the Raft actor's counters."""
+    """Reports the log indexes of this node's replica of a region, and Raft's metrics."""
 
     region: int
     commit_index: int
@@ -192,7 +195,7 @@ class ChunkStaged(NamedTuple):
 
 
 class StagingFailed(NamedTuple):
-    """The received chunks were discarded because they are corrupt or the disk is full."""
+    """Reports that a partly received snapshot was discarded: it is corrupt, or the disk is full."""
 
     region: int
     source: int
@@ -200,7 +203,10 @@ class StagingFailed(NamedTuple):
 
 
 class InstallState(NamedTuple):
-    """Durably replace the state with the received snapshot. The response is `StateInstalled`."""
+    """A request to durably replace a replica's key-value data with the snapshot it has received.
+
+    The response is `StateInstalled`.
+    """
 
     region: int
     snapshot: Snapshot
@@ -218,9 +224,9 @@ class WriteLog(NamedTuple):
 
     The response is `LogWritten`.
 
-    Unlike in other messages, `region` is not a region ID but a log ID (`Peer.log_id`): 0 for the
-    system region, and otherwise the peer's ID. A peer that replaces another of the same region on
-    this store therefore never inherits its log.
+    Despite its name, `region` holds a log ID: 0 for the cluster's main Raft group (the system
+    region), and otherwise the ID of the replica. A new replica therefore never inherits the log of
+    an earlier replica of the same region on this node.
     """
 
     region: int
@@ -260,7 +266,10 @@ class StateFlushed(NamedTuple):
 
 
 class FlushFailed(NamedTuple):
-    """The disk has no space for the frozen memtable. Nothing was written."""
+    """A region's in-memory changes could not be written, because the disk is full.
+
+    The state on disk is unchanged.
+    """
 
     region: int
 
@@ -269,7 +278,11 @@ class FlushFailed(NamedTuple):
 
 
 class InitialState(NamedTuple):
-    """The snapshot position (log index 1), metadata and revision with which a new region starts."""
+    """The state with which a new region starts.
+
+    `snapshot` is its position in the Raft log (index 1), and `meta` is its serialized state machine
+    without the keys.
+    """
 
     snapshot: Snapshot
     meta: bytes
@@ -277,7 +290,7 @@ class InitialState(NamedTuple):
 
 
 class CreateState(NamedTuple):
-    """Create a peer's state without any keys. The response is `StateCreated`."""
+    """A request to create empty storage for a replica. The response is `StateCreated`."""
 
     region: int
     peer: int
@@ -295,12 +308,13 @@ class ChildCopy(NamedTuple):
 
 
 class CopyState(NamedTuple):
-    """Ask the StateWriter to copy a splitting region's keys to `children`, the new regions.
+    """Ask the StateWriter to copy the keys of `region` to `children`, the regions it splits into.
 
-    This replaces any earlier request for the region. The response is `CopyPrepared` once all
-    flushed keys are copied; later flushes are then copied too. When the parent has stopped
-    accepting writes, the request is repeated with each child's `initial` state set. The writer then
-    finishes the copies, and responds with a `StateCreated` for each child.
+    A split sends this request twice. The first is answered with `CopyPrepared` once the keys on
+    disk are copied; keys flushed later are copied too. The second is sent when `region` has stopped
+    accepting writes, and has each child's `initial` state set. It finishes the copies, and is
+    answered with a `StateCreated` for each child. Each request replaces the previous one for the
+    region.
     """
 
     region: int
@@ -308,7 +322,10 @@ class CopyState(NamedTuple):
 
 
 class CopyPrepared(NamedTuple):
-    """The StateWriter has copied all flushed keys of a splitting region to its children."""
+    """Progress of a split: the StateWriter has copied the on-disk keys to the new regions.
+
+    Changes that are still only in memory are not included.
+    """
 
     region: int
     children: tuple[int, ...]  # the IDs of the new peers
@@ -322,7 +339,10 @@ class StateCreated(NamedTuple):
 
 
 class DeleteState(NamedTuple):
-    """Close and delete a peer's state. The response is `StateDeleted`."""
+    """Tells the StateWriter to close and delete the key-value data of one region replica.
+
+    The response is `StateDeleted`.
+    """
 
     region: int
     peer: int
@@ -330,21 +350,31 @@ class DeleteState(NamedTuple):
 
 
 class StateDeleted(NamedTuple):
-    """The StateWriter no longer uses a peer's state, and will send nothing more about it."""
+    """Confirms that the background disk writer has released a removed replica's data.
+
+    The writer will send no more messages about that replica.
+    """
 
     region: int
     peer: int
 
 
 class StateDamaged(NamedTuple):
-    """The StateWriter has found damage in the state of a region other than the system region."""
+    """Reports that the data on disk of one of this node's region replicas is corrupt.
+
+    Only that replica is stopped. Corruption in the cluster's main Raft group (the system region)
+    stops the whole node instead, and is not reported with this message.
+    """
 
     region: int
     reason: str
 
 
 class StartPeer(NamedTuple):
-    """Ask Raft to start a new replica, with an empty log that continues after `snapshot`."""
+    """Ask Raft to start a new replica with an empty log.
+
+    `snapshot` gives the index, term and membership at which the log starts.
+    """
 
     region: int
     peer: int
@@ -361,7 +391,7 @@ class StopPeer(NamedTuple):
 
 
 class PeerStopped(NamedTuple):
-    """Raft has stopped a peer, and will send nothing more about it."""
+    """Raft has stopped this node's replica of a region, and will send no more messages about it."""
 
     region: int
     peer: int

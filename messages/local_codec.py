@@ -1,7 +1,7 @@
 """Encodes messages between the actors of one node as msgpack arrays of `[tag, *fields]`.
 
 Both ends are in the same process, so nothing is validated. One frame carries all messages that one
-actor sends to another in one turn.
+actor sends to another in one event loop iteration.
 """
 
 from collections.abc import Callable, Sequence

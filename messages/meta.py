@@ -84,7 +84,10 @@ Nodes that are not listed have the addresses in config.yaml.
 
 
 class BackupRecord(NamedTuple):
-    """The cluster's latest backup and restore. Backups do not include this record."""
+    """Records when the cluster was last backed up, and which backup was last restored.
+
+    The record itself is not included in backups.
+    """
 
     backup_time_ms: int = 0  # the Unix time at which the backup was started; 0 if there is none
     restore_fingerprint: int = 0  # identifies the backup that was restored

@@ -11,7 +11,7 @@ _idle: list[Any] = []  # a packer is taken out while in use, so no two threads s
 
 
 def pack(value: object) -> bytes:
-    """Return the same bytes as `msgpack.packb`."""
+    """Serialize `value` like `msgpack.packb`, but reuse packers between calls."""
     try:
         packer = _idle.pop()
     except IndexError:

@@ -1,8 +1,11 @@
-"""The payload of a command entry in the log: a batch of client requests and the leader's inputs.
+"""The payload of a command entry in the Raft log: a batch of client requests.
 
 One entry holds a whole batch, so under load hundreds of writes share the cost of replicating and
-syncing it. Everything that applying an entry depends on, such as time and limits, is in the entry.
-The format is independent of the client protocol, and starts with the feature level it requires.
+syncing it. The leader also records the elapsed time and its configured limits in the entry, so that
+all replicas apply it identically.
+
+The format is independent of the client protocol. It starts with a version number, the feature
+level, which a node must support to apply the entry.
 """
 
 from typing import Any, NamedTuple
@@ -23,7 +26,9 @@ REQUESTS_MAX = 4_096
 class SessionOpen(NamedTuple):
     """A request to open a client session, as stored in a Raft log entry.
 
-    The request is refused if the replicated clock has passed the deadline `before_ms`.
+    The request is refused after the deadline `before_ms`, so that a delayed duplicate cannot reopen
+    an expired session. The deadline is on the replicated clock: the sum of the elapsed times that
+    leaders have recorded in the log.
     """
 
     session: int
@@ -53,7 +58,8 @@ _TAGS = {request_type: tag for tag, request_type in _TYPES.items()}
 class Quotas(NamedTuple):
     """The quotas that are enforced when a write is applied. 0 disables a quota.
 
-    Clients that have not logged in count as one user. The operator has no per-user quotas.
+    Clients that have not logged in count as one user. The operator (a client with the cluster.key
+    file) is exempt from per-user quotas.
     """
 
     bytes_per_space: int = 0
@@ -69,7 +75,11 @@ Voters = tuple[tuple[int, bool], ...]
 
 
 class Payload(NamedTuple):
-    """The contents of one Raft log entry: a batch of client requests, and the leader's settings."""
+    """The contents of one Raft log entry: a batch of client requests, and how to apply them.
+
+    The entry includes the leader's size limits and quotas, so that every replica applies the same
+    ones regardless of its own configuration.
+    """
 
     feature_level: int  # what a node must support to apply this entry
     elapsed_ms: int  # advances the replicated clock
@@ -102,7 +112,11 @@ def encode_payload(payload: Payload) -> bytes:
 
 
 def with_voters(data: bytes, voters: Voters) -> bytes:
-    """Fill in the `voters` of an encoded payload. Only Raft knows them, as it appends the entry."""
+    """Return an encoded log entry payload with its `voters` field replaced.
+
+    The field lists each voter and whether it is healthy. It is filled in after encoding, because
+    the leader checks the voters' health just before it appends a membership change.
+    """
     *fields, _ = msgpack.unpackb(data, use_list=False)
     return pack((*fields, voters))
 

@@ -158,7 +158,11 @@ class AppendEntriesReply(NamedTuple):
 
 
 class Heartbeat(NamedTuple):
-    """Maintains leadership and carries the commit index. A `read_round` of 0 needs no reply."""
+    """A leader's message that keeps followers from starting elections, with its commit index.
+
+    The follower echoes `read_round` in its reply, which confirms the leadership for linearizable
+    reads. It does not reply if `read_round` is 0.
+    """
 
     group: int
     source: int
@@ -306,7 +310,10 @@ class SupportedLevel(NamedTuple):
 
 
 class StoreReport(NamedTuple):
-    """Reports a store's free space and the status of its peers to the system region's leader."""
+    """Reports a node's free disk space and the status of its region replicas.
+
+    It is sent to the leader of the system region (the main Raft group), which places the replicas.
+    """
 
     group: int
     source: int
@@ -315,7 +322,11 @@ class StoreReport(NamedTuple):
 
 
 class StoreHeartbeat(NamedTuple):
-    """Shows that a store is up, and replaces the heartbeats of the idle regions that it leads."""
+    """Tells another node that the sender is up.
+
+    It also serves as the Raft heartbeat of the idle regions that the sender leads, so that they
+    need not send one each.
+    """
 
     group: int
     source: int
@@ -324,7 +335,7 @@ class StoreHeartbeat(NamedTuple):
 
 
 class StoreRemoved(NamedTuple):
-    """Tells a store that has sent a `StoreHeartbeat` that its removal has been committed."""
+    """Tells a node that it has been removed from the cluster, in reply to its `StoreHeartbeat`."""
 
     group: int
     source: int
@@ -332,10 +343,10 @@ class StoreRemoved(NamedTuple):
 
 
 class PeerAddress(NamedTuple):
-    """Tells another node at which address the sender can be reached.
+    """Tells another node the sender's network address.
 
-    The address is current as of `applied_index`. A receiver that has already committed that index
-    ignores the message, because its own log may contain a newer address.
+    `applied_index` is the sender's applied index. The receiver ignores the message if its own
+    commit index is at least that high, because its log may already contain a newer address.
     """
 
     group: int

@@ -1,8 +1,11 @@
-"""The catalog of regions, and the reports that stores send about their peers.
+"""The catalog of regions, and the reports that nodes send about their replicas.
 
-A *sharded space* is divided into regions. Each region is a Raft group that holds one key range, and
-has a *peer* (replica) on a few stores. The catalog lists them, and is replicated in the system
-region. A region's range never changes: a split seals the region, and replaces it with two children.
+A sharded keyspace is divided into *regions*. Each region is a Raft group that holds one key range,
+and has a replica (a *peer*) on each of a few nodes (*stores*). The catalog lists all regions, and
+is kept in the cluster's main Raft group, the *system region*.
+
+A region's key range never changes. A split closes the region to writes (*seals* it), and replaces
+it with two new regions, its *children*.
 """
 
 from collections.abc import Mapping
@@ -42,7 +45,11 @@ class RegionState(IntEnum):
 
 
 class Sharding(NamedTuple):
-    """How a sharded space derives shard keys. Keys with the same shard key stay in one region."""
+    """The rule that decides which keys of a sharded keyspace must stay in the same region.
+
+    Keys stay together if they have the same *shard key*: the prefix up to and including the first
+    `separator`, such as `user1/`.
+    """
 
     separator: bytes
     splittable: bool = True  # if False, all keys have the same shard key
@@ -55,7 +62,10 @@ class Sharding(NamedTuple):
         return key if end < 0 else key[: end + len(self.separator)]
 
     def shard_range(self, key: bytes) -> KeyRange:
-        """Return the range of all keys that have the same shard key as `key`."""
+        """Return the range of all keys that have the same shard key as `key`.
+
+        The shard key is a key's prefix through the first separator, such as `user1/`.
+        """
         shard = self.shard_key(key)
         if self.splittable and not (self.separator and shard.endswith(self.separator)):
             return key, key + b"\0"
@@ -63,7 +73,10 @@ class Sharding(NamedTuple):
         return shard, stem[:-1] + bytes([stem[-1] + 1]) if stem else b""
 
     def is_one_shard(self, keys: KeyRange) -> bool:
-        """Return whether all keys in a range have the same shard key."""
+        """Return whether all keys in a range have the same shard key.
+
+        The shard key is the prefix, such as `user1/`, that keeps related keys in one region.
+        """
         return contains(self.shard_range(keys[0]), keys)
 
 
@@ -112,7 +125,10 @@ def peer_id(node: int, serial: int) -> int:
 
 
 class RegionRecord(NamedTuple):
-    """The catalog's entry for one region, which holds the keys in `[start, end)` of a space."""
+    """One region in the cluster's replicated list of regions.
+
+    The region holds the keys in `[start, end)` of a sharded keyspace.
+    """
 
     id: int
     space: bytes
@@ -153,7 +169,10 @@ class RegionCatalog(NamedTuple):
     first_stores: tuple[int, ...] = ()  # the cluster's members when the first region was placed
 
     def has_dropped(self, region: int, peer: int) -> bool:
-        """Return whether replica `peer` was once listed for `region`, but was later removed."""
+        """Return whether the replica with ID `peer` has been removed from `region`.
+
+        This is False for a replica that was created after this version of the catalog.
+        """
         record = self.regions.get(region)
         is_listed = record is not None and any(each.id == peer for each in record.peers)
         return peer // NODE_IDS <= self.last_serial and not is_listed
@@ -197,10 +216,10 @@ def decode_catalog(fields: Any) -> RegionCatalog:  # noqa: ANN401 - from msgpack
 
 
 class Shard(NamedTuple):
-    """A region's own record of which part of a sharded keyspace it holds.
+    """The key range of a sharded keyspace that a region holds, as stored in the region itself.
 
-    It also records whether the region is sealed, that is, closed to writes for good, as for a
-    split.
+    It also records whether the region is sealed: permanently closed to writes, because it is being
+    split or its keyspace is being dropped.
     """
 
     space: bytes
@@ -219,7 +238,7 @@ the limit for a while. INDIVISIBLE means that it should split, but holds only on
 
 
 class PeerReport(NamedTuple):
-    """The status of one peer (region replica), as its store reports it to the controller."""
+    """The status of one region replica, which its node reports to the placement controller."""
 
     region: int
     peer: int
@@ -240,7 +259,7 @@ REPORT_NUMBERS = PeerReport._fields.index("removed")
 
 
 class StoreStatus(NamedTuple):
-    """A store's free disk space and the status of its peers."""
+    """A node's free disk space, and the status of each region replica that it hosts."""
 
     free_bytes: int  # 0 if its disk is full
     peers: tuple[PeerReport, ...]
