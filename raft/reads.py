@@ -86,9 +86,11 @@ def broadcast_heartbeat(raft: Raft) -> None:
 def send_heartbeat(raft: Raft, server: int, round_number: int) -> None:
     """Send a heartbeat to one follower.
 
-    The follower echoes `round_number` in its reply, or does not reply if `round_number` is 0. The
-    commit index is capped at the follower's match index, because the follower's entries beyond that
-    index may differ from the leader's.
+    The follower echoes `round_number` in its reply, which confirms leadership for reads. A
+    `round_number` of 0 only announces the commit index, and gets no reply.
+
+    The commit index is capped at the follower's match index, because the follower's entries beyond
+    that index may differ from the leader's.
     """
     progress = raft.progress[server]
     commit = min(progress.match_index, raft.commit_index)
@@ -148,9 +150,10 @@ def expire(raft: Raft) -> None:
 
 
 def abandon(raft: Raft) -> None:
-    """Fail this server's pending reads and drop its lease, because its role or leader has changed.
+    """Fail this server's pending reads, because its role or its leader has changed.
 
-    Requests that followers forwarded to this server are dropped without a reply.
+    The leader lease, which allows reads without a round of heartbeats, also ends. Reads that
+    followers forwarded to this server are dropped without a reply.
     """
     for request in raft.forwarded.values():
         _fail(raft, request.contexts)

@@ -1,4 +1,7 @@
-"""Builds each `Ready` for the driver, and handles the driver's reports of completed work."""
+"""Builds each `Ready`: the messages to send, and the entries to persist and apply.
+
+As in etcd's Raft library, the caller does this work, and then reports its completion here.
+"""
 
 from ..messages.peer import HardState, InstallSnapshot, Message
 from . import election, reads, replication, snapshot

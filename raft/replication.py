@@ -1,7 +1,8 @@
 """Log replication: AppendEntries, heartbeats and the commit rule (§5.3, §5.4.2).
 
-Handlers on the leader only update follower progress. Appends are sent later, when `ready` calls
-`send_appends`, so all the proposals of one turn share a single message to each follower.
+The leader's message handlers only update follower progress. Appends are sent later, when `ready`
+calls `send_appends`, so all the proposals of one event loop iteration share a single message to
+each follower.
 """
 
 from ..messages.codec import ENTRIES_MAX

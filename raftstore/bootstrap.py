@@ -53,8 +53,9 @@ class Bootstrap:
         others: The IDs of the other configured nodes.
         config_digest: A digest of the node list. All initial members must have the same one.
         state: The membership state that is stored in this node's data directory.
-        random: The source of round numbers.
-        initial_admin: The `MemberState.initial_admin` of a cluster that this node creates.
+        random: Generates the numbers that identify the handshake's rounds.
+        initial_admin: The digest of the first administrator's login key, or "". It is used if this
+            node creates the cluster.
     """
 
     def __init__(
@@ -88,14 +89,17 @@ class Bootstrap:
         return set(self._others - self._responses.keys())
 
     def permit(self) -> None:
-        """Allow this node to create a cluster, until `revoke` is called or the node restarts."""
+        """Record the operator's permission for this node to create a new cluster.
+
+        The permission lasts until `revoke` is called or the node restarts.
+        """
         if self.state.stage is MemberStage.WAITING and not self.is_permitted:
             self.is_permitted = True
             self._begin_round(previous_round=())  # earlier responses may be arbitrarily old
             self._end_rounds()
 
     def revoke(self) -> None:
-        """Withdraw the permission to create a cluster."""
+        """Undo `permit`: withdraw the operator's permission for this node to create a cluster."""
         self.is_permitted = False
 
     def requests(self, added: Iterable[int] = ()) -> list[PeerHello]:
@@ -130,10 +134,11 @@ class Bootstrap:
         return self._on_response(hello)
 
     def on_member(self, node: int) -> None:
-        """Add `node` to the nodes polled in the startup handshake, because it sent a Raft message.
+        """Handle a Raft message from `node`, which shows that `node` is a cluster member.
 
-        The configuration does not list nodes that were added after the cluster was created. If a
-        cluster's only initial member is wiped, that member must poll the added nodes to rejoin.
+        If this node is still waiting to create or join a cluster, it adds `node` to the nodes that
+        it asks whether a cluster exists. The config lists only the initial members, so a wiped node
+        might otherwise know of no other member.
         """
         is_unlisted = self.state.stage is MemberStage.WAITING and node not in self._others
         if is_unlisted and len(self._others) < MEMBERS_MAX:

@@ -1,9 +1,10 @@
-"""Suspends the timers of idle regions, so that a store can host hundreds of them.
+"""Suspends the timers of idle regions (Raft groups), so that a node can host hundreds.
 
-A leader whose followers are up to date stops sending heartbeats. Instead, its store lists the
-region in one `StoreHeartbeat` per neighboring store, whose followers stop their election timers.
-A suspended peer resumes when it has input, when it is no longer listed, or when a store that it
-depends on stops responding. A mistake here can delay an election, but cannot affect safety.
+An idle leader whose followers are up to date stops sending Raft heartbeats. Instead, its node sends
+each neighboring node one `StoreHeartbeat` that lists all such regions, and the followers in those
+regions stop their election timers. A replica resumes when it has input, when that heartbeat no
+longer lists its region, or when a node that it depends on stops responding. A mistake here can
+delay an election, but cannot affect safety.
 """
 
 from collections import defaultdict
@@ -32,13 +33,15 @@ _ROW = Struct(">QQQ")  # region, term, commit index
 
 
 class IdleRegions:
-    """Suspends and resumes the Raft timers of a store's peers. The system region is never idle.
+    """Suspends the Raft timers of a node's idle replicas, and resumes them when needed.
+
+    The replica of the system region, which holds the cluster's metadata, is never suspended.
 
     Args:
-        peers: All peers on the store, by region.
+        peers: All replicas on the node, by region ID.
 
     Attributes:
-        awake: The peers that are not suspended, by region.
+        awake: The replicas that are not suspended, by region ID.
     """
 
     def __init__(self, peers: Mapping[int, Peer]) -> None:
@@ -51,7 +54,7 @@ class IdleRegions:
         self._lists: dict[int, bytes] | None = None  # by node; None if they must be rebuilt
 
     def wake(self, peer: Peer) -> None:
-        """Note that a peer has input, and resume it if it is suspended."""
+        """Record that a replica has input to handle, and resume its Raft timers if it was idle."""
         self._last_input[peer.region] = self._system.clock
         if peer.region not in self.awake:
             self.awake[peer.region] = peer
@@ -83,10 +86,10 @@ class IdleRegions:
     def on_heartbeat_due(self, servers: Mapping[int, int]) -> list[StoreHeartbeat]:
         """Suspend the timers of idle leaders, and return the node-level heartbeats to send.
 
-        There is one heartbeat for each node that shares a region with this one, or for every node
-        while the system region's leader is unknown. It lists the idle regions, and replaces their
-        Raft heartbeats. `servers` maps each node ID to the Raft server ID to which that node's
-        heartbeat is addressed.
+        A node-level heartbeat lists the idle regions (Raft groups) that this node leads, and
+        replaces their Raft heartbeats. One goes to each node that shares a region with this one.
+        While the main Raft group has no known leader, one goes to every node, so that this node
+        finds out if it has been removed. `servers` maps node IDs to Raft server IDs.
         """
         now, config = self._system.clock, self._system.config
         for node, heard_at in list(self._heard_at.items()):
@@ -112,9 +115,10 @@ class IdleRegions:
         ]
 
     def on_heartbeat(self, message: StoreHeartbeat) -> None:
-        """Suspend the local followers of the regions that a store's heartbeat lists as idle.
+        """Handle another node's heartbeat, which lists the idle regions that the node leads.
 
-        The followers of the other regions that the sending store leads are resumed.
+        This node's followers in those regions (Raft groups) stop their election timers. Its
+        followers in the sender's other regions restart theirs.
         """
         node, listed = node_of(message.source), message.idle_regions
         if node not in self._heard_at:
@@ -141,7 +145,9 @@ class IdleRegions:
     def _on_store_changed(self, node: int, missed_ticks: int) -> None:
         """Wake the idle replicas whose leader or follower is on `node`, which went down or up.
 
-        A follower's election timer is advanced by `missed_ticks`, so that failover is not delayed.
+        An idle follower's election timer is paused. If its leader is on `node`, the timer is
+        advanced by `missed_ticks` to make up for the pause, so that failover takes no longer than
+        usual.
         """
         for region, peer in self._peers.items():
             if region in self.awake:

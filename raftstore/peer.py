@@ -166,11 +166,13 @@ class Peer:
         return raft.role is not LEADER and raft.election_elapsed + 1 >= raft.election_timeout
 
     def postpones_tick(self, *, has_read_messages: bool) -> bool:
-        """Count a tick that is due, and return whether to skip it because it starts an election.
+        """Return whether to skip this tick, so that a process pause does not cause an election.
 
-        `has_read_messages` is whether the node has handled its waiting messages since the election
-        became due. Ticks that pile up before that reveal a process pause. The election then waits
-        for as many further ticks, up to a heartbeat interval.
+        Call it once per tick. After a pause, overdue ticks arrive in a burst, before the node has
+        read the leader's heartbeats. A tick that would start an election is therefore skipped until
+        `has_read_messages` is True, meaning that the node has handled its queued messages. The
+        election is then delayed by about as many ticks as were skipped, at most one heartbeat
+        interval.
         """
         if not self.would_campaign:
             self._missed_ticks = 0
@@ -200,9 +202,9 @@ class Peer:
         core.campaign(self.raft)
 
     def is_settled(self, live_nodes: Container[int]) -> bool:
-        """Return whether this region's members and leader match its desired placement.
+        """Return whether this region needs neither a membership change nor a leadership transfer.
 
-        A desired leader whose node is not in `live_nodes` is ignored.
+        No transfer is needed if the preferred leader's node is not in `live_nodes`.
         """
         raft, placement = self.raft, self._placement
         if placement is None:
@@ -253,9 +255,10 @@ class Peer:
         _HANDLERS[type(message)](self, message)
 
     def propose(self, message: Propose, space: DiskSpace) -> None:
-        """Propose a payload, and tell the KVServer its log index or why it was refused.
+        """Propose a log entry, and report its index or the refusal to the request-serving thread.
 
-        A membership change waits for a `HealthCheck`, and later proposals wait behind it.
+        A membership change is delayed until the leader has checked which voters are healthy. Later
+        proposals queue behind it, to preserve their order.
         """
         region, number, _, fits_reserve, changes_members = message
         if not (space.has_space or (fits_reserve and space.has_space_for_deletions)):
@@ -284,7 +287,8 @@ class Peer:
     def limit_log(self, trailing: int, space: DiskSpace) -> None:
         """Set how many bytes of applied entries log compaction keeps for lagging followers.
 
-        The limit is `trailing`, or less if `space` reports that the disk is full.
+        The limit is `trailing` bytes. While the disk is full, it is capped at
+        `FULL_DISK_TRAILING_BYTES` to free space.
         """
         if not space.has_space:
             trailing = min(trailing, FULL_DISK_TRAILING_BYTES)
@@ -473,7 +477,7 @@ class SenderFilter:
         return is_admitted
 
     def silent(self) -> set[int]:
-        """Return the followers that have not responded to this leader for a long time."""
+        """Return the followers that have sent nothing for `SILENT_TIMEOUTS` election timeouts."""
         limit = self._silent_ticks_max
         silent = {server for server, ticks in self._silent_ticks.items() if ticks >= limit}
         return silent - {self._raft.server_id}
@@ -522,13 +526,19 @@ class HealthCheck:
         self._responded: set[int] = set()
 
     def on_message(self, message: PeerMessage) -> None:
-        """Record a response. A server that cannot hear the leader may still send other messages."""
+        """Record that the sender has responded, if `message` is an append or heartbeat reply.
+
+        Other messages do not count, because they do not prove that the sender can hear the leader.
+        """
         is_response = isinstance(message, AppendEntriesReply | HeartbeatReply)
         if is_response and self._raft.clock > self._started_at:
             self._responded.add(message.source)
 
     def result(self) -> Voters | None:
-        """Return the voters and their health, or None if some may still respond."""
+        """Return a `(server ID, is healthy)` pair per voter, or None while the check is running.
+
+        The result is empty if this server is no longer the leader.
+        """
         raft = self._raft
         if raft.role is not LEADER:
             return ()  # Raft refuses the proposals
@@ -546,15 +556,15 @@ class HealthCheck:
 class DelayedSends:
     """Delays a leader's messages to the followers that it does not need for a quorum.
 
-    Those followers get their messages with the next heartbeat, and so handle many appends with one
-    disk sync. To Raft, they just appear to have a slower network. Raft's in-flight window limits
-    how many messages are delayed. The other followers are *prompt*: they get messages immediately.
+    Those followers get their messages with the next heartbeat, so they can write many appends with
+    one disk sync. To Raft, they just appear to have a slower network. Raft's limit on appends in
+    flight bounds the backlog. The other followers, called *prompt* here, get messages immediately.
 
-    If a write or read waits for its quorum for a whole tick, a prompt follower may be stuck. All
-    delayed messages are then sent.
+    If a write or read has waited a whole tick for its quorum, all delayed messages are sent, in
+    case a prompt follower is stuck.
 
-    This yields 8% more puts per second with 64 clients, and saves a fifth of the CPU time of a
-    single put (decision 0009). The `majority_first` setting controls it.
+    Delaying yields 8% more puts per second with 64 clients, and saves a fifth of the CPU time of a
+    single put. The `majority_first` setting turns it on or off.
     """
 
     def __init__(self) -> None:
@@ -568,10 +578,11 @@ class DelayedSends:
     def release(
         self, raft: Raft, messages: list[PeerMessage], *, has_ticked: bool
     ) -> list[PeerMessage]:
-        """Return the messages that the leader must send now, and buffer the others.
+        """Return the Raft messages that the leader must send now, and buffer the others.
 
-        Appends and heartbeats are buffered for the followers that are not needed for a quorum. The
-        result includes messages that were buffered earlier and are now due.
+        Appends and heartbeats to followers that are not needed for a quorum are buffered, so that
+        those followers can write many appends with one disk sync. The result includes buffered
+        messages that are now due. `has_ticked` says whether Raft's clock has just advanced.
         """
         if raft.role is not LEADER and not self._appends and not self._heartbeats:
             return messages
@@ -598,9 +609,10 @@ class DelayedSends:
         return outgoing + others
 
     def _on_tick(self, raft: Raft) -> bool:
-        """Handle a tick, and return whether all delayed messages must be sent now.
+        """Handle a tick, and return whether the leader must send all its buffered messages now.
 
-        They must be sent if a heartbeat is due, or if a write or read has waited a whole tick for a
+        Messages to followers that are not needed for a quorum are buffered, to batch them. They
+        must be sent if a heartbeat is due, or if a write or read has waited a whole tick for a
         quorum.
         """
         # After a process pause, one call covers several ticks. A heartbeat at any of them counts.
@@ -615,7 +627,7 @@ class DelayedSends:
         return is_heartbeat or any(now is not None and now == previous for now, previous in pairs)
 
     def _delay(self, message: PeerMessage) -> bool:
-        """Hold back an append or heartbeat for a later send. Return False for other messages."""
+        """Buffer `message` and return True if it is an append or a heartbeat."""
         peer = message.target
         if type(message) is AppendEntries:
             if peer in self._heartbeats and not self._heartbeats[peer].read_round:
@@ -631,7 +643,11 @@ class DelayedSends:
         return True
 
     def _delayed_followers(self, raft: Raft) -> frozenset[int]:
-        """Return the followers whose messages can wait, because a quorum exists without them."""
+        """Return the followers to which the leader may delay messages, in order to batch them.
+
+        A follower qualifies only if the followers that get messages at once are enough for a
+        quorum.
+        """
         if not self._prompt or raft.role is not LEADER or raft.transferee:
             return NO_FOLLOWERS
         progress = raft.progress
@@ -640,10 +656,11 @@ class DelayedSends:
 
 
 def _awaited(raft: Raft) -> tuple[int | None, int | None]:
-    """Return `(commit index, oldest unconfirmed ReadIndex round)`, to detect a stalled quorum.
+    """Return the values that advance when a quorum responds, to detect a stalled quorum.
 
-    The commit index is None if all entries are committed. The round is None if no read is waiting.
-    If two calls return the same number for either item, the quorum made no progress in between.
+    They are the commit index, or None if all entries are committed, and the number of the oldest
+    unconfirmed ReadIndex heartbeat round, or None if no read is waiting. If either number is the
+    same in two calls, the quorum made no progress on it in between.
     """
     is_committed = raft.commit_index == raft.log.last_index
     oldest = raft.read_rounds[0].read_round if raft.read_rounds else None
@@ -653,13 +670,16 @@ def _awaited(raft: Raft) -> tuple[int | None, int | None]:
 def _prompt_followers(
     raft: Raft, previous: frozenset[int], sent_to_all: int | None
 ) -> frozenset[int]:
-    """Return the followers that get messages without delay: just enough to form a quorum.
+    """Choose the followers that the leader sends to at once: just enough for a quorum.
 
-    Messages to the other followers can be delayed and batched. Return an empty set if no messages
+    Messages to the other followers can be delayed and batched. An empty set means that no messages
     may be delayed, for example during joint consensus.
 
-    `previous` is the result of the last call. `sent_to_all` is a log index that was sent to every
-    follower, so a follower that has not acknowledged it is lagging. It is None between heartbeats.
+    Args:
+        raft: The leader's state.
+        previous: The result of the last call.
+        sent_to_all: If a heartbeat is due, the leader's last log index at the previous heartbeat; a
+            follower that has not reached it is lagging. Otherwise None.
     """
     voters = raft.membership.voters
     is_enabled = raft.config.majority_first and not raft.membership.outgoing

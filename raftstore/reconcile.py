@@ -46,9 +46,13 @@ def admit_server(
 ) -> None:
     """Propose the next membership change needed to add the server `joining`.
 
-    `silent` holds the servers that have stopped responding. `is_added` is True if an operator added
-    the node, and False if it can only replace its own former server ID after a wipe. If `votes` is
-    False, the server remains a learner.
+    Args:
+        raft: The leader.
+        joining: The ID of the server that asks to join.
+        silent: The servers that have stopped responding.
+        is_added: Whether an operator added the node. If not, it may join only as a wiped member,
+            whose new server ID replaces its old one.
+        votes: Whether the server should become a voter, rather than remain a learner.
     """
     changes = next_changes(raft, joining, silent, is_added=is_added, votes=votes)
     if changes:
@@ -107,7 +111,10 @@ def next_peer_changes(raft: Raft, desired: DesiredPeers) -> list[Change]:
 
 
 def change_peers(raft: Raft, desired: DesiredPeers) -> None:
-    """Propose a region's next membership change, if a quorum of the resulting voters is active."""
+    """Propose the next membership change that brings a region closer to `desired`.
+
+    Do nothing unless a majority of the resulting voters has responded recently.
+    """
     changes = next_peer_changes(raft, desired)
     voters = set(raft.membership.voters)
     voters |= {server for action, server in changes if action is Action.PROMOTE}

@@ -110,10 +110,10 @@ class Store:
         self._limit_logs()
 
     def servers(self) -> dict[int, int]:
-        """Return a dict from node ID to the Raft server ID to which its messages are addressed.
+        """Return a dict from each node's ID to its Raft server ID in the system region.
 
-        That is the node's server ID in the system region. A wiped node briefly has both an old and
-        a new ID there, and the new one is returned.
+        Messages for the node are addressed to that ID. A node whose data was wiped rejoins under a
+        new server ID. While both IDs are members, the new one is returned.
         """
         voters, outgoing, learners, *_ = self.system.raft.membership
         return {node_of(server): server for server in (*outgoing, *voters, *learners)}
@@ -137,9 +137,10 @@ class Store:
     def tick(self) -> None:
         """Advance the clock of every Raft group on this node by one tick.
 
-        A tick that would start an election is postponed to the next event loop iteration. After a
-        process pause, it is postponed by up to a heartbeat interval: the leader's heartbeats may be
-        waiting in the socket, and ZeroMQ's I/O thread needs time to deliver them.
+        A tick that would start an election is postponed until the node has read its waiting
+        messages, which may include a heartbeat from the leader. If the process was paused, the
+        election waits up to one heartbeat interval longer, so that ZeroMQ has time to deliver the
+        messages that arrived during the pause.
         """
         due = self._idle.due(self._ticks)
         is_heartbeat = len(self.peers) > 1 and self._ticks % self._config.heartbeat_ticks == 0
@@ -252,7 +253,7 @@ class Store:
         return tuple.__new__(StoreTurn, fields)  # calling the class would add a Python frame
 
     def end_turn(self) -> None:
-        """Update the metrics and the message trace, after this loop iteration's output was sent."""
+        """Update the metrics and Raft message traces at the end of an event loop iteration."""
         raft = self.system.raft
         last_index = raft.log.last_index if raft.role is LEADER else 0
         self._counters.on_turn_end(self._clock_ns(), last_index, raft.applying_index)
@@ -359,9 +360,10 @@ class Store:
 
 
 class PeerLogs:
-    """Tracks the log writes of the peers in sharded spaces, and deletes the logs of stopped ones.
+    """Deletes the Raft logs of this node's stopped replicas (peers) of sharded regions.
 
-    The LogWriter takes one write per log at a time, so a deletion waits for the write in flight.
+    The log writer accepts only one write per log at a time, and a deletion is a write. This class
+    therefore tracks the writes in flight, and delays a deletion until its log has none.
 
     Attributes:
         stopping: The `StopPeer` requests of the peers whose logs await deletion, by peer ID.
@@ -378,7 +380,8 @@ class PeerLogs:
     def take_deletions(self) -> list[WriteLog]:
         """Return the write requests that erase the Raft logs of stopped replicas.
 
-        The caller must pass each request to `on_write` when it sends the request to the log writer.
+        A replica is skipped while it has a write in flight. Call `on_write` for each request that
+        is sent to the log writer, so that it is not returned again.
         """
         empty = HardState(0, NOBODY, 0), Snapshot(0, 0, Membership())
         idle = [peer for peer in self.stopping if peer not in self._writing]
@@ -389,7 +392,11 @@ class PeerLogs:
         self._writing.add(write.region)
 
     def on_written(self, message: LogWritten) -> PeerStopped | None:
-        """Record a finished log write. Return `PeerStopped` if it deleted a peer's log."""
+        """Record that a write to a region's Raft log has finished.
+
+        If the write was the deletion of a stopping replica's log, return the `PeerStopped` message
+        that announces it. Otherwise return None.
+        """
         self._writing.discard(message.region)
         return None if message.number else PeerStopped(*self.stopping.pop(message.region)[:2])
 
@@ -409,7 +416,10 @@ class AddressBook:
         self._announced: dict[int, tuple[str, int]] = {}  # node ID -> (endpoint, expiry tick)
 
     def on_desired_members(self, desired: DesiredMembers) -> None:
-        """Update the address book from the member list in the replicated state."""
+        """Record the member additions, removals and address changes that the Raft log contains.
+
+        This discards the addresses that nodes have announced for themselves.
+        """
         self._replicated.update(desired.endpoints)
         self._removed = set(desired.removed)
         self._announced.clear()
@@ -417,16 +427,18 @@ class AddressBook:
     def on_announcement(self, message: PeerAddress) -> None:
         """Store the address that another node has announced for itself.
 
-        The announcement is ignored unless the sender has applied entries beyond this node's commit
-        index. Otherwise a delayed announcement could restore an old address.
+        The announcement is used only if the sender is ahead of this node: its applied index exceeds
+        this node's commit index. Any other announcement may be a delayed one, with an outdated
+        address.
         """
         if message.applied_index > self._raft.commit_index:
             self._remember(message)
 
     def on_removed_announcement(self, message: PeerAddress) -> None:
-        """Store the address of a removed server, so that it can be told of its removal.
+        """Store the address that a removed node has announced, to tell it of its removal.
 
-        The announcement is ignored if the node has been added again, perhaps at another address.
+        The announcement is ignored if the node has since rejoined the cluster, because its address
+        may have changed.
         """
         if node_of(message.source) in self._removed:
             self._remember(message)

@@ -75,7 +75,10 @@ class MemberTimes:
         self._lost: dict[int, int] = {}  # by node: when it stopped responding
 
     def on_tick(self, raft: Raft, silent_ticks: Callable[[int], int]) -> None:
-        """Look for changes. `silent_ticks` returns the ticks since a follower's last message."""
+        """Record the time of any membership change, and of any node that has stopped responding.
+
+        `silent_ticks(server)` returns the number of ticks since that follower's last message.
+        """
         if raft.membership is not self._membership:
             self._on_membership(raft.membership)
         if raft.role is Role.LEADER:
@@ -93,7 +96,11 @@ class MemberTimes:
             self._leader = NOBODY
 
     def rows(self) -> CounterList:
-        """Return the times, named as in a `RaftView`."""
+        """Return when each node's membership last changed, and when it stopped responding.
+
+        The results are `("member_<node ID>", time)` and `("lost_<node ID>", time)` pairs, with
+        times in monotonic microseconds.
+        """
         return (
             *((f"member_{node}", at) for node, at in self._changed.items()),
             *((f"lost_{node}", at) for node, at in self._lost.items()),
@@ -313,7 +320,7 @@ class RaftCounters:
         )
 
     def on_message(self, now: int) -> None:
-        """Start timing the current event loop iteration when its first message arrives."""
+        """Record `now` as the start of this event loop iteration, if this is its first message."""
         if not self._turn_started:
             self._turn_started = now
 
@@ -330,7 +337,8 @@ class RaftCounters:
     def on_written(self, now: int, region: int, duration_ns: int) -> None:
         """Record the latency of a completed log write.
 
-        `duration_ns` is the part of that time that was spent in the log writer's thread.
+        Two durations are recorded: the total since `on_write`, and `duration_ns`, the time that the
+        log writer's thread spent on the write.
         """
         if started := self._write_started.pop(region, 0):
             self._writes.add(now - started)

@@ -198,7 +198,7 @@ class CommittedEntries(NamedTuple):
 
     @property
     def last_index(self) -> int:
-        """The index to pass to `applied` once all the entries are applied."""
+        """The log index of the last of these committed entries."""
         return self.first_index + len(self.entries) - 1
 
 
