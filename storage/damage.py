@@ -1,8 +1,8 @@
 """Remembers across restarts that a node's log or state is damaged.
 
-    log/damaged, state/damaged   why the node stopped using that environment
-    regions/*/damaged            the same for the state of a peer in a sharded space
-    regions/unexplained          the system region's state was blamed for a crash without proof
+    log/damaged, state/damaged   why the node stopped using the Raft log or the state database
+    regions/*/damaged            the same for the state database of a replica in a sharded space
+    regions/unexplained          an LMDB crash had no known cause, so state/ was marked as a guess
     crash.log                    the Python stacks, if the process was killed by a fatal signal
 
 A marker is inside the directory that it describes, so replacing the directory also clears it.
@@ -40,7 +40,7 @@ def mark_damaged(node: Path, damage: Damaged) -> None:
 
 
 def clear_mark(node: Path, damage: Damaged) -> None:
-    """Delete the marker file of `mark_damaged`, so that the next start attempts no repair."""
+    """Delete the file that marks a directory as damaged, so that a restart does not repair it."""
     (node / damage.part / MARKER).unlink(missing_ok=True)
 
 
@@ -115,10 +115,11 @@ def _diagnose(
 
 
 def _next_suspects(node: Path, peers: list[str]) -> list[str]:
-    """Guess which directories to mark as damaged after an LMDB crash that no check explains.
+    """Guess which directories are damaged when LMDB has crashed but the checks find nothing.
 
-    After the first such crash, return the system region's state directory. After the next, return
-    `peers`, the state directories of the other regions.
+    Successive calls alternate between the system region's state directory, which is tried first,
+    and `peers`, the state directories of the other regions. A marker file remembers whose turn it
+    is across restarts.
     """
     marker = node / REGIONS / UNEXPLAINED
     if marker.exists():

@@ -1,7 +1,7 @@
 """Creates, locks and opens a node's data directory.
 
 member       the owner's identity and bootstrap state; locked while the directory is open
-member.key   the node's secret key, from which its incarnation is derived
+member.key   the node's secret key, from which this directory's ID (its incarnation) is derived
 log/         the LMDB environment of the Raft log, shared by all regions (storage/log.py)
 state/       the LMDB environment of the system region's state (storage/state.py)
 regions/     the states of the peers in sharded spaces (storage/peers.py)

@@ -15,10 +15,11 @@ class StorageUnusable(Exception):
 
 
 class Damaged(StorageUnusable):
-    """The log or the state is damaged, so the node has to replace it with data from its peers.
+    """Stored data is damaged, so the node has to replace it with data from its peers.
 
     Attributes:
-        part: LOG, STATE, or the directory of a peer's state.
+        part: What is damaged: "log" (the Raft log), "state" (the key-value data), or the directory
+            name of one region replica's data.
         detail: What is wrong with it.
     """
 

@@ -96,7 +96,7 @@ class MemberFile:
         return True
 
     def create(self, state: MemberState) -> None:
-        """Write and fsync the first record of a new data directory's `member` file."""
+        """Write and fsync the initial bootstrap state to a new node's `member` file."""
         self._append(state)
 
     def advance(self, state: MemberState) -> None:

@@ -80,7 +80,10 @@ class Disk:
         self._databases: tuple[lmdb._Database, ...] = ()  # the named databases, counted as in use
 
     def track_databases(self, databases: Iterable["lmdb._Database"]) -> None:
-        """Register the LMDB databases whose pages `unused_bytes` must not count as free space."""
+        """Register the file's named LMDB databases, so that their pages are counted as in use.
+
+        `unused_bytes` would otherwise report those pages as free space.
+        """
         self._databases = tuple(databases)
 
     def check_space(self) -> None:

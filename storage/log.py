@@ -67,7 +67,10 @@ class LogWrite(NamedTuple):
 
 
 class LoadedLog(NamedTuple):
-    """A region's log as stored on disk. The entries start right after `base`."""
+    """A region's Raft log as stored on disk.
+
+    `base` describes the last entry that compaction removed, and `entries` follow it.
+    """
 
     hard_state: HardState
     base: Snapshot
@@ -227,7 +230,8 @@ class LogStore:
             txn: The open write transaction.
             write: The changes.
             cached: The index range before the write, if known.
-            tail: If given, collects the written key-value pairs for crash recovery.
+            tail: If given, the LMDB rows written are appended to this list. The caller stores them
+                as a second copy, from which the write can be replayed after a crash (see tail.py).
         """
         # Keep a plain append at two LMDB calls: each call releases the GIL and must wait for it.
         region, hard_state, base, first_index, entries = write
@@ -278,9 +282,10 @@ class LogStore:
 
 
 def _fits_tail(writes: Sequence[LogWrite], ranges: Mapping[int, EntryRange]) -> bool:
-    """Return whether all writes are small appends, which can commit with one fsync instead of two.
+    """Return whether the writes are all appends, and small enough to commit with one fsync.
 
-    Such a commit stores an extra copy of its rows for crash recovery (see tail.py).
+    A normal LMDB commit needs two. To skip one safely, the commit stores an extra copy of its rows,
+    the "tail", for crash recovery (see tail.py).
     """
     # An append may also delete compacted entries. The copy can omit those deletions, because later
     # writes repeat them.
@@ -367,7 +372,7 @@ def _checked_rows(
         count += 1
         value = txn.get(key, None, database)  # a search uses branch pages that iteration skips
         if value is None:
-            raise ValueError(f"the row {key[:24]!r} exists, but a lookup by key misses it")
+            raise ValueError(f"corrupt B-tree: a scan finds {key[:24]!r}, but a lookup does not")
         if key not in skipped:
             body = value[: -_CRC.size]
             if _CRC.pack(crc32(body, crc32(key))) != value[-_CRC.size :]:

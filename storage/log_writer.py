@@ -38,7 +38,10 @@ class DiskReserve(Protocol):
     """The interface to the disk space that is held back for when the disk fills up."""
 
     def has_space(self, unused: int, /) -> bool:
-        """Return whether there is enough free disk space to accept client writes."""
+        """Return whether there is enough free disk space to accept client writes.
+
+        `unused` is the number of reusable bytes inside the log file.
+        """
 
     def has_space_for_deletions(self, unused: int, /) -> bool:
         """Return whether there is enough disk space to accept commands that delete data.
@@ -47,7 +50,10 @@ class DiskReserve(Protocol):
         """
 
     def release(self) -> bool:
-        """Free the reserved disk space for use. Return False if no space was reserved."""
+        """Give up the disk space reserved for emergencies, so that writes can use it.
+
+        Return False if no space was reserved.
+        """
 
     def refill(self) -> None:
         """Reserve the emergency disk space again after `release`, if enough space is free."""

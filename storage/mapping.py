@@ -24,7 +24,10 @@ class Mapping:
         self._madvise.argtypes = (ctypes.c_void_p, ctypes.c_size_t, ctypes.c_int)
 
     def unmap(self, size: int) -> None:
-        """Unmap the first `size` bytes. The next read maps them again."""
+        """Drop the file's first `size` bytes from this process's resident memory.
+
+        The addresses stay valid: the kernel maps a page again when it is next read.
+        """
         length = min(size, self._end - self._start)
         if length and self._madvise(self._start, length, MADV_DONTNEED):
             raise OSError(ctypes.get_errno(), "madvise failed to unmap the database pages")

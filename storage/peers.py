@@ -1,10 +1,11 @@
-"""Stores the state machine of each of a node's peers in its own LMDB environment.
+"""Stores the state machine of each region replica (peer) in its own LMDB environment.
 
     regions/REGION-PEER/           a peer's state
     regions/REGION-PEER.damaged/   the same, after it was found damaged
 
-A peer exists once its Raft log has been written. A state without a log belongs to a peer that never
-voted, so it is deleted at startup. A log without a state belongs to a peer that must not run again.
+A peer's state is created before its Raft log. A state without a log therefore belongs to a peer
+that never voted, and is deleted at startup. A peer that has a log but no state has lost its data,
+and is treated as damaged.
 """
 
 import re
@@ -33,7 +34,7 @@ _NAME = re.compile(r"(\d+)-(\d+)(\.damaged)?")
 
 
 class StoredPeer(NamedTuple):
-    """A peer that was found on disk at startup."""
+    """A region replica (peer) that was found on this node's disk at startup."""
 
     region: int  # 0 if only its log is left
     peer: int
@@ -41,9 +42,9 @@ class StoredPeer(NamedTuple):
 
 
 def check_state(identity: Identity, path: Path) -> None:
-    """Read all pages and rows of a closed state store, and raise `Damaged` if any is corrupt.
+    """Read all of a region's stored state, and raise `Damaged` if any page or row is corrupt.
 
-    `path` is the directory of a peer's state, or of the system region's.
+    `path` is the directory of the region's LMDB database, which must not be open.
     """
     check_usable(path)
     numbers = ALL_DATABASES if path.name == STATE else SHARD_DATABASES
@@ -131,7 +132,10 @@ class PeerDirectory:
         return self._open_state(region, peer, must_exist=True)
 
     def delete(self, region: int, peer: int) -> None:
-        """Close and delete a replica's store, if it exists. Pass 0 if the `region` is unknown."""
+        """Close and delete the key-value store of the replica with ID `peer`, if it exists.
+
+        `region` may be 0 if it is unknown, in which case the store is found by `peer` alone.
+        """
         self._close(peer)
         for path in self._path.glob(f"{region or '*'}-{peer}*"):
             if (match := _NAME.fullmatch(path.name)) and int(match[2]) == peer:

@@ -44,7 +44,7 @@ def replacement_state(member: MemberFile, reserve_bytes: int) -> Iterator[StateS
 
 
 def switch_state(member: MemberFile) -> None:
-    """Move the damaged state aside, and put the replacement in its place."""
+    """Rename the state machine's damaged directory, and put the rebuilt one in its place."""
     path = member.directory
     sync_directory(path / NEW_STATE)
     if (path / STATE).exists():
@@ -54,20 +54,22 @@ def switch_state(member: MemberFile) -> None:
 
 
 class StateDownload:
-    """Fetches a snapshot from the first peer that has a recent enough one, and installs it.
+    """Downloads a snapshot from another replica, and installs it to repair the local state.
 
-    The peer verifies its rows as it sends them, so the snapshot of a damaged peer never completes.
+    The replicas are tried in turn until one has a recent enough snapshot. The sender verifies its
+    data as it sends it, so corrupt data is never installed.
 
     Args:
         server: This node's server ID.
         peers: The server IDs of the other replicas.
-        index_min: The lowest acceptable index of the snapshot, which is the base of the local log.
-        open_stager: Starts receiving the given snapshot into the replacement state.
+        index_min: The lowest log index that the snapshot must cover, because the local log has been
+            compacted up to there.
+        open_stager: Returns the object that receives the chunks of a given snapshot.
         clock: Returns monotonic time in seconds.
         log_event: Records an event, given its name, level and fields.
 
     Attributes:
-        peers: Add to this set to make further servers eligible.
+        peers: The replicas to try. More may be added during the download.
         source: The server whose snapshot is being received, or `NOBODY`.
         is_disk_full: Whether the last chunk did not fit on the disk.
         is_done: Whether the snapshot is installed.

@@ -1,10 +1,10 @@
-"""Disk space held back for emergencies: half is left free, and half is allocated to a file.
+"""Reserves disk space so that a node can keep writing its Raft log when the disk is full.
 
-Entries that were accepted before the disk filled up must still be written, because votes and terms
-queue behind them. If other processes use up the free half, the node truncates the file.
+Entries that were accepted before the disk filled up must still be written, or they would block
+later writes of the Raft term and vote.
 
-LMDB also reuses the pages of deleted entries inside the log file. A large entry needs contiguous
-pages, however, so it may still need new disk space.
+Half of the reserve is simply left free. The other half is a preallocated file, which the node
+truncates if other processes use up the free half.
 """
 
 import os
@@ -17,7 +17,8 @@ from .lmdb_env import free_bytes
 class Reserve:
     """Reserves `size` bytes of disk space, so that a node with a full disk can still delete data.
 
-    Half of the space is preallocated as `file`, and the other half is left free.
+    Deletions need space because they are written to the Raft log. Half of the reserve is
+    preallocated as `file`, and the other half is left free.
     """
 
     def __init__(self, file: Path, size: int) -> None:
@@ -31,7 +32,7 @@ class Reserve:
     def has_space(self, unused: int = 0) -> bool:
         """Return whether there is enough free disk space to accept client writes.
 
-        `unused` is the number of reusable bytes inside the log file.
+        `unused` is the number of bytes in the Raft log's file that are free for reuse.
         """
         free, eighth = self._free_bytes, self._size // 8
         if self._was_released:
@@ -44,7 +45,8 @@ class Reserve:
     def has_space_for_deletions(self, unused: int = 0) -> bool:
         """Return whether there is enough free disk space to accept commands that delete data.
 
-        `unused` is the number of reusable bytes inside the log file.
+        Deletions need space too, because they are written to the Raft log. `unused` is the number
+        of reusable bytes inside the log file, which count as free.
         """
         return self._free_bytes + unused >= self._size // 4
 

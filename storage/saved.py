@@ -1,7 +1,8 @@
-"""The state's header record: its position in the log, and which of its two slots is active.
+"""The header record of a stored state machine: its Raft log position and its metadata.
 
-Each space has two databases in one environment, one per slot. A snapshot is staged in the inactive
-slot, and installed by a small transaction that makes that slot the active one.
+The keys are stored in one of two sets of LMDB databases, called slots, and the header says which
+slot is active. An incoming Raft snapshot is written to the inactive slot, and then installed by a
+small transaction that makes that slot the active one.
 """
 
 import struct
@@ -113,7 +114,10 @@ def encode_position(snapshot: Snapshot, meta: bytes) -> bytes:
 
 
 def decode_position(raw: bytes) -> tuple[Snapshot, bytes]:
-    """Decode a snapshot's log position and state machine metadata, or raise ValueError."""
+    """Decode a snapshot's last index, term and membership, and the state machine's metadata.
+
+    The metadata is returned as bytes. Raises ValueError if `raw` is malformed.
+    """
     try:
         index, term, length = _POSITION.unpack_from(raw)
         membership = decode_membership(raw[_POSITION.size : _POSITION.size + length])

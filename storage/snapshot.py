@@ -1,13 +1,13 @@
-"""Streams a state to a follower in chunks, and stages and installs it there (§7).
+"""Streams a snapshot to a follower in chunks, and stages and installs it there (Raft §7).
 
-The raw stream is a sequence of records: space, key length, value length, key, value. The first
-record has an empty key and holds the state's log position. The stream is cut into blocks, and each
-chunk is one compressed block:
+The uncompressed stream is a sequence of records: space, key length, value length, key, value. The
+first record has an empty key and holds the snapshot's log position. The stream is cut into blocks,
+and each block is compressed and sent as one chunk:
 
-    sequence number, done flag, CRC-32 of both and of the frame, zstd frame
+    sequence number, done flag, CRC-32 of the other three fields, zstd frame
 
-The last block holds the record count and a digest of all raw bytes. The same state always yields
-the same stream, so a lost chunk can be read again.
+The last block holds the record count and a digest of the uncompressed stream. The same state always
+yields the same stream, so a lost chunk can be read again.
 """
 
 import sys

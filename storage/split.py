@@ -1,8 +1,9 @@
-"""Builds the states of a splitting region's children, while the region keeps serving.
+"""Copies the keys of a region that is being split into the new regions, while it keeps serving.
 
-Each store copies its own replica's flushed keys, so a split sends no data over the network. Keys
-that change meanwhile are copied again after their flush. Once the parent is sealed, only its last
-flush remains to be copied, so writes pause briefly however large the region is.
+Each node copies the keys that its own replica has flushed to disk, so a split sends no data over
+the network. Keys that change meanwhile are copied again once they are flushed. At the end, the old
+region is sealed (closed to writes), and only its last flush remains to be copied. The pause in
+writes is therefore short, however large the region is.
 
 After a crash, an unfinished copy is discarded and starts again.
 """
@@ -43,10 +44,14 @@ class CopyableState(Protocol):
         """Return whether the disk has free space besides that reserved for emergencies."""
 
     def freeze(self, meta: bytes, snapshot: Snapshot, retention: Mapping[int, int], /) -> None:
-        """Freeze the current memtables for `flush` to write, and start new ones."""
+        """Set the current memtables aside for `flush` to write, and start new ones.
+
+        `meta` and `snapshot` are the state machine's metadata and the Raft log position to store
+        with them. `retention` maps each database to the oldest revision that must stay readable.
+        """
 
     def flush(self) -> None:
-        """Write the frozen memtables, or raise `OutOfSpace`."""
+        """Write the memtables that were set aside for flushing to disk, or raise `OutOfSpace`."""
 
     def release(self) -> None:
         """Free the memtables that `flush` has written to disk."""
@@ -68,7 +73,7 @@ class PeerStates(Protocol[S_co]):
         """Create and open an empty key-value store for a replica, or raise `OutOfSpace`."""
 
     def is_open(self, peer: int, /) -> bool:
-        """Return whether the peer's state exists and is open."""
+        """Return whether the key-value store of the replica with ID `peer` exists and is open."""
 
     def delete(self, region: int, peer: int, /) -> None:
         """Close and delete a replica's key-value store, if it exists."""
@@ -107,7 +112,11 @@ class StateCopy(Generic[S_co]):
 
     @property
     def is_final(self) -> bool:
-        """Whether the region being split accepts no more writes, and has flushed all its keys."""
+        """Whether the keys to copy can no longer change.
+
+        This is so once the region being split has stopped accepting writes and flushed its keys to
+        disk.
+        """
         return self._children[0].initial is not None
 
     @property
@@ -117,14 +126,18 @@ class StateCopy(Generic[S_co]):
         return (is_behind or self.is_final) and not self._is_disk_full
 
     def update(self, children: tuple[ChildCopy, ...]) -> None:
-        """Replace the descriptions of the new regions that the split creates.
+        """Replace the list of new regions that the keys are being copied to.
 
-        They gain their initial metadata once the region being split stops accepting writes.
+        When the region being split has stopped accepting writes, the new list adds each new
+        region's initial metadata.
         """
         self._children = children
 
     def before_flush(self) -> None:
-        """Queue the keys that the splitting region is about to flush, to copy their new values."""
+        """Queue the keys that the region being split is about to flush, to be copied again.
+
+        Otherwise, the new regions would keep outdated values of keys that were already copied.
+        """
         keys = self._parent.frozen_keys(REGION_DATABASE)
         if self._unread is not None:
             keys = [key for key in keys if key < self._unread[0]]

@@ -1,7 +1,8 @@
-"""A region's keys: an LMDB environment plus memtables that are flushed in the background.
+"""Stores a region's keys in LMDB, with recent writes in memtables until they are flushed.
 
-Two threads share a `StateStore` without a lock. The KVServer owns it. The StateWriter calls only
-`flush` and `verify`, which use their own transactions and read only the frozen, immutable memtable.
+Two threads share a `StateStore` without a lock. The KVServer thread, which serves requests, owns
+it. The background StateWriter thread calls only `flush` and `verify`. These are safe because they
+use their own LMDB transactions, and read no memtable that can still change.
 """
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
@@ -32,7 +33,11 @@ _FREED = b"freed"
 
 
 class Frozen(NamedTuple):
-    """The input of one flush: all changes up to a log index, and the metadata at that index."""
+    """The data that one flush writes to disk, set aside so that new writes can continue.
+
+    It holds the unflushed changes up to a log index, and the state machine's metadata at that
+    index.
+    """
 
     changes: Unflushed
     snapshot: Snapshot
@@ -70,17 +75,18 @@ class LmdbDatabase:
 
 
 def databases_of(txn: "lmdb.Transaction[bytes]", slot: Slot) -> Databases:
-    """Return a function that looks up a database by number, for use within `txn`.
+    """Return a function that maps a database number to that LMDB database, accessed via `txn`.
 
-    `slot` holds the LMDB database handles, by number.
+    `slot` maps the numbers to open LMDB database handles.
     """
     return lambda number: LmdbDatabase(txn, slot[number])
 
 
 class StateStore:
-    """Stores the keys of one state machine in LMDB, with unflushed changes in memtables.
+    """Stores the keys of one state machine in LMDB.
 
-    The data on disk is always a complete state as of one log index.
+    Changes are buffered in memory (in memtables) until they are flushed. The data on disk is always
+    a complete state as of one log index.
     """
 
     layout = LAYOUT
@@ -142,7 +148,7 @@ class StateStore:
 
     @property
     def is_flushing(self) -> bool:
-        """Whether a memtable has been set aside for a flush and has not been dropped yet."""
+        """Whether a memtable flush has started and its memtable has not been freed yet."""
         return self._frozen is not None
 
     def has_space(self, times: int = 1) -> bool:
@@ -234,11 +240,13 @@ class StateStore:
         return Verifier(self.slots[0], LAYOUT)
 
     def verify(self, verifier: Verifier, size: int) -> None:
-        """Check about `size` more bytes of the state on disk. This runs on a background thread.
+        """Check about `size` more bytes of the stored rows for damage, on a background thread.
+
+        `verifier` remembers where the previous call stopped.
 
         Raises:
             CorruptRecord: Rows are missing, extra or altered.
-            Damaged: The header is damaged.
+            Damaged: The database's header is damaged.
         """
         checked_before = verifier.checked_bytes
         with self.disk.environment.begin() as txn:
@@ -249,9 +257,10 @@ class StateStore:
             self.disk.unmap_pages()
 
     def release(self) -> None:
-        """Free the frozen memtables after a flush, so that reads get their keys from disk.
+        """Free the memtables that a flush has written, and read their keys from disk from now on.
 
-        Does nothing if the flush has not finished, or if a Raft snapshot has replaced the state.
+        Does nothing if the flush has not finished, or if a Raft snapshot has been installed
+        meanwhile.
         """
         if self._frozen is None:
             return
@@ -268,7 +277,10 @@ class StateStore:
         self.keyspaces.release(self._databases)
 
     def adopt(self) -> None:
-        """Switch reads to a newly installed Raft snapshot, and discard the outdated memtables."""
+        """Start reading from the Raft snapshot that was just installed on disk.
+
+        The memtables are discarded, because they hold changes from before the snapshot.
+        """
         self._frozen, self.has_garbage = None, False
         self._read.abort()
         self._switch_to(self.disk.environment.begin())
@@ -305,9 +317,11 @@ class StateStore:
 def is_superseded(frozen: Snapshot, saved: Snapshot, *, installed: bool) -> bool:
     """Return whether to skip a flush because the state on disk is newer.
 
-    `frozen` is the log position of the data to flush, and `saved` is that of the state on disk. If
-    the positions are equal, the flush is skipped only if `installed` is set, meaning that the state
-    came from a Raft snapshot. Flushing would clear that flag, which tells a restarting node that
-    its state may be ahead of its log.
+    Args:
+        frozen: The log position of the data to flush.
+        saved: The log position of the state on disk.
+        installed: Whether the state on disk came from a leader's snapshot. If so, a flush at the
+            same position is skipped too, because it would erase this flag. A restarting node needs
+            the flag to accept a state that is ahead of its log.
     """
     return saved.last_included_index + installed > frozen.last_included_index

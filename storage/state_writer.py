@@ -1,9 +1,10 @@
-"""Does the slow disk work on the regions' states, so that clients never wait for it.
+"""Does the slow disk work on key-value data in the background, so clients never wait for it.
 
-The writer flushes the memtables that the KVServer has frozen, reads snapshot chunks for followers,
-and stages and installs snapshots from leaders. It creates and deletes the states of peers. In
-between, it copies the keys of regions that are splitting, and verifies the stored states. It has no
-sockets, so simulations run it too.
+The writer flushes memtables, reads snapshot chunks for followers, and stores and installs snapshots
+from leaders. It also creates and deletes the data of region replicas. Between these tasks, it
+copies the keys of regions that are splitting, and checks stored data for damage.
+
+It uses no sockets, so the simulator can run the same code.
 """
 
 from collections.abc import Callable, Mapping
@@ -75,7 +76,7 @@ class Reader(Protocol):
 
 
 class Stager(Protocol):
-    """The interface through which `StateWriter` stores a snapshot from the leader."""
+    """Receives a snapshot from the leader chunk by chunk, and then installs it."""
 
     snapshot: Snapshot
 
@@ -83,7 +84,11 @@ class Stager(Protocol):
         """Store a received snapshot chunk, or raise `SnapshotCorrupt` or `OutOfSpace`."""
 
     def install(self) -> None:
-        """Switch to the snapshot that was received, or raise `OutOfSpace`."""
+        """Replace the stored state with the snapshot that has been received.
+
+        Raises:
+            OutOfSpace: The disk is too full.
+        """
 
 
 T = TypeVar("T")
@@ -91,19 +96,22 @@ StateT = TypeVar("StateT", bound=State)
 
 
 class StateWriter(Generic[StateT]):
-    """Flushes memtables, and reads and stores snapshot chunks, one request at a time.
+    """Does the state machines' disk I/O: flushes memtables, and reads and stores snapshots.
+
+    It handles one request at a time. A "state" is the on-disk key-value store of one replica.
 
     Args:
-        states: The state store of each region, by region ID.
+        states: The state of each region, by region ID.
         open_reader: Opens a snapshot of a state as it is on disk now.
         open_stager: Starts receiving the given snapshot into a state.
         clock: Returns monotonic time in seconds.
         log_event: Records an event, given its name, level and fields.
-        verify_interval_s: The time between the end of one verification pass and the next.
-        peers: Creates and deletes the states of the peers in sharded spaces.
+        verify_interval_s: The pause between two checks of the stored data for corruption.
+        peers: Creates and deletes the states of this node's replicas in sharded spaces.
 
     Attributes:
-        verification: The background verification. Advance it while no request is waiting.
+        verification: The background check for corruption. The caller should run its steps while no
+            request is waiting.
     """
 
     def __init__(

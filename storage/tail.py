@@ -62,9 +62,10 @@ class Tail(NamedTuple):
 
     Attributes:
         number: The sequence number of this write.
-        follows: The sequence number of the previous committed write.
-        txn_id: The LMDB transaction that made the write.
-        rows: The key-value pairs to redo. Empty if LMDB synced the write fully by itself.
+        follows: The sequence number of the previous write that LMDB committed.
+        txn_id: The ID of the LMDB transaction that made the write.
+        rows: The key-value pairs to redo. Empty if the transaction was fully synced to disk, so
+            that it never needs to be redone.
     """
 
     number: int
@@ -74,10 +75,11 @@ class Tail(NamedTuple):
 
 
 class Tails:
-    """Adds a self-contained copy of each small Raft log append to the LMDB transaction.
+    """Saves one fsync on small Raft log appends, by storing a recovery copy (a tail) of each.
 
-    The commit can then skip the fsync of LMDB's meta page. If a power failure loses that page, the
-    append is replayed from the copy.
+    The copy is written in the same LMDB transaction as the append, so the commit need not fsync
+    LMDB's meta page. If a power failure loses that page, LMDB rolls back the transaction, but the
+    copy is still in the file, and the append is replayed from it.
     """
 
     def __init__(self) -> None:
@@ -85,7 +87,11 @@ class Tails:
         self._last_committed = self._last_used = _NO_TAIL
 
     def put(self, txn: "lmdb.Transaction[bytes]", rows: Iterable[Row]) -> None:
-        """Store a second copy of the key-value pairs `rows` in `txn`, for crash recovery."""
+        """Store a second copy of a log append's `rows` in `txn`, as one contiguous value.
+
+        If a crash interrupts the commit, recovery can find that value by scanning the file, and
+        replay the append. This lets a commit use one disk sync instead of two.
+        """
         # A number is never reused, even if the write fails.
         if not self._prefix:
             self._begin(txn)
@@ -105,7 +111,10 @@ class Tails:
             self._prefix = _MAGIC + os.urandom(_FILE_ID_BYTES)
 
     def on_committed(self) -> None:
-        """Record that the latest log write has committed, so that the next one links to it."""
+        """Record that LMDB has committed the transaction of the latest `put`.
+
+        The next recovery copy then names that write as its predecessor.
+        """
         self._last_committed = self._last_used
 
 
@@ -159,9 +168,11 @@ def _replay(environment: lmdb.Environment, prefix: bytes, lost: list[Tail]) -> N
 
 
 def _find_lost(directory: Path, prefix: bytes, visible: Tail) -> list[Tail]:
-    """Return the Raft log writes that a power failure rolled back, oldest first.
+    """Find the Raft log writes that a power failure rolled back, so that they can be redone.
 
-    `visible` is the last write that was not rolled back.
+    Each write leaves a recovery record (a `Tail`), which is found by scanning the files for
+    `prefix`. `visible` is the record of the last write that survived. The result is ordered oldest
+    first.
     """
     # If a write was retried, only its last attempt counts.
     successors: dict[int, Tail] = {}
@@ -180,9 +191,10 @@ def _find_lost(directory: Path, prefix: bytes, visible: Tail) -> list[Tail]:
 
 
 def _tails_in(file: BinaryIO, prefix: bytes, visible: int) -> Iterator[Tail]:
-    """Yield the recovery copies (tails) in `file` of log writes after sequence number `visible`.
+    """Yield the tails in `file` that were written after write number `visible`.
 
-    The copies are found by searching the file for `prefix`, the bytes that each one starts with.
+    A tail is a copy of a Raft log write, kept to redo that write after a power failure. Tails are
+    found by searching the file for `prefix`, the bytes that each one starts with.
     """
     start, overlap = 0, len(prefix) - 1
     while len(block := os.pread(file.fileno(), _BLOCK_BYTES, start)) > overlap:

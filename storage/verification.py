@@ -1,4 +1,4 @@
-"""Schedules the passes that check a node's stored states for damage, in small steps."""
+"""Schedules background checks of a node's on-disk key-value data for corruption."""
 
 from collections.abc import Callable, Mapping
 from typing import NamedTuple, Protocol
@@ -73,7 +73,7 @@ class Verification:
         self._passes[region] = _Pass(self._states[region].new_verifier(), self._clock() + delay_s)
 
     def forget(self, region: int) -> None:
-        """Stop verifying a region, whose state is being deleted."""
+        """Stop checking a region's stored data for damage, because the data is being deleted."""
         self._passes.pop(region, None)
 
     def step(self) -> None:

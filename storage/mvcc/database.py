@@ -1,14 +1,15 @@
 """An ordered database with keys of any length, built on one whose keys are limited to 511 bytes.
 
-A key of up to PART_BYTES is stored as it is. A longer key is cut into parts, which form a path in a
-trie. Each inner part has a *link* row, which sorts where the keys below it belong:
+A key of up to PART_BYTES is stored unchanged. A longer key is cut into parts, which form a path in
+a trie. Each part but the last is stored as an empty *link* row. A key of three parts has these
+rows:
 
-    first part + NUL                        a link
-    namespace 1 + second part + NUL         a link
-    namespace 2 + last part                the value
+    part 1 + NUL                        a link
+    hash of row 1 + part 2 + NUL        a link
+    hash of row 2 + part 3              the value
 
-A namespace is a hash of the parts above it. An ordered scan descends into each link that it meets,
-so it does not slow down however many keys share a long prefix.
+A link sorts in the place of all long keys that continue from it. When a scan reaches a link, it
+reads the rows that start with the link's hash, which keeps the keys in order.
 """
 
 from collections.abc import Iterable, Iterator, Sequence
@@ -72,7 +73,7 @@ class DictDatabase:
 
 
 class LongKeys:
-    """Implements `Database` without a limit on the length of keys."""
+    """Wraps a `Database` whose keys are limited to 511 bytes, to support keys of any length."""
 
     def __init__(self, database: Database) -> None:
         self._database = database
@@ -155,9 +156,9 @@ def _are_short(keys: Sequence[bytes]) -> bool:
 
 
 def _path(key: bytes) -> list[bytes]:
-    """Split a key that is too long for LMDB into the keys of a chain of rows.
+    """Split a key that is too long for LMDB into several short LMDB keys.
 
-    The last row holds the value, and each earlier row links to the next.
+    Such a key is stored as a chain of rows, one for each part. The last row holds the value.
     """
     path, namespace = [], b""
     last = (len(key) - 1) // PART_BYTES * PART_BYTES

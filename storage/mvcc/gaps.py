@@ -38,7 +38,7 @@ class Gaps:
         return bisect_right(self.edges, key) % 2 == 1
 
     def remove(self, key: bytes) -> None:
-        """Stop letting scans skip `key` as deleted, because it may exist again."""
+        """Remove `key` from the ranges of deleted keys that scans skip, as it may exist again."""
         if key in self:
             self._mark(key, key + b"\0", is_gap=False)
 
@@ -54,7 +54,10 @@ class Gaps:
         return (start, b"" if end == _AFTER_ALL_KEYS else end) if start < end else None
 
     def _mark(self, start: bytes, end: bytes, *, is_gap: bool) -> None:
-        """Mark or unmark a range as containing only deleted keys, merging adjacent ranges."""
+        """Mark `[start, end)` as a gap (only deleted keys), or unmark it if `is_gap` is False.
+
+        Adjacent gaps are merged.
+        """
         low, high = bisect_left(self.edges, start), bisect_right(self.edges, end)
         sides = (start, low), (end, high)
         self.edges[low:high] = [edge for edge, index in sides if index % 2 != is_gap]

@@ -1,10 +1,10 @@
-"""The keys of one space at current and past revisions: tables on disk, overlaid with memtables.
+"""Multi-version storage for one keyspace: tables on disk, plus recent changes in memory.
 
 Every change has a *position*: its revision and its index within that revision. A read sees only the
 changes before a given position, so it does not see a transaction that is still being applied.
 
-Each method does a bounded amount of work and keeps no cursor. A long operation calls it repeatedly,
-and can continue after a flush.
+Each method does a bounded amount of work and keeps no cursor. A long operation, such as a large
+scan, makes many calls, and the changes in memory may be flushed to disk between them.
 """
 
 from bisect import bisect_left
@@ -121,7 +121,7 @@ class Keyspace:
         return self.frozen
 
     def thaw(self) -> None:
-        """Make the frozen memtable active again after its flush failed."""
+        """Undo `freeze` after a failed flush, by merging the frozen memtable and the new one."""
         if self.frozen is not None:
             for version in self.memtable.versions:
                 self.frozen.add(version, 0)
@@ -177,13 +177,13 @@ class Keyspace:
         return Chunk(_without_values(heads), rest, work + 2 * len(heads))
 
     def restore(self, key: bytes, record: Record | None) -> int:
-        """Store a key that a region split copies here, keeping its original revisions.
+        """Store a key copied from a region that is being split, keeping its original revisions.
 
         A `record` of None deletes the key. Return the expiry (encoded lease or TTL) of the record
         that was replaced, or 0.
 
-        The change is not part of the MVCC history, so this must not be mixed with ordinary writes.
-        After the last key, call `skip_to` to set the current revision.
+        Use this only to fill a new keyspace before any ordinary write, because it bypasses the MVCC
+        history. After the last key, call `skip_to` to set the current revision.
         """
         head = self._head(key, LATEST)
         if head is not None:
@@ -198,8 +198,8 @@ class Keyspace:
     def skip_to(self, revision: int) -> None:
         """Advance the keyspace's current revision to `revision`, without changing any key.
 
-        This adds a placeholder to the history. The next flush must compact the history up to
-        `revision`, which removes the placeholder.
+        This writes a dummy change at `revision`. To remove it again, the caller must compact the
+        history up to `revision` in the next flush.
         """
         self.memtable.add(
             (b"", 0, revision, 0, b"", 0, position_of(revision, 0), 1, b"", 0, True), 0
@@ -359,7 +359,7 @@ class Keyspace:
     def _first_since(self, head: Version, position: Position) -> Version:
         """Return a key's first version that was written at or after `position` in the history.
 
-        The search goes backwards from `head`, a later version of the key.
+        `head` is a version of that key at or after `position`. The search goes backwards from it.
         """
         version = head if len(head) > PREVIOUS else self._version(head[POSITION])
         may_skip = True
@@ -391,7 +391,7 @@ class Keyspace:
         return version or self._disk.version(position)
 
     def _row(self, head: Version) -> Row:
-        """Convert a version to a row, loading its value from disk if necessary."""
+        """Convert the key version `head` to a `Row`, loading its value from disk if necessary."""
         version = self._disk.version(head[POSITION]) if type(head[VALUE]) is int else head
         return version[ROW] if type(version[VALUE]) is bytes else self._row_from_buffer(version, {})
 
@@ -455,10 +455,13 @@ class Keyspace:
         return Chunk(self._rows(heads), rest, work + count + size // BYTES_PER_WORK)
 
     def count(self, start: bytes, end: bytes, before: Position) -> tuple[int, KeyRange | None, int]:
-        """Count the keys in `[start, end)`, stopping early if that takes too much work.
+        """Count the keys in `[start, end)` just before the history position `before`.
+
+        To limit the work per call, this may count only the first part of the range.
 
         Returns:
-            The count, the range that is still uncounted, and roughly the number of rows visited.
+            The count; the part of the range that is still uncounted, or None; and an estimate of
+            the rows visited.
         """
         if end and start >= end:
             return 0, None, 1
@@ -486,11 +489,14 @@ class Keyspace:
     def _heads(
         self, start: bytes, end: bytes, before: Position, *, reverse: bool
     ) -> tuple[list[Version], KeyRange | None, int]:
-        """Read a bounded number of keys in `[start, end)`, as of the history position `before`.
+        """Read a batch of keys in `[start, end)`, as they were just before the change at `before`.
 
-        Reading begins at `start`, or at `end` if `reverse` is set. Return the keys' versions in key
-        order, the range that is still unread (None if there is none), and an estimate of the rows
-        visited. A returned version may hold only the length of its value.
+        Reading begins at `start`, or at `end` if `reverse` is set.
+
+        Returns:
+            Each key's version at that time, in key order; the range that is still unread, or None;
+            and an estimate of the rows visited. A version with a long value may hold the value's
+            length in place of the value.
         """
         is_latest = before > self.last
         part = self._gaps.skip(start, end, reverse=reverse) if is_latest else (start, end)
@@ -513,11 +519,12 @@ class Keyspace:
     def _newest(
         self, start: bytes, end: bytes, before: Position, *, reverse: bool
     ) -> tuple[list[Version], KeyRange]:
-        """Return the latest versions of the first keys in `[start, end)`, and the subrange read.
+        """Read one batch of keys from `[start, end)`: their latest versions, and the range covered.
 
-        With `reverse`, read the last keys instead. The versions include tombstones, so that the
-        caller can rewind them to the history position `before`. Tombstones on disk are skipped if
-        they all precede `before`.
+        The batch is taken from the start of the range, or from its end if `reverse` is set. It
+        includes deleted keys, because they may still have existed at `before`, the history position
+        that the caller is reading. Deleted keys on disk are left out if everything on disk is older
+        than `before`.
         """
         disk = self._disk
         keys, bodies, part = disk.live.read(start, end, reverse=reverse)
@@ -537,7 +544,11 @@ class Keyspace:
     def _remember_gap(
         self, heads: list[Version], low: bytes, high: bytes, *, reverse: bool
     ) -> None:
-        """Record a range in which a scan found only deleted keys, so that later scans skip it."""
+        """Record a range in which a scan found only deleted keys, so that later scans skip it.
+
+        `heads` holds the existing keys that the scan found in `[low, high)`. The recorded range is
+        the part that the scan visited before reaching any of them.
+        """
         if heads:
             low, high = (heads[-1][KEY] + b"\0", high) if reverse else (low, heads[0][KEY])
         self._gaps.add(low, high)
@@ -549,9 +560,9 @@ class Keyspace:
     ) -> EventChunk:
         """Read a bounded number of watch events for the keys in `[start, end)`, oldest first.
 
-        `since` (inclusive) and `before` (exclusive) select the part of the history. Several changes
-        to a key in one revision form a single event. With `previous`, the result also has each
-        key's previous row.
+        Only changes in `[since, before)` are read. Each of these bounds is a revision and an index
+        within it. Several changes to a key in one revision form a single event. With `previous`,
+        the result also has the version of the key that each event replaced.
         """
         if since >= before:  # the first check of each long poll of an up-to-date watch
             return EventChunk([], [], None, 20)

@@ -20,7 +20,7 @@ class Unflushed(NamedTuple):
     memtables: dict[int, tuple[Memtable, int]]  # each with the keyspace's `live_bytes`
 
     def keys_of(self, database: int) -> Iterable[bytes]:
-        """Return the changed keys of one database."""
+        """Return the keys that the next flush has to write to the given database."""
         return self.memtables[database][0].newest if database in self.memtables else ()
 
 
@@ -90,7 +90,7 @@ class Keyspaces:
             keyspace.thaw()
 
     def release(self, databases: Databases) -> None:
-        """Drop the flushed memtables, and switch reads to `databases`, which hold their data."""
+        """Free the memtables that a flush has written, and read their data from `databases`."""
         self._databases = databases
         for database, keyspace in self._keyspaces.items():
             if database not in self._emptied:
@@ -104,12 +104,13 @@ def flush(
     retention: Mapping[int, int],
     after_batch: Callable[[], None],
 ) -> bool:
-    """Write frozen memtables, and delete compacted versions.
+    """Write frozen memtables to disk, and delete the key versions that have been compacted.
 
     Args:
-        databases: The write transaction. The caller has already truncated `changes.emptied`.
+        databases: Opens a database in the current write transaction.
         layout: The storage engine's size limits and batch sizes.
-        changes: The frozen memtables to write.
+        changes: The memtables to write. The caller must already have truncated the databases of
+            dropped spaces, which are listed in `changes.emptied`.
         retention: A dict from each database in use to the oldest revision that must stay readable.
         after_batch: Called after every thousand or so rows.
 

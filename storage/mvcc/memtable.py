@@ -45,10 +45,11 @@ class SortedKeys:
     def read(
         self, start: bytes, end: bytes, limit: int, *, reverse: bool
     ) -> tuple[list[bytes], KeyRange]:
-        """Return the `limit` lowest keys in `[start, end)`, and the part of the range searched.
+        """Return the lowest `limit` keys in `[start, end)`, or the highest if `reverse` is set.
 
-        The result has every key in that part. With `reverse`, return the highest keys instead. The
-        keys are always in ascending order.
+        Returns:
+            The keys, always in ascending order, and the subrange of `[start, end)` that they cover.
+            No key in that subrange is left out.
         """
         keys: list[bytes] = []
         for run, first, last in self._slices(start, end):
@@ -83,8 +84,10 @@ class Memtable:
     Attributes:
         versions: All versions, oldest first.
         newest: A dict from key to its latest version.
-        checkpoints: A dict from key to the positions of its checkpoints, oldest first.
-        keys: The keys of `newest`. After a rollback it may contain others, and duplicates.
+        checkpoints: A dict from key to the history positions of every n-th version of that key,
+            oldest first. They let a read of an old revision skip most newer versions.
+        keys: The keys of `newest`, sorted. After a rollback it may also contain duplicates, and
+            keys whose writes were undone.
         key_growth: How many keys the versions create, minus those they delete.
         data_bytes: The size of the keys and values that a flush will write.
     """
@@ -143,7 +146,10 @@ class Memtable:
         return bisect_left(self.versions, position, key=_POSITION)
 
     def at(self, position: Position) -> Version | None:
-        """Return the version written at `position`, or None if it is older than this memtable."""
+        """Return the key version that was written at `position` in the history of changes.
+
+        Return None if that write predates this memtable.
+        """
         if self.versions and position >= self.versions[0][POSITION]:
             return self.versions[self.index_of(position)]
         return None

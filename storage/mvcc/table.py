@@ -106,8 +106,8 @@ class Table:
     def get(self, key: bytes, *, verify_absence: bool = True) -> bytes | None:
         """Return the data stored under a key, or None if the key does not exist.
 
-        Damage can hide a row. With `verify_absence`, the neighbouring rows are therefore verified
-        before None is returned, unless they were verified earlier.
+        Disk corruption can make an existing key look missing. With `verify_absence`, the rows
+        around a missing key are therefore checked for corruption, unless they were checked earlier.
         """
         key = self._prefix + key
         value = self._database.get(key)
@@ -129,12 +129,14 @@ class Table:
     def read(
         self, start: bytes, end: bytes, *, reverse: bool = False
     ) -> tuple[list[bytes], list[bytes], KeyRange]:
-        """Read the first rows of `[start, end)`, up to the end of one segment (run of rows).
+        """Read one batch of rows from the start of `[start, end)`, or with `reverse`, from its end.
 
-        With `reverse`, read the last rows instead. The range must not be empty.
+        A batch stays within one segment, a run of consecutive rows that is verified as a unit. The
+        range must not be empty.
 
         Returns:
-            The keys in ascending order, their bodies, and the part of the range that they cover.
+            The keys in ascending order, their stored values, and the part of the range that was
+            read.
         """
         low, high = self._bounds(start, end)
         segment = next(self._segments(high if reverse else low + b"\0"))
@@ -167,7 +169,7 @@ class Table:
         return count, low[1:]
 
     def key_at(self, index: int) -> bytes:
-        """Return the key of the row that has `index` rows before it, or b"" if there is none."""
+        """Return the key at position `index` (0-based, in key order), or b"" if there is none."""
         for segment in self._segments(self._prefix + b"\0"):
             if index < segment.totals.rows:
                 return self._cached_rows(segment)[0][index]
@@ -253,7 +255,7 @@ class Table:
     def create(self) -> None:
         """Initialize an empty table, by writing a summary record with a row count of 0.
 
-        Every table thus has a summary record, so the loss of all its rows can be detected.
+        If the record is missing later, the table is known to be damaged rather than empty.
         """
         self._store_all([Segment(self._prefix, self._end, Totals())])
 
@@ -353,7 +355,7 @@ class Table:
         yield Segment(start, end, Totals.of(values[first:]))
 
     def _merged_if_small(self, segment: Segment) -> Segment:
-        """Merge a nearly empty run of rows with the next run, so that tiny runs do not pile up."""
+        """Return `segment` (a range of adjacent rows), merged with the next one if nearly empty."""
         start, end, totals = segment
         is_small = totals.rows <= self._limit.rows // 8 and totals.size <= self._limit.size // 8
         if not is_small or end == self._end:

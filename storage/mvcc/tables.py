@@ -1,11 +1,12 @@
 """The on-disk layout of one keyspace: five tables and a status row in one ordered database.
 
-Each table has a one-letter key prefix. A *position* is the revision of a change, followed by the
-change's index within that revision.
+A row's key is its table's one-letter prefix, followed by the fields on the left below. A *version*
+is one change to a key. Its *position* is the revision of that change, followed by the change's
+index within that revision. A key's *head* is its metadata and the position of its latest version.
 
     v position       every version that is current or has not been compacted, in the order written
     b position       a blob: the value of that version, if it is large or was appended to
-    k key            the head of a key that exists: its metadata and the position of its version
+    k key            the head of a key that exists
     d key            the head of a deleted key, until the deletion is compacted
     c key position   a checkpoint, which lets a historical read skip many versions of a hot key
 
@@ -76,7 +77,7 @@ class Status(NamedTuple):
 
 
 class VerificationCursor(NamedTuple):
-    """The place at which verifying a keyspace resumes."""
+    """The position (table and key) from which checking a keyspace for corruption resumes."""
 
     table: int = 0
     key: bytes = b""
@@ -88,7 +89,8 @@ class Tables:
     Args:
         database: The transaction.
         layout: The storage engine's size limits.
-        verified: The end keys of the segments that were already checked for damage.
+        verified: The segments (runs of consecutive rows) whose checksums were already verified,
+            each identified by its end key.
     """
 
     def __init__(
@@ -113,9 +115,10 @@ class Tables:
     # Reads
 
     def head(self, table: Table, key: bytes, *, verify_absence: bool = True) -> Version | None:
-        """Return a key's head, which includes a short value, or None if `table` lacks the key.
+        """Return the metadata of a key's latest version, or None if `table` lacks the key.
 
-        `table` is `self.live` for existing keys, or `self.deleted` for deleted ones.
+        The result includes the value if it is short, and otherwise only its length. `table` is
+        `self.live` for existing keys, or `self.deleted` for deleted ones.
         """
         body = table.get(key, verify_absence=verify_absence)
         if body is None:
@@ -192,10 +195,10 @@ class Tables:
     # Writes
 
     def flush(self, memtable: Memtable, live_bytes: int, compacted: int) -> Iterator[None]:
-        """Write a memtable to disk, and delete old versions up to the revision `compacted`.
+        """Write a memtable to disk, and delete the key versions that compaction made obsolete.
 
-        The generator yields after each batch. One call deletes a limited number of versions, and
-        records in `status.compacted` how far it got.
+        `compacted` is the compaction revision. One call deletes a limited number of versions, and
+        the next call continues where it stopped. The generator yields after each batch of work.
         """
         for table in self._all if self._is_new else ():
             table.create()
@@ -220,10 +223,11 @@ class Tables:
             self.status, self._is_new = status, False
 
     def _compact(self, horizon: Position, limit: int) -> Generator[None, None, Position]:
-        """Delete old key versions that precede the history position `horizon` and are obsolete.
+        """Delete the key versions that were overwritten or deleted before `horizon`.
 
-        This examines about `limit` versions, oldest first, and yields after each batch. It returns
-        the position at which the next compaction must continue.
+        `horizon` is a position in the history of changes. This examines about `limit` versions,
+        oldest first, and yields after each batch. It returns the position at which the next call
+        must continue.
         """
         position = self.status.compacted
         while position < horizon and position <= self.status.last:
@@ -313,7 +317,11 @@ def _batches(versions: list[Version], size: int) -> Iterator[list[Version]]:
 
 
 def decode_heads(keys: list[bytes], bodies: list[bytes]) -> list[Version]:
-    """Decode rows that hold the metadata of each key's latest version, and its value if short."""
+    """Decode stored rows into the latest version ("head") of each key.
+
+    A row contains the value only if it is short. Otherwise the version has the value's length in
+    place of the value.
+    """
     return [
         (key, created, modified, number, body[_HEAD_BYTES:] or length, expiry, at, depth)
         for key, body, (created, modified, number, length, expiry, at, depth) in zip(

@@ -1,8 +1,11 @@
 """Defines the tuple that represents one MVCC version of a key, in memtables and on disk.
 
-It is a plain tuple because the garbage collector stops tracking those, whereas it would pause all
-threads to traverse a million instances of a class. Its first six fields are a `Row`. A *head* is a
-key's latest version as the index on disk stores it, and ends at DEPTH.
+It is a plain tuple because Python's garbage collector stops tracking plain tuples. With a million
+instances of a class, it would pause all threads to traverse them.
+
+The constants in this module are the indexes of the fields. The first six fields form a `Row`. A
+*head* is a key's latest version as stored in the on-disk index: a shorter tuple whose last field is
+`DEPTH`.
 """
 
 from typing import Any
