@@ -1,10 +1,11 @@
 """Completes results that a server returned only in part, so that callers see no size limits.
 
-A response has a bounded size. When a result is larger, the server says where the rest can be read:
+A response has a bounded size. When a result is larger, the client fetches the rest:
 
-- A transaction defers large reads, and reports where in the history each took place.
-- A sort that is too large for the server is done here, from the pages of the range.
-- The events of a large revision, and the keys of a large lease, come in several pages.
+- A large read in a transaction returns only the revision that it saw, and is repeated at that
+  revision.
+- A range that is too large for the server to sort is read in pages and sorted here.
+- The events of a large revision, and the keys of a large lease, are read in pages.
 """
 
 from collections.abc import Generator
@@ -42,7 +43,7 @@ PARTIAL_OPCODES = frozenset({TRANSACTION, _SCAN, _CHANGES, _TIME_TO_LIVE})
 
 
 class FollowedCall(NamedTuple):
-    """A call whose result may arrive incomplete, and the state of the reads that complete it."""
+    """A call whose result may not fit in one response, and the reads that fetch the rest."""
 
     token: Token
     operation: Operation
@@ -56,7 +57,10 @@ class FollowedCall(NamedTuple):
 
 
 def is_complete(operation: Operation, result: Any) -> bool:  # noqa: ANN401 - any command's result
-    """Return whether an operation's result needs no follow-up reads."""
+    """Return whether the server returned the whole result, so that no more reads are needed.
+
+    A result that is too large for one response is returned only in part.
+    """
     opcode = operation[0]
     if opcode == TRANSACTION:
         succeeded, results, *deferred = result

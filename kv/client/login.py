@@ -52,8 +52,9 @@ class Authenticator:
         return False
 
     def on_refused(self) -> None:
-        """Handle a rejected login: continue without logging in until a server requires a login.
+        """Handle a rejected login by sending requests anonymously until a server demands a login.
 
-        This lets the client keep working if an operator has disabled authentication.
+        The login may have failed because an operator has disabled authentication, in which case the
+        client keeps working.
         """
         self.is_required = False

@@ -402,12 +402,13 @@ class ScopedWatchResponse(WatchResponse[Any]):
 
 
 class ChangesPage(NamedTuple, Generic[V]):
-    """A page of changes that may end in the middle of a revision.
+    """One page of the changes to a key range. It may end in the middle of a revision.
 
     Attributes:
-        revision: All changes through this revision are in this page or in earlier pages.
+        revision: The last revision whose changes are all in this page or in earlier pages.
         events: The changes to the watched keys, oldest first.
-        offset: How many changes of `revision + 1` the pages so far also cover; usually 0.
+        offset: If the page ends in the middle of `revision + 1`, how many of that revision's
+            changes have been read so far. Otherwise 0.
     """
 
     revision: int
@@ -444,7 +445,10 @@ class LeaseInfo(NamedTuple):
 
 
 class CatalogPage(NamedTuple):
-    """One page of the region catalog: the sharded spaces, and regions ordered by ID."""
+    """One page of the cluster's list of sharded keyspaces and their regions (Raft groups).
+
+    The regions are ordered by ID.
+    """
 
     spaces: list[ShardedSpace]
     regions: list[RegionRecord]
@@ -452,7 +456,10 @@ class CatalogPage(NamedTuple):
 
 
 class SpaceInfo(NamedTuple):
-    """The name and the limits of a keyspace; see `Clerk.create_space`."""
+    """The name and the settings of a keyspace, as given to `Clerk.create_space`.
+
+    `history` is how many recent revisions stay readable in it.
+    """
 
     name: str
     create_revision: int
@@ -482,7 +489,11 @@ def get(
     consistency: Consistency = "linearizable",
     timeout: float | None = None,
 ) -> Request[Any]:
-    """Read a key's value. A missing key yields `default`, or else the codec's empty value."""
+    """Read a key's value.
+
+    If the key is missing, the result is `default`. Without a `default`, it is the codec's empty
+    value, such as `b""` for bytes.
+    """
     encoded = encode_key(key)
 
     def parse(raw: "bytes | None", codec: "Codec[Any]") -> object:
@@ -616,9 +627,12 @@ def changes(  # noqa: PLR0913
     """Read one page of the changes to the keys in `[start, end)` since revision `after`.
 
     If `after` is omitted, the result has no events, only the store's current revision.
+
     `consistency="wait"` makes this a long poll: any node may serve it, and responds once there is
-    an event or a minute has passed. A revision that exceeds one page is returned whole, or raises
-    `LargeRevision` if `large_revisions` is False.
+    an event or a minute has passed.
+
+    If the changes of a single revision do not fit in one page, they are all returned anyway. Pass
+    `large_revisions=False` to get a `LargeRevision` error instead.
     """
     options = PREVIOUS * previous | NO_PUTS * (not puts) | NO_DELETES * (not deletes)
     options |= PAGED * (not large_revisions)
@@ -845,10 +859,13 @@ def ttl(
 def clock(
     *, consistency: Consistency = "linearizable", timeout: float | None = None
 ) -> Request[int]:
-    """Read the cluster's replicated clock in milliseconds. It is unrelated to the wall clock.
+    """Read the clock by which keys and leases expire, in milliseconds.
 
-    Each region of a sharded space has a clock of its own. To read that one, put this request in a
-    transaction that also reads one of the region's keys.
+    This is not wall-clock time. It advances only through Raft log entries, so all replicas agree on
+    it.
+
+    In a sharded keyspace, each region (Raft group) has its own clock. To read a region's clock, put
+    this request in a transaction that also reads one of that region's keys.
     """
     return Request(Clock(), timeout, consistency_code(consistency))
 
@@ -955,7 +972,10 @@ def keep_alive(*leases: SupportsIndex, timeout: float | None = None) -> Request[
 
 
 def renew(*leases: SupportsIndex, timeout: float | None = None) -> Request[list[float]]:
-    """Like `keep_alive`, but the result has each lease's TTL in seconds, or 0 if it has expired."""
+    """Renew leases. The result has each lease's TTL in seconds, or 0 if it no longer exists.
+
+    This is the same request as `keep_alive`, whose result has only bools.
+    """
     command = Renew(tuple(map(index, leases)))
     return Request(command, timeout, RENEW, lambda raw, _: [ttl_ms / 1000 for ttl_ms in raw])
 
@@ -1072,10 +1092,11 @@ def compact(revision: int, *, timeout: float | None = None) -> Request[bool]:
 
 
 def raise_revision(revision: int, *, timeout: float | None = None) -> Request[bool]:
-    """Increase the revision of all unsharded spaces to `revision`, and compact their history.
+    """Advance the revision that all unsharded spaces share to `revision`, and compact history.
 
-    The result is False if their revision was already at least `revision`. Sending this request in
-    a named space raises ValueError.
+    A restore from backup uses this so that clients never see the revision go backwards. The result
+    is False if the revision was already at least `revision`. The request must be sent in the
+    default space, or it raises ValueError.
     """
     return Request(RaiseRevision(revision), timeout)
 
@@ -1086,12 +1107,15 @@ def record_backup(time_ms: int) -> Request[bool]:
 
 
 def record_restore(fingerprint: int, revision: int, *, is_finished: bool) -> Request[bool]:
-    """Record that the restore of a backup began, or finished, at `revision`."""
+    """Record that the restore of a backup began, or finished, at the store's `revision`.
+
+    `fingerprint` identifies the backup, so that a repeated restore can be recognized.
+    """
     return Request(RecordRestore(fingerprint, revision, int(is_finished)))
 
 
 def backup_record() -> Request[BackupRecord]:
-    """Read what `record_backup` and `record_restore` last recorded."""
+    """Read the time of the cluster's latest backup and the status of its latest restore."""
     level = consistency_code("linearizable")
     return Request(GetBackupRecord(), None, level, lambda row, _: BackupRecord(*row))
 
@@ -1134,7 +1158,11 @@ def remove_member(node: int, *, force: bool = False, timeout: float | None = Non
 def set_outage(
     node: int, *, active: bool, force: bool = False, timeout: float | None = None
 ) -> Request[bool]:
-    """Reserve or release a voter's downtime. See `Admin.set_outage`."""
+    """Announce that a voter is about to be stopped or wiped, or withdraw that (`active=False`).
+
+    Meanwhile, the quorum checks of membership changes count the voter as down. See
+    `Admin.set_outage`.
+    """
     return Request(SetOutage(node, int(active), int(force)), timeout)
 
 
@@ -1253,7 +1281,7 @@ class _ValueCompare(Compare):
 
     @classmethod
     def of(cls, compare: Compare, value: object) -> "_ValueCompare":
-        """Return a copy of `compare` that carries the unencoded `value`."""
+        """Return a copy of `compare` that also holds `value`, for the client's codec to encode."""
         instance = cls(*compare)
         instance.value = value
         return instance

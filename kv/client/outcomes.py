@@ -80,6 +80,9 @@ Completion = tuple[Token, Outcome]
 
 
 def rejected(code: int, limit: int) -> Failed:
-    """Return the outcome of an operation that a server rejected with the error `code`."""
+    """Return the outcome of an operation that a server rejected with the error `code`.
+
+    `limit` is a number for the error message, such as the size limit that was exceeded, or 0.
+    """
     # An unknown code comes from a newer server.
     return Failed(ErrorCode(code) if code in REJECTED else ErrorCode.BAD_VERSION, limit)

@@ -1,8 +1,8 @@
-"""A session's pending reads. Reads change nothing, so any of them can be resent.
+"""Tracks a session's pending reads. Reads change nothing, so any of them can be resent.
 
-A waiting read is a long poll, as used by watches: the server holds it until there is a change. The
-server may then keep it open for the following revisions. A watch's next poll joins that request, or
-takes a result that has already arrived, instead of being sent.
+Watches use long polls, called waiting reads here: the server responds only when there is a change.
+The server may then keep the request open and send later changes too. In that case the watch's next
+poll is not sent. It waits on the open request, or takes a result that has already arrived.
 """
 
 from collections import defaultdict
@@ -92,8 +92,9 @@ class ReadQueue:
         pending: The number of reads that callers are waiting for.
         in_flight: The number of reads that were sent and have no response yet.
         cancelled: The IDs of the long-poll requests that the server should drop.
-        early_results: The results that arrived before a watch asked for them, by operation.
-        unclaimed_at: When to call `drop_unclaimed`.
+        early_results: Watch results that the server sent ahead, on a long poll that it kept open.
+            Each is keyed by the operation that the watch is expected to submit next.
+        unclaimed_at: When to discard the early results and open polls that no watch has asked for.
     """
 
     def __init__(self, calls_max: int, region: int = SYSTEM_REGION) -> None:
@@ -180,10 +181,10 @@ class ReadQueue:
         return requests
 
     def is_stale(self, response: ReadResponse, revision: int) -> bool:
-        """Return whether a response is older than `revision`, the highest that the client has seen.
+        """Return whether a response is too old to accept, because reads must be monotonic.
 
-        Reads with stale consistency, reads of past revisions and lease renewals are exempt: for
-        them, the result is always False.
+        `revision` is the highest that the client has seen. The result is always False for reads
+        with `consistency="stale"`, reads of past revisions and lease renewals.
         """
         request = self._sent.get(response.request_id)
         if request is None or request.consistency in (STALE, RENEW):
@@ -219,9 +220,11 @@ class ReadQueue:
         return completed
 
     def on_update(self, update: WatchUpdate, now: float, lost_at: float) -> list[Completion]:
-        """Complete the watches that wait for an update, or keep its result for their next poll.
+        """Handle new watch events from the server, and complete the calls that wait for them.
 
-        If the poll stays open, it counts as lost if there is no further update by `lost_at`.
+        If no call is waiting, the events are kept for the next one. Unless this is the last update
+        for its request, the server will send more; if none arrives by the time `lost_at`, the
+        request counts as lost.
         """
         request_id, revision, after, is_last, values = update
         request = self._sent.get(request_id)
@@ -247,7 +250,11 @@ class ReadQueue:
         return completed
 
     def claim_early_results(self) -> list[Completion]:
-        """Complete the unsent long polls whose results have already arrived."""
+        """Complete queued watch requests from the results that the server has already pushed.
+
+        The server can send a watch's next result before the client asks for it. The request for
+        that result then need not be sent.
+        """
         completed: list[Completion] = []
         for call in self._unsent.pop(WAIT, ()):
             if outcome := self.early_results.pop(call.operation, None):
@@ -257,7 +264,10 @@ class ReadQueue:
         return completed
 
     def drop_unclaimed(self) -> None:
-        """Discard the early results, and cancel the open polls that no watch is waiting for."""
+        """Discard the prefetched watch results, and cancel the long polls that no watch awaits.
+
+        The server can keep a long poll open, and send results before the watch asks for them.
+        """
         self.early_results, self.unclaimed_at = {}, NEVER
         for request_id in list(self._sent):
             self._drop_if_abandoned(request_id)

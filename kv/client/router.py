@@ -1,4 +1,4 @@
-"""The entry point of the client's core: validates calls and routes them to a region's session."""
+"""Validates a client's calls, and routes each to the region (Raft group) that serves it."""
 
 from collections.abc import Iterable
 from random import Random
@@ -49,9 +49,9 @@ class Router:
     monotonic time, and then calls `turn()` to get the messages to send and the completed calls.
 
     Attributes:
-        limits: The cluster's size limits. Until a server reports them, these are the largest
-            values that the protocol allows.
-        shards: Routes the calls for named spaces.
+        limits: The cluster's size limits. Until a server reports them, these are the largest values
+            that the protocol allows.
+        shards: Finds the region (Raft group) for each call outside the default keyspace.
     """
 
     def __init__(
@@ -135,9 +135,10 @@ class Router:
         region: int = SYSTEM_REGION,
         idle_timeout_s: float = 0,
     ) -> None:
-        """Submit a write. A region applies writes in the order of submission.
+        """Submit a write. Writes to the same region (Raft group) apply in submission order.
 
-        If `idle_timeout_s` is set, each progress report from the server restarts that timeout.
+        `token` is an opaque value that is returned with the outcome. If `idle_timeout_s` is set,
+        the deadline moves to that many seconds from now whenever the server reports progress.
         """
         if failure := _validate(self._write_validator, operation):
             self._completed.append((token, failure))
@@ -248,7 +249,10 @@ class Router:
                 session.on_unreachable(endpoint, now)
 
     def turn(self, now: float) -> tuple[list[Outgoing], list[Completion]]:
-        """Return the messages to send now, in order, and the calls that have completed."""
+        """Advance the client to time `now`, once per event loop iteration.
+
+        Returns the messages to send, in order, and the calls that have completed.
+        """
         self._now = now
         completed = self.take_completed() if self._completed else []  # may queue follow-up reads
         if self.shards.stalled:
@@ -275,10 +279,11 @@ class Router:
         return completed
 
     def _on_own_call(self, token: Token, outcome: Outcome) -> Completion | None:
-        """Handle the outcome of a request that the router sent on behalf of an application's call.
+        """Handle the outcome of an internal request that is one step of an application's call.
 
-        Such a request fetches more of a large result, or belongs to a call for a named keyspace.
-        Return the application's `(token, outcome)` if it can be delivered now, or else None.
+        The router makes such requests to fetch the rest of a large result, and to route calls for
+        named keyspaces. Return `(token, outcome)` for the application if it can be delivered now,
+        or else None. The token identifies the application's call.
         """
         if type(token) is FollowedCall:
             followed = self._follow_up(token, outcome)
@@ -342,7 +347,7 @@ class Router:
         return self._node_calls.take_timed_out() - in_use
 
     def due(self, now: float) -> float:
-        """Return the time at which `turn` must run next to handle timeouts and retries."""
+        """Return when the caller must next call `turn()`, which handles timeouts and retries."""
         if self._has_unsent_follow_ups:
             return now
         due = self._node_calls.due(now) if self._node_calls.pending else NEVER

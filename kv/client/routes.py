@@ -21,8 +21,8 @@ class Route:
     """Maps one key range to the region that serves it.
 
     A route is *closed* once its region has responded that it no longer serves the range, such as
-    after a split. New calls are then queued in `held` until the writes in flight have returned and
-    the replacement regions are known.
+    after a split. New calls are then queued in `held` until the writes in flight have been answered
+    and the client knows which regions now serve the range.
     """
 
     region: int
@@ -33,18 +33,20 @@ class Route:
 
 
 class Routes:
-    """A client's routing table for one space.
+    """A client's routing table for one keyspace: which region (Raft group) serves which keys.
 
-    Until the space is known to be sharded, a single route sends all keys to the system region.
+    Until the space is known to be sharded, a single route sends all keys to the system region,
+    which stores all unsharded spaces.
 
     Attributes:
-        sharding: How the space's keys are grouped, or None if it is not known to be sharded.
+        sharding: The space's sharding settings, or None if it is not known to be sharded.
         all: The routes, in key order. They cover every key exactly once.
-        unconfirmed_errors: Calls that the cached sharding settings reject. They fail unless the
-            next listing shows that the space was recreated with settings that allow them.
-        list_at: The earliest time at which to list the space's regions again.
-        is_listing: Whether a listing is in progress.
-        has_failed: Whether the last listing failed.
+        unconfirmed_errors: Calls that are invalid under the cached `sharding`, each with its error.
+            They fail only after the regions have been fetched again, in case the space was
+            recreated with other settings.
+        list_at: The earliest time at which to fetch the list of the space's regions again.
+        is_listing: Whether that list is being fetched.
+        has_failed: Whether the last attempt to fetch it failed.
     """
 
     def __init__(self) -> None:
@@ -58,7 +60,7 @@ class Routes:
 
     @property
     def newest_region(self) -> int:
-        """The highest region ID among the routes."""
+        """The highest region ID in this routing table."""
         return max(route.region for route in self.all)
 
     def of_key(self, key: bytes) -> Route:
@@ -66,13 +68,16 @@ class Routes:
         return self.all[bisect_right(self._starts, key) - 1]
 
     def of_range(self, keys: KeyRange) -> list[Route]:
-        """Return the routes that cover a range, in key order. There is at least one."""
+        """Return the routing table entries that overlap a key range, in key order.
+
+        The result is never empty, because the table covers all keys.
+        """
         first = bisect_right(self._starts, keys[0]) - 1
         later = (each for each in self.all[first + 1 :] if not keys[1] or each.keys[0] < keys[1])
         return [self.all[first], *later]
 
     def parent_of(self, region: int) -> int:
-        """Return the ID of a region's parent, which has the history from before the split, or 0."""
+        """Return the ID of the region from which `region` was split, or 0 if none is known."""
         record = self._records.get(region)
         return record.parent if record and record.parent in self._records else 0
 
@@ -81,8 +86,9 @@ class Routes:
     ) -> list[Route]:
         """Update the routing table from a fresh list of regions, and return the replaced routes.
 
-        A route is replaced only after its region has stopped serving the key range, and only when
-        it has no writes in flight, because those writes may have to be resubmitted first.
+        An outdated route is kept until its region has stopped serving the key range and all writes
+        sent to that region have returned. Those writes may have to be resent to the new region
+        ahead of any later writes.
         """
         if space is None or space.is_dropping:
             return self._replace_all(None, [Route(SYSTEM_REGION, ALL_KEYS)])
@@ -117,8 +123,8 @@ class Routes:
     def _replace_all(self, sharding: Sharding | None, routes: list[Route]) -> list[Route]:
         """Replace all routes after the space was created or dropped, and return the old ones.
 
-        While writes are in flight, the old routes only stop taking new calls, and the result is
-        empty.
+        If any write is still in flight, nothing is replaced yet: the current routes are only closed
+        to new calls, and an empty list is returned.
         """
         for route in self.all:
             route.is_closed = True
@@ -137,8 +143,8 @@ def _leaves(
 ) -> Iterator[RegionRecord]:
     """Yield the regions that now serve `record`'s keys: itself, or those it was split into.
 
-    `sealed` has the IDs of regions whose split is known to be complete, even if the catalog does
-    not show that yet.
+    `sealed` has the IDs of regions that the client knows have stopped accepting writes for a split,
+    even if `records` does not show that yet.
     """
     is_sealing = record.state is RegionState.SEALING
     if record.state is RegionState.SEALED or (is_sealing and record.id in sealed):

@@ -208,16 +208,16 @@ class SharedState(NamedTuple):
 
 
 class FlowControl:
-    """A send window with exponential backoff.
+    """Limits a client's calls in flight, and backs off exponentially when a server refuses them.
 
-    A client limits its writes and its reads separately, so that a server with a full disk slows
-    down only the writes.
+    A client has one for writes and one for reads, so that a server with a full disk slows down only
+    the writes.
 
     Attributes:
         window: The maximum number of calls in flight.
         not_before: Nothing is sent before this time.
-        code: The error to report if a call times out. It is UNAVAILABLE, unless a server has
-            refused a request with another error since the last result.
+        code: The error to report if a call times out: the reason for the server's latest refusal,
+            or UNAVAILABLE if there has been no refusal since the last result.
     """
 
     def __init__(self, random: Random) -> None:
@@ -241,7 +241,7 @@ class FlowControl:
         self._backoff_s = BACKOFF_S_MIN
 
     def shrink(self) -> None:
-        """Halve the number of calls that may be in flight, but keep sending."""
+        """Halve the number of calls that may be in flight. Unlike `back_off`, do not pause."""
         self.window = max(1, self.window // 2)
 
     def back_off(self, now: float, code: ErrorCode, size: int = 0) -> None:
@@ -260,7 +260,10 @@ class FlowControl:
 
 
 class Action(Enum):
-    """A client's next step while responses are pending: wait, find the leader, resend or switch."""
+    """What a client does next while it waits for responses.
+
+    It keeps waiting, looks for the leader, resends its requests, or switches to another server.
+    """
 
     WAIT = auto()
     FIND_LEADER = auto()
@@ -341,7 +344,8 @@ class ServerSelector:
     def search_targets(self, now: float) -> list[str]:
         """Return the servers to ask for the leader's address.
 
-        These are the current server and one more, chosen round-robin.
+        These are the server that this session is using, and the next known server in round-robin
+        order.
         """
         self._searched_at = now
         self._cursor = (self._cursor + 1) % len(self.endpoints)
@@ -484,20 +488,21 @@ class Writer:
         return True
 
     def on_sealed(self, reply: Sealed) -> None:
-        """Complete all pending writes, because the region was sealed for a split or a drop.
+        """Complete all pending writes, because the region is sealed (closed to writes).
 
-        Executed writes get their results from `reply`. The others fail with REGION_SEALED.
+        A region is sealed before it is split or deleted. Writes that it had already executed get
+        their results from `reply`. The others fail with REGION_SEALED.
         """
         if reply.session == self.queue.session:
             self._completed += self.queue.on_sealed(reply.through, reply.batches)
             self._restart(0)
 
     def on_region_gone(self, endpoint: str, reply: ErrorResponse) -> None:
-        """Handle an error saying that the region no longer exists, by failing all pending writes.
+        """Fail all pending writes, because a server replied that the region no longer exists.
 
-        The writes fail only once `endpoint` has refused every request in flight. A refusal proves
-        that a write was not executed, so it can be retried in another region. Failing it earlier
-        would leave its outcome unknown.
+        This waits until the server at `endpoint` has rejected every request in flight. A rejection
+        proves that the write was not executed, so it is safe to retry in another region. Without
+        the rejection, the write's outcome would be unknown.
         """
         if reply.session and reply.session == self.queue.session:
             self.queue.on_refused(endpoint, reply.number, is_certain=True)
@@ -506,7 +511,7 @@ class Writer:
             self._restart(0)
 
     def owns(self, reply: ErrorResponse) -> bool:
-        """Return whether this writer should handle an error: one for a write or for OpenSession."""
+        """Return whether an error response belongs to a write or to the OpenSession request."""
         return reply.session != 0 or reply.number == self._open_request_id
 
     def on_error(self, endpoint: str, reply: ErrorResponse, *, is_current: bool) -> bool:
@@ -734,7 +739,7 @@ class Session:
         return messages
 
     def due(self, now: float) -> float:
-        """Return the time when the next timeout or retry is due. Call `turn()` at that time."""
+        """Return the time of the next timeout or retry, when the caller must call `turn()`."""
         due = min(self._writer.acknowledge_at, self._watches.unclaimed_at)
         if not self.has_work:
             return due
@@ -933,9 +938,11 @@ class Session:
             self._read_flow_control.back_off(self._now, ErrorCode.OVERLOADED)
 
     def _on_session_error(self, reply: ErrorResponse, *, is_current: bool) -> bool:
-        """Handle the errors that affect all pending requests: fatal ones and login rate limits.
+        """Handle an error that affects all pending requests, and return whether it was one.
 
-        Returns False, and does nothing, for any other error.
+        A protocol version mismatch or invalid credentials fail all requests, but only if
+        `is_current`, which means that the reply came from the server now in use. A rate-limited
+        login makes the client switch servers.
         """
         if reply.code in FATAL:
             if is_current:
@@ -952,9 +959,10 @@ class Session:
         return False
 
     def _on_region_error(self, endpoint: str, reply: ErrorResponse) -> bool:
-        """Handle an error for a region that is sealed, dropped or not hosted on `endpoint`.
+        """Handle an error that says that `endpoint` does not serve the region.
 
-        Returns False if `reply` is some other error.
+        The region is sealed (closed to writes for a split or a deletion), no longer exists, or is
+        not on that node. Returns False if `reply` is some other error.
         """
         if reply.code == ErrorCode.REGION_GONE:
             self._completed += self._reads.fail_all(ErrorCode.REGION_GONE)
@@ -988,7 +996,11 @@ class Session:
             self._result_from = endpoint
 
     def _redirect(self, cause: str, leader: str | None = None) -> None:
-        """Switch away from a server that is responding, and tell it to drop the long polls."""
+        """Switch to another server, after cancelling the pending watch requests on the current one.
+
+        Use this when the current server is still reachable. `leader` is the address to switch to,
+        if known, and `cause` is reported as the reason for the retry.
+        """
         watches = self._watches
         watches.cancelled += watches.sent_ids
         self._outbox += self._cancellations()

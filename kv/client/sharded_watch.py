@@ -1,8 +1,9 @@
-"""The watch loop for a range of several shard keys, which may be in different regions.
+"""The client-side watch loop for a key range that may span several regions (Raft groups).
 
-The range is divided into segments, each with a `WatchLoop` and a revision of its own. When a
-response covers only a part of its segment, because the region has split, the segment is divided. A
-child region continues its parent's revisions, so both parts resume from the same revision.
+Each region counts its own revisions, so the range is divided into segments, each with its own
+`WatchLoop`. When a response covers only part of a segment, the region has split, and the segment is
+divided too. Both parts resume from the same revision, because the new regions continue the old
+region's numbering.
 """
 
 import math
@@ -50,13 +51,15 @@ def _describe(space: bytes) -> str:
 
 
 class ShardedWatchLoop:
-    """Builds the requests and buffers the events of a watch that spans several shard keys.
+    """Builds the requests and buffers the events of a watch that may span several regions.
 
-    It has the interface of `WatchLoop`, but events are ordered only within each shard key.
+    It has the interface of `WatchLoop`, but events are ordered only among keys with the same shard
+    key (the key prefix that keeps keys in one region).
 
     Args:
-        template: A loop with the watch's range and options.
-        positions: Where to resume. By default, the watch starts with the next change.
+        template: A `WatchLoop` that supplies the key range and the options.
+        positions: The `positions` of an earlier watch to resume. By default, the watch starts with
+            the next change.
     """
 
     def __init__(self, template: WatchLoop, positions: list[Position] | None = None) -> None:
@@ -76,7 +79,10 @@ class ShardedWatchLoop:
 
     @property
     def after(self) -> int:
-        """Always 0, because a watch on several regions has no single revision."""
+        """The revision after which the watch resumes; always 0 for a watch on several regions.
+
+        Each region has its own revisions, so use `positions` instead.
+        """
         return 0
 
     revision = after
@@ -96,12 +102,13 @@ class ShardedWatchLoop:
         return positions
 
     def request_progress(self, revision: int = 0) -> None:
-        """Request a progress notification, to follow the events of all writes completed so far.
+        """Request a progress notification once all writes completed so far have been reported.
 
-        A nonzero `revision` raises ValueError, because each region counts its own revisions.
+        A nonzero `revision` raises ValueError, because the watch can span several regions and each
+        counts its own revisions.
         """
         if revision:
-            raise ValueError("a watch on several shard keys has no common revision to wait for")
+            raise ValueError("cannot wait for a revision: each watched region counts its own")
         self._is_progress_requested = True
 
     def requests(self, now: float) -> list[WatchRequest]:
@@ -126,7 +133,11 @@ class ShardedWatchLoop:
         return requests
 
     def on_response(self, request: WatchRequest, response: WatchResponse) -> None:
-        """Buffer the response's events, followed by a progress notification if one is now due."""
+        """Append the events of one region's response to `self.events`.
+
+        If a progress notification is pending, append that too once every region has reported
+        progress.
+        """
         segment, original, _ = self._owners.pop(id(request), (None, request, request))
         if segment is None or segment not in self._segments:
             return
@@ -146,7 +157,11 @@ class ShardedWatchLoop:
             self.events.append(Event(b"", None, 0, 0))
 
     def on_compacted(self, request: WatchRequest, first_available: int) -> bool:
-        """Handle a COMPACTED error for `request`, and return whether the watch can continue."""
+        """Handle a COMPACTED error for `request`, and return whether the watch can continue.
+
+        `first_available` is the oldest revision whose events remain. The watch cannot continue if
+        events that it still needs were compacted.
+        """
         segment, original, _ = self._owners.pop(id(request), (None, request, request))
         is_current = segment is not None and segment in self._segments
         return not (segment and is_current) or segment.on_compacted(original, first_available)

@@ -1,13 +1,14 @@
-"""Routes the calls for named spaces, which may be sharded, to the regions that hold their keys.
+"""Routes calls on named keyspaces to the regions (Raft groups) that hold their keys.
 
-A call first goes to the system region. If that answers SHARDED, the client lists the regions
-and sends the call to the right one. It does the same when a region answers that it has been sealed.
-Both answers prove that the call was not executed, so it is still applied exactly once.
+A call first goes to the system region, the cluster's main Raft group. If the response is SHARDED,
+the client fetches the keyspace's list of regions and resends the call to the right one. It does the
+same when a region responds that it is sealed (closed to writes, as for a split). Both responses
+prove that the call was not executed, so resending it cannot apply it twice.
 
-A call for a range of several shard keys is divided among the regions:
+A call on a key range may span several regions:
 
-- A count, a sort or a deletion runs in every region, and the results are combined.
-- A scan or a watch reads one region. Its result ends with the range that it covers, its *scope*.
+- A count, a sort or a deletion runs in each of them, and the results are combined.
+- A scan or a watch reads only one of them. Its result includes the key range that it covers.
 """
 
 from collections.abc import Iterable
@@ -78,7 +79,8 @@ def named_space(operation: Operation) -> bytes | None:
 class RoutedCall:
     """A client's read or write in a named keyspace, and the region that it was routed to.
 
-    This object is also passed as the request's token, so it comes back with the outcome.
+    This object also serves as the request's token: the value that is returned with an outcome to
+    identify its request. The `token` attribute holds the caller's own token.
     """
 
     token: Token | None  # None once it has been cancelled
@@ -107,7 +109,7 @@ class _FanOut:
 
 @dataclass(slots=True)
 class _Listing:
-    """A paginated read of one space's regions from the catalog, with the records read so far."""
+    """An ongoing paginated request for the list of a keyspace's regions, and the results so far."""
 
     space: bytes
     is_stale: bool  # regions keep serving while the system region has no quorum
@@ -136,15 +138,17 @@ class Sessions(Protocol):
 
 
 class ShardRouter:
-    """Sends each of a client's calls for a named keyspace to the regions that hold its keys.
+    """Routes a client's calls to the regions (Raft groups) that hold their keys.
 
     Args:
         sessions: Sends calls to regions.
-        completed: The list to which each finished call is appended, with its outcome. It also gets
-            this object's own calls (`ROUTED_TOKENS`), which the caller passes to `on_completed`.
+        completed: The list to which each finished call is appended, with its outcome. The requests
+            that the router itself sends end up there too. The caller must pass those, whose tokens
+            have a type in `ROUTED_TOKENS`, to `on_completed`.
 
     Attributes:
-        stalled: The routing tables that calls are waiting to have refreshed, by keyspace name.
+        stalled: The routing tables that must be refreshed before waiting calls can proceed, by
+            keyspace name.
     """
 
     def __init__(self, sessions: Sessions, completed: list[Completion]) -> None:
@@ -155,10 +159,14 @@ class ShardRouter:
         self._submitted = 0
 
     def is_cross_shard(self, reads: Iterable[tuple[bytes, KeyRange]]) -> bool:
-        """Return whether the `(space, key range)` reads span shards, which share no revision.
+        """Return whether these `(space, key range)` reads cover more than one shard.
 
-        The client learns that a space is sharded from a server's response. The result is therefore
-        reliable only after one call to each of the spaces has completed.
+        Such reads cannot be served at a single revision. A shard is the keys of a sharded space
+        that have the same prefix through the first separator; all unsharded spaces together count
+        as one shard.
+
+        The result is reliable only after a call to each space has completed, because the client
+        learns from the response whether the space is sharded.
         """
         shards: set[tuple[bytes, bytes] | None] = set()
         for space, keys in reads:
@@ -172,14 +180,15 @@ class ShardRouter:
     def submit(self, call: RoutedCall) -> None:
         """Send a validated call to the region or regions that hold its keys.
 
-        Writes with the same shard key (key prefix) are applied in the order of submission.
+        Writes are applied in the order of submission if their keys have the same shard key (the
+        prefix that keeps related keys in one region).
         """
         self._submitted += 1
         call.number = self._submitted
         self._dispatch(call)
 
     def cancel(self, call: RoutedCall) -> None:
-        """Cancel a long poll."""
+        """Cancel a long poll: a watch request that is waiting on the server for events."""
         call.token = None
         if call.read is not None:
             self._sessions.cancel(call.read, call.region)
@@ -196,7 +205,7 @@ class ShardRouter:
                 self._finish(token.call, _combine(token.call.operation, token.outcomes))
 
     def turn(self, now: float) -> None:
-        """Refresh the routing tables that calls are waiting for, and fail the overdue calls."""
+        """Refresh the key-to-region maps that calls are waiting for, and time out overdue calls."""
         for space, routes in list(self.stalled.items()):
             self._fail_held(routes, ErrorCode.UNAVAILABLE, now)
             if not (routes.unconfirmed_errors or any(route.held for route in routes.all)):
@@ -206,7 +215,10 @@ class ShardRouter:
                 self._list(_Listing(space, routes.has_failed), now)
 
     def due(self, now: float) -> float:
-        """Return when `turn` must next run to refresh routing tables or time out waiting calls."""
+        """Return the next time at which to refresh a routing table or time out a waiting call.
+
+        The caller must run `turn` by then.
+        """
         times = [
             now + LIST_INTERVAL_S if routes.is_listing else routes.list_at
             for routes in self.stalled.values()
@@ -381,11 +393,12 @@ def _with_range(operation: Operation, keys: KeyRange) -> Operation:
 
 
 def _write_for(call: RoutedCall, route: Route) -> Operation:
-    """Return the operation to send to a route's region.
+    """Return the write operation to send to the region that `route` points to.
 
-    Each part of a range deletion names the whole range, so that all regions refuse it if the user
-    may not delete some of the keys. The exception is a region that holds more of the range than
-    this part, as after the space was recreated: it would delete another part's keys a second time.
+    A range deletion that spans regions is split into one part per region. Each region is still sent
+    the whole range, so that all of them refuse it if the user may not delete some of the keys. A
+    region whose keys overlap another part (possible after the space is recreated) is sent only its
+    own part, so that no key is deleted twice.
     """
     whole = call.whole_range
     if whole and intersection(whole, route.keys) == call.operation[1:3]:

@@ -1,9 +1,9 @@
-"""The watch loop: repeat a long-poll read, each time from the revision where the last one ended.
+"""The client's watch loop: repeated long-poll reads, each resuming where the last one ended.
 
-As in etcd, a progress notification is an event which says that all changes up to a revision were
-delivered. It needs reads that return immediately: one for the store's revision, and more for the
-changes up to it. The long poll stays in flight meanwhile, so two responses can contain the same
-events, and the loop drops the duplicates.
+As in etcd, a progress notification tells the caller that all changes up to a revision have been
+delivered. To produce one, the loop reads the current revision and then the changes up to it, while
+the long poll stays in flight. An event can therefore arrive twice, and the loop drops the
+duplicate.
 """
 
 import math
@@ -24,14 +24,14 @@ Position = tuple[bytes, bytes, int]
 class WatchLoop:
     """The client-side state of one watch. It delivers each event exactly once and in order.
 
-    The driver sends what `requests` returns, reports the results with `on_response` and
-    `on_compacted`, and consumes `events`. The arguments are those of `Clerk.watch`.
+    It does no I/O. The caller sends what `requests` returns, reports the results with `on_response`
+    and `on_compacted`, and consumes `events`. The arguments are those of `Clerk.watch`.
 
     Attributes:
         events: The received events that the application has not consumed yet.
-        after: All events up to this revision have been received.
+        after: The revision up to which all events have been received.
         progress_at: When the next periodic progress notification is due.
-        progress_s: The interval between those notifications.
+        progress_s: The interval between those notifications, in seconds.
     """
 
     def __init__(  # noqa: PLR0913
@@ -77,16 +77,18 @@ class WatchLoop:
 
     @property
     def has_started(self) -> bool:
-        """Whether the starting revision is known."""
+        """Whether the revision that the watch starts from is known.
+
+        A watch that starts from "now" must first learn the current revision from a server.
+        """
         return self.after != NOW
 
     @property
     def is_simple(self) -> bool:
-        """Whether the caller can run this watch with the faster `next` and `take` methods.
+        """Whether the caller may use the fast path, `next` and `take`, to get this watch's events.
 
-        Those methods send one long poll after another and produce no progress notifications. They
-        can be used once the watch has started, if no request is in flight and no progress
-        notification was requested.
+        The fast path only sends one long poll after another. It requires that the watch knows its
+        start revision, has no request in flight, and needs no progress notifications.
         """
         in_flight = self._waiting_request or self._progress_request
         needs_progress = (
@@ -107,7 +109,10 @@ class WatchLoop:
 
     @property
     def positions(self) -> list[Position]:
-        """Where to resume this watch, as `[(start, end, last consumed revision)]`."""
+        """Where to resume this watch, as `[(start, end, last consumed revision)]`.
+
+        The list has one item here. A watch on a sharded space can return several.
+        """
         return [(*self.range, self.revision if self.has_started else NOW)]
 
     checkpoint = positions
@@ -156,7 +161,8 @@ class WatchLoop:
     def requests(self, now: float) -> list[WatchRequest]:
         """Return the watch requests that should be sent now.
 
-        Call this only when `events` is empty. The call may add a progress notification to `events`.
+        Call this only after consuming all buffered events in `self.events`. The call may append a
+        progress notification to that buffer.
         """
         requests = []
         if self._waiting_request is None:
@@ -187,8 +193,9 @@ class WatchLoop:
     def on_compacted(self, request: WatchRequest, first_available: int) -> bool:
         """Handle a COMPACTED error for `request`, and return whether the watch can continue.
 
-        `first_available` is the oldest revision whose events remain. The watch cannot continue if
-        its long poll failed and it still needs older events, or if it is far ahead of the region.
+        `first_available` is the oldest revision whose events remain. The watch must end if it still
+        needs older events, or if it asked for a revision far in the future, which servers report
+        with the same error. Only a failed long poll ends the watch, not a failed progress request.
         """
         assert isinstance(request.command, Changes)
         is_ahead = first_available <= request.command.after + 1
@@ -200,16 +207,20 @@ class WatchLoop:
         return True
 
     def forget_requests(self) -> None:
-        """Treat the watch's requests in flight as lost, so that they are sent again."""
+        """Treat the watch's requests in flight as lost, so that they are sent again.
+
+        Call this when their responses can no longer arrive, such as after a fork.
+        """
         self.is_progress_requested |= (
             self._progress_request is not None and not self._progress_revision
         )
         self._waiting_request = self._progress_request = None
 
     def rewind(self, positions: list[Position]) -> None:
-        """Drop the buffered events, and resume the watch from an earlier point.
+        """Drop the buffered events, and resume the watch from an earlier revision.
 
-        `positions` is `[(start, end, revision)]`. The watch continues after that revision.
+        `positions` must hold exactly one `(start key, end key, revision)` tuple. The keys are
+        ignored, and the watch continues after the revision.
         """
         self.events.clear()
         ((_, _, self.after),) = positions

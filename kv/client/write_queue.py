@@ -73,10 +73,7 @@ class Transmission:
 
 
 class RefusalOutcome(NamedTuple):
-    """Which writes a server's error proves were not executed, and whether that error is current.
-
-    The error is outdated if those writes have been resent since.
-    """
+    """What the client can conclude when a server refuses a write request."""
 
     cleared: list[QueuedWrite]  # the writes of an attempt that certainly was not executed
     is_latest: bool  # it refers to the latest transmission of these writes
@@ -118,7 +115,11 @@ class WriteQueue:
         return self._servers_keep_results and not self.pending
 
     def acknowledgement(self) -> WriteRequest:
-        """Return a request with no writes, which tells servers to drop their cached results."""
+        """Return a request with no writes, which acknowledges the results received so far.
+
+        Servers cache each write's result to answer retries, and can drop it once it is
+        acknowledged.
+        """
         # Reuse the last write's sequence number. With the next number, an error for this request
         # could be mistaken for an error for the next write.
         return WriteRequest(self.session, self._first - 1, self._first, (), self._region)
@@ -175,16 +176,20 @@ class WriteQueue:
         self.bytes_in_flight = sum(call.size for call in islice(self._calls, self.in_flight))
 
     def write_off(self, endpoint: str) -> None:
-        """Stop expecting error responses to the requests that were sent to `endpoint`.
+        """Treat the requests that were sent to `endpoint` as lost.
 
-        Call this when those requests may have been lost. The writes in them stay pending.
+        Their writes stay pending, but a later error response from `endpoint` is no longer
+        attributed to these requests.
         """
         for transmission in self._transmissions:
             if transmission.endpoint == endpoint:
                 transmission.may_be_refused = False
 
     def on_executed(self, through: int, executed: Sequence[BatchResult]) -> list[Completion]:
-        """Complete the writes up to and including sequence number `through`."""
+        """Complete the writes that the server has executed, up to sequence number `through`.
+
+        `through` is inclusive, and `executed` holds the results of the writes.
+        """
         self._servers_keep_results = any(batch.results for batch in executed)
         count = min(through + 1 - self._first, self._ever_sent)
         outcomes = _outcomes(executed, self._first, self._first + count - 1)
@@ -212,10 +217,10 @@ class WriteQueue:
         return completed
 
     def on_sealed(self, through: int, executed: Sequence[BatchResult]) -> list[Completion]:
-        """Complete all pending writes after the region was sealed, and return their completions.
+        """Complete all pending writes, because their region was sealed (closed to writes).
 
-        Writes up to sequence number `through` get their results from `executed`. Later ones fail
-        with REGION_SEALED.
+        Writes up to sequence number `through` were executed before that, and get their results from
+        `executed`. Later ones fail with REGION_SEALED.
         """
         completed = self.on_executed(through, executed)
         for call in islice(self._calls, max(0, through + 1 - self._first), None):
@@ -224,7 +229,7 @@ class WriteQueue:
         return completed + self.abandon_all(ErrorCode.REGION_SEALED)
 
     def expects_refusal(self, endpoint: str) -> bool:
-        """Return whether a write request sent to `endpoint` may still get an error response."""
+        """Return whether the server at `endpoint` may still reject a write that was sent to it."""
         return any(
             sent.endpoint == endpoint and sent.may_be_refused for sent in self._transmissions
         )
@@ -232,7 +237,9 @@ class WriteQueue:
     def on_refused(self, endpoint: str, sequence: int, *, is_certain: bool) -> RefusalOutcome:
         """Record that the server at `endpoint` refused the request containing write `sequence`.
 
-        `is_certain` is True if the error code proves that the request was not executed.
+        `is_certain` is True if the error code proves that the request was not executed. The result
+        lists the writes that this attempt certainly did not execute, and says whether it was their
+        latest attempt.
         """
         if sequence < self._first:
             return RefusalOutcome([], is_latest=False)
@@ -285,7 +292,10 @@ class WriteQueue:
         return self.abandon([call for call in self._calls if call.size > size], ErrorCode.TOO_LARGE)
 
     def extend(self, now: float) -> None:
-        """Move each pending write's deadline to `now` plus its idle timeout, if it has one."""
+        """Restart the idle timeout of each pending write that has one.
+
+        An idle timeout limits how long a write may go without progress, instead of its total time.
+        """
         for call in self._calls:
             if call.idle_timeout_s:
                 call.deadline = now + call.idle_timeout_s

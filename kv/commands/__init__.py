@@ -174,7 +174,8 @@ def is_write(operation: Operation) -> bool:
 def revision_of(read: Operation) -> int:
     """Return the newest revision that a validated read needs, or 0 if it reads the current state.
 
-    This is the read's `revision`, plus one if its `offset` includes changes of the next revision.
+    This is normally the read's `revision`. A read with a nonzero `offset` also sees the first
+    `offset` changes of `revision + 1`, so it needs that revision.
     """
     if read[0] not in _HISTORICAL_OPCODES:
         return 0
@@ -196,7 +197,10 @@ def specs_in(operation: Operation) -> Iterator[Spec]:
 
 
 def cost_of(operation: Operation) -> Cost:
-    """Return how expensive a validated operation is. A read with an unknown opcode is LIGHT."""
+    """Return an operation's cost class, which limits how many of them a request may contain.
+
+    The operation must have been validated. A read with an unknown opcode counts as LIGHT.
+    """
     if operation[0] != TRANSACTION:
         spec = COMMANDS.get(operation[0])
         return spec.cost if spec else Cost.LIGHT

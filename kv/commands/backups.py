@@ -9,7 +9,7 @@ from .command import Txn, View
 class RecordBackup(NamedTuple):
     """Record when the latest successful backup was started, in Unix milliseconds.
 
-    It needs the same permission as taking a backup: reading the whole default space.
+    The caller needs read access to all keys in the default keyspace, as for taking a backup.
     """
 
     time_ms: int
@@ -20,7 +20,11 @@ class RecordBackup(NamedTuple):
 
 
 class RecordRestore(NamedTuple):
-    """Record which backup is being restored, and the revision at which that began or finished."""
+    """Record that a restore has begun or finished, so that an interrupted one can be resumed.
+
+    `fingerprint` identifies the backup. `revision` is the revision at which the restore began or,
+    if `is_finished` is set, finished.
+    """
 
     fingerprint: int
     revision: int
@@ -32,7 +36,7 @@ class RecordRestore(NamedTuple):
 
 
 class GetBackupRecord(NamedTuple):
-    """Return what RecordBackup and RecordRestore last recorded."""
+    """Return when the cluster was last backed up, and the progress of the last restore."""
 
     def apply(self, view: View) -> BackupRecord:
         return view.backups

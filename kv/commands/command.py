@@ -73,8 +73,9 @@ class KeyReader(Protocol):
     """Read access to one space (a namespace of keys).
 
     Ranges are `[start, end)`; an empty end means no upper bound. A `revision` of 0 reads the
-    current state. A nonzero `revision` reads the state at that revision, plus the first `offset`
-    changes of the following revision.
+    current state, and any other value reads the state at that revision. To see what a transaction
+    saw partway through, pass the revision before it, and as `offset` the number of changes that it
+    had made by then.
     """
 
     @property
@@ -97,7 +98,8 @@ class KeyReader(Protocol):
     ) -> Record | None:
         """Return the key's value and metadata, or None if the key does not exist.
 
-        With `value=False`, the value is not read, and is returned as b"".
+        The read sees the state at `revision`, plus the first `offset` changes of the next revision.
+        A `revision` of 0 means the current state. With `value=False`, the value is returned as b"".
         """
 
     def scan(
@@ -117,12 +119,13 @@ class KeyReader(Protocol):
         """
 
     def retain(self, revision: int) -> None:
-        """Ask the leader not to compact `revision` yet, because a scan is going to continue."""
+        """Ask to delay compacting `revision`, because a paginated scan still needs it."""
 
     def count(self, keys: KeyRange, revision: int, offset: int) -> tuple[int, KeyRange | None, int]:
-        """Count the keys in a range, stopping early if that takes too much work.
+        """Count the keys in a range as of `revision`, stopping early if that takes too much work.
 
-        Return the count, the range that is still uncounted, and roughly the number of rows visited.
+        `offset` is as in `record`. Return the count, the range that is still uncounted (or None),
+        and roughly the number of rows visited.
         """
 
     def events(
@@ -130,8 +133,9 @@ class KeyReader(Protocol):
     ) -> EventChunk:
         """Read a bounded number of committed changes to a range, oldest first.
 
-        Start after revision `after`, and skip the first `offset` changes of the next revision.
-        With `compacted`, a read may return compacted changes that have not been deleted yet.
+        Start after revision `after`, and skip the first `offset` changes of the next revision. With
+        `previous`, also return each key's row from before the change. With `compacted`, allow
+        reading history that has been compacted but not yet physically deleted.
         """
 
 
@@ -149,10 +153,11 @@ class Keys(KeyReader, Protocol):
         """
 
     def put(self, key: bytes, value: bytes, expiry: int = 0) -> None:
-        """Set a key's value and when the key expires.
+        """Set a key's value and its expiry.
 
-        A positive `expiry` is a lease ID. A negative one is a deadline, as returned by
-        `expiry_after`. With 0, the key never expires.
+        A positive `expiry` is the ID of the lease to attach the key to. A negative one is a
+        deadline in milliseconds, negated to distinguish it from a lease ID. With 0, the key never
+        expires.
         """
 
     def append(self, key: bytes, value: bytes) -> None:
@@ -182,19 +187,22 @@ class Leases(Protocol):
 
 
 class Admin(Protocol):
-    """The operations that only administrators may use."""
+    """The state machine operations that a command may use only if its user is an administrator."""
 
     def create_space(self, name: bytes, history: int, value_bytes_max: int) -> bool:
         """Create a keyspace. Return False if it already exists."""
 
     def create_sharded_space(self, space: ShardedSpace, revision_min: int) -> bool:
-        """Create a space that is divided into regions. Return False if the name is taken."""
+        """Create a sharded keyspace. Return False if the name is taken.
+
+        Its first revision is at least `revision_min`.
+        """
 
     def edit_regions(self) -> AbstractContextManager["CatalogEditor"]:
         """Return a context manager in which the catalog of regions can be changed."""
 
     def seal(self) -> None:
-        """Seal this region when the transaction commits, so that it executes no more writes."""
+        """Make this region read-only when the transaction commits, for a split or a drop."""
 
     def drop_space(self, name: bytes) -> bool:
         """Delete a keyspace and its keys. Return False if it does not exist."""
@@ -203,9 +211,9 @@ class Admin(Protocol):
         """Discard the history before `revision` when the transaction commits."""
 
     def raise_revision(self, revision: int) -> bool:
-        """Advance the store to `revision` when the transaction commits.
+        """Set the store's revision to `revision` and discard all history, on commit.
 
-        Return False if the store has already reached that revision.
+        Return False, and change nothing, if the current revision is already at least `revision`.
         """
 
     def edit_members(self) -> AbstractContextManager["MemberEditor"]:
@@ -218,7 +226,10 @@ class Admin(Protocol):
         """
 
     def record_restore(self, fingerprint: int, revision: int, is_finished: int) -> None:
-        """Record the progress of a restore."""
+        """Record that a restore from a backup has begun or, if `is_finished` is set, finished.
+
+        `fingerprint` identifies the backup, and `revision` is the cluster's revision at that point.
+        """
 
     def set_alarm(self, alarm: Alarm, *, active: bool) -> bool:
         """Raise or disarm an alarm. Return False if it was already in that state."""
@@ -240,7 +251,7 @@ class View(Protocol):
 
     @property
     def now_ms(self) -> int:
-        """The current time on the replicated clock."""
+        """The current time on the replicated clock, which log entries advance on every replica."""
 
     @property
     def spaces(self) -> Mapping[bytes, Space]:
@@ -274,7 +285,10 @@ class View(Protocol):
         """Return a lease's granted and remaining time in ms, or None if it does not exist."""
 
     def lease_keys(self, lease: int, start: Attachment, limit: int) -> Sliced[list[Attachment]]:
-        """Return up to `limit` keys attached to a lease, in ascending order from `start`."""
+        """Return up to `limit` keys attached to a lease, in ascending order from `start`.
+
+        Each key, like `start`, is a `(space ID, key)` pair.
+        """
 
 
 class Txn(View, Protocol):
@@ -293,10 +307,16 @@ class Txn(View, Protocol):
         """
 
     def admin(self) -> Admin:
-        """Return the administrative operations, or reject the command for an ordinary user."""
+        """Return the interface for administrative operations.
+
+        If the user is not an administrator, reject the current command instead.
+        """
 
     def record_backup(self, time_ms: int) -> None:
-        """Record a backup, or reject the command if the user cannot read the default space."""
+        """Store `time_ms` as the Unix time of the cluster's latest successful backup.
+
+        Reject the current command instead if the user may not read every key of the default space.
+        """
 
 
 class Command(Protocol):
@@ -307,7 +327,7 @@ class Command(Protocol):
     def apply(self, context: Any, /) -> Any:  # noqa: ANN401 - a View or a Txn; results vary
         """Execute the command. A long command returns a generator that executes it in steps.
 
-        If the result of a write is None, the client receives the new revision.
+        If a write command returns None, its client receives the new revision as the result.
         """
 
 

@@ -29,7 +29,10 @@ class SetMember(NamedTuple):
 
 
 class SetLearner(NamedTuple):
-    """Add a node or update its addresses. It stays a learner until SetMember promotes it."""
+    """Add a node as a learner (non-voting member), or update a learner's addresses.
+
+    The `SetMember` command promotes it to a voter.
+    """
 
     node: int
     name: Value
@@ -55,7 +58,11 @@ class RemoveMember(NamedTuple):
 
 
 class SetOutage(NamedTuple):
-    """Reserve a voter's downtime, so that other changes do not rely on it, or release it."""
+    """Announce that a voter is about to be restarted or wiped, or withdraw the announcement.
+
+    For a limited time, the voter then counts as down when the cluster checks whether a membership
+    change would lose the quorum.
+    """
 
     node: int
     active: int  # 1 to reserve, 0 to release

@@ -46,10 +46,11 @@ class CreateShardedSpace(NamedTuple):
 
 
 class ListRegions(NamedTuple):
-    """Return (spaces, regions, has more) for one sharded space, or for all if `name` is empty.
+    """List the regions of the sharded keyspace `name`, or of all of them if `name` is empty.
 
-    The regions are those with an ID above `after`, in ascending order. Their start and end keys
-    reveal user data, so a space is listed only if the user has some permission in it.
+    Returns one page as `(keyspaces, regions, has_more)`, with the regions whose ID is above `after`
+    in ascending order. Region boundaries reveal key names, so a keyspace is listed only if the user
+    has some permission in it.
     """
 
     name: Name
@@ -71,8 +72,9 @@ class ListRegions(NamedTuple):
 class SplitRegion(NamedTuple):
     """Start splitting the region that contains `key` in the sharded space `name`.
 
-    The split point is the shard key of `key`: its prefix through the first separator. Returns False
-    if a region already starts there.
+    The split point is `key` cut off after the first occurrence of the space's separator. For
+    example, with the separator `/`, the key `ann/cart/1` splits at `ann/`. Returns False if a
+    region already starts there.
     """
 
     name: Name
@@ -85,10 +87,10 @@ class SplitRegion(NamedTuple):
 
 
 class MovePeer(NamedTuple):
-    """Start moving a region's peer from node `source` to node `target`.
+    """Start moving a region's replica from node `source` to node `target`.
 
-    With a `source` of 0, this only adds a peer, and with a `target` of 0, it only removes one.
-    Returns False if the peer is already on `target` instead of `source`.
+    A `source` of 0 only adds a replica, and a `target` of 0 only removes one. Returns False if the
+    replica has already been moved.
     """
 
     region: int
@@ -115,9 +117,9 @@ class SetRegionLeader(NamedTuple):
 
 
 class RecoverRegion(NamedTuple):
-    """Replace a region that has lost its quorum with a new region built from the peer on `node`.
+    """Replace a region that has lost its quorum with a new one, and return the new region's ID.
 
-    Returns the new region's ID.
+    The new region gets its keys from the old region's surviving replica on `node`.
     """
 
     region: int
@@ -147,7 +149,10 @@ class PlaceRegion(NamedTuple):
 
 
 class AdvanceRegion(NamedTuple):
-    """Move a region to the next `RegionState` of a split or a drop, in the catalog."""
+    """Record in the cluster's catalog of regions that a split or deletion has reached `state`.
+
+    `state` is a `RegionState`.
+    """
 
     region: int
     generation: int
@@ -159,7 +164,7 @@ class AdvanceRegion(NamedTuple):
 
 
 class DropPeer(NamedTuple):
-    """Remove a peer from the catalog, which makes its store delete it."""
+    """Remove a region's replica from the cluster's metadata, so that its node deletes it."""
 
     region: int
     peer: int

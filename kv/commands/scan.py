@@ -48,13 +48,14 @@ class Scan(NamedTuple):
 
     The `min_` and `max_` fields are inclusive filters on each key's revisions; 0 disables one.
 
-    The result is (revision, next key, rows, offset). To continue, scan from the next key, which is
-    empty after the last page, at the same revision and offset. The offset is 0, except inside a
-    transaction, where it counts the transaction's earlier writes so that later pages see them too.
+    The result is `(revision, next key, rows, offset)`. The next key is empty after the last page.
+    Otherwise, continue from it with the returned revision and offset. The offset is 0 unless the
+    scan is part of a transaction. It is then the number of changes that the transaction made before
+    the scan, which later pages must see too.
 
     With a sort option, the result has the first `limit` rows of the whole range in that order. If
-    they exceed SORTED_KEYS_MAX or SORTED_BYTES_MAX, it has no rows and a non-empty next key, which
-    tells the client to read the range and sort it itself.
+    those rows exceed SORTED_KEYS_MAX or SORTED_BYTES_MAX, the result has no rows and a non-empty
+    next key, which tells the client to read the range and sort it itself.
     """
 
     start: Bound

@@ -19,8 +19,9 @@ class CreateSpace(NamedTuple):
 class DropSpace(NamedTuple):
     """Delete a space and all of its keys. Returns False if it does not exist.
 
-    The default space cannot be dropped. Disk space is reclaimed by the next flush. A sharded space
-    stays listed until all of its regions are sealed.
+    The default space cannot be dropped. Disk space is reclaimed by the next flush to disk. A
+    sharded space is dropped in the background, and appears in the list of spaces until all of its
+    regions have been deleted.
     """
 
     name: Name
@@ -32,9 +33,12 @@ class DropSpace(NamedTuple):
 class ListSpaces(NamedTuple):
     """List all keyspaces except the default one.
 
-    Each result is (name, create_revision, history, value_bytes_max), where `history` is the number
-    of revisions that stay readable. For a sharded space, the create revision is 0, and (separator,
-    replicas, splittable) follow.
+    Each result is `(name, create_revision, history, value_bytes_max)`, where `history` is the
+    number of revisions that stay readable.
+
+    A sharded space has a `create_revision` of 0, and three more fields: the separator that ends the
+    key prefix by which it is sharded, the number of replicas per region, and whether its regions
+    may be split.
     """
 
     def apply(self, view: View) -> tuple[tuple[Any, ...], ...]:

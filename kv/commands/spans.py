@@ -74,10 +74,11 @@ def sharding_error(operation: Operation, space: bytes, sharding: Sharding) -> Er
 
 
 def region_error(operation: Operation, shard: Shard) -> ErrorCode | None:
-    """Return why a region must refuse a validated operation, or None if it may run there.
+    """Return the error with which a region must reject an operation, or None if it may run.
 
-    A DeleteRange may extend beyond the region, which then deletes the keys that it holds. This lets
-    each region check the user's permission for the whole range.
+    The operation's keys must lie in the region's range, except that a DeleteRange need only overlap
+    it. Each region can then check the user's permission for the whole range before it deletes its
+    own part.
     """
     space, start, end, sharding, _ = shard
     if operation[0] in SINGLE_KEY_OPCODES and operation[0] != _PUT_WITH_OPTIONS:  # the common case

@@ -118,9 +118,9 @@ class Transaction(NamedTuple):
     All writes share one revision. As in etcd, every compare is evaluated before the first command
     runs, including the compares of nested transactions.
 
-    A read whose result is too large returns None. A third element then lists each such read as
-    (index, revision, number of earlier writes in this transaction), so that the client can repeat
-    it.
+    If a read's result is too large for the response, it is replaced by None, and the client must
+    fetch it separately. The returned tuple then has a third element, which lists each such read as
+    (index in `results`, revision, number of earlier writes in this transaction).
     """
 
     compares: tuple[Compare, ...]
@@ -154,9 +154,11 @@ class _Branch(NamedTuple):
     commands: list[Any]  # a nested transaction is represented by its own branch
 
     def run(self, txn: Txn, size: int) -> Sliced[tuple[tuple[Any, ...], int]]:
-        """Run the branch's commands, and return (the branch's result, the updated `size`).
+        """Run the commands in this branch of a transaction, and return `(result, new size)`.
 
-        `size` is the total size in bytes of the transaction's results so far.
+        `size` is the approximate total, in bytes, of the transaction's results so far, and is used
+        to limit the response size. This is a generator, so that a long transaction can pause for
+        other work.
         """
         results: list[Any] = []
         deferred: list[tuple[int, int, int]] = []
@@ -186,9 +188,11 @@ class _Branch(NamedTuple):
 
 
 def _position_of_read(command: Command, txn: Txn) -> tuple[int, int] | None:
-    """Return the point in the history at which a client can repeat a read, or None if it cannot.
+    """Return the (revision, offset) at which a read in a transaction saw the keys.
 
-    The point is a revision, and how many changes of the next revision the read saw.
+    If the read's result is too large for the response, the client uses this to fetch it separately.
+    `offset` is the number of changes after `revision` that the read saw. Return None if the command
+    is not a repeatable read, or its keyspace keeps no history.
     """
     if not isinstance(command, Get | Lookup | Scan):
         return None

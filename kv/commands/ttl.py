@@ -1,4 +1,8 @@
-"""Commands for per-key TTLs. A TTL is a deadline on the replicated clock, stored with the key."""
+"""Commands for per-key TTLs.
+
+A TTL is stored with its key as a deadline. Deadlines use the replicated clock, which advances only
+through log entries, so that all replicas agree on when a key expires.
+"""
 
 from typing import NamedTuple
 
@@ -40,7 +44,10 @@ class Ttl(NamedTuple):
 
 
 class Clock(NamedTuple):
-    """Return the cluster's replicated clock in milliseconds. Key deadlines use this clock."""
+    """Return the time, in milliseconds, on the clock by which keys expire.
+
+    This is not wall-clock time. It advances only through Raft log entries, so all replicas agree.
+    """
 
     def apply(self, view: View) -> int:
         return view.now_ms

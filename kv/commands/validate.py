@@ -103,8 +103,8 @@ class Validator:
     def first_too_large(self, operations: tuple[Operation, ...]) -> int | None:
         """Validate a request, and return the index of its first oversized operation, or None.
 
-        A read with an unknown opcode is accepted here. That read fails later, without affecting the
-        other reads in the request.
+        An unknown opcode in a read request is not an error here. That read fails when it is
+        executed, so that the other reads in the request can still succeed.
 
         Raises:
             UnknownOperation: A write has an unknown opcode.

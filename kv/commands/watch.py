@@ -40,10 +40,11 @@ ChangesResult = tuple[int, tuple[Row, ...], tuple[Row | None, ...], int]
 class Changes(NamedTuple):
     """Read the changes to the keys in `[start, end)` that happened after revision `after`.
 
-    Returns (revision, rows, previous rows, offset). Each row is a key's state after a change,
-    oldest first, and each previous row is its state before. The rows cover every change up to the
-    returned revision. If the following revision is too large for one response, `offset` counts its
-    changes that are covered so far, and the client passes it in the next request.
+    Returns (revision, rows, previous rows, offset). `rows` has the key's new state for each change
+    up to `revision`, oldest first. `previous rows` has the state before each change, if requested.
+
+    `offset` is normally 0. If one revision has too many changes for a response, it is the number of
+    them returned so far, and the client passes it in the next request to get the rest.
     """
 
     start: Bound

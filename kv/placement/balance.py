@@ -1,4 +1,4 @@
-"""Pure functions that choose the stores for regions' peers and leaders."""
+"""Pure functions that choose which nodes host each region's replicas, and which one leads."""
 
 from collections import Counter, deque
 from collections.abc import Collection, Iterable, Mapping, Sequence
@@ -25,7 +25,7 @@ class Store(NamedTuple):
 
 
 class Placed(NamedTuple):
-    """A region that the balancer may move, with its size, its peers' nodes and its leader."""
+    """A region that the balancer may move: its size, and the nodes of its replicas and leader."""
 
     id: int
     size: int
@@ -42,7 +42,11 @@ class Move(NamedTuple):
 
 
 def best_store(stores: Iterable[Store], hosts: Collection[str]) -> Store | None:
-    """Choose the store for a new peer of a region whose other peers are on `hosts`."""
+    """Choose the node for a region's new replica, or return None if `stores` is empty.
+
+    `hosts` lists the machines of the region's other replicas. The machine with the fewest of them
+    is preferred, and then the node with the least data.
+    """
     used = Counter(hosts)
     return min(stores, key=lambda one: (used[one.host], one.size, one.peers), default=None)
 

@@ -1,9 +1,12 @@
 """Decides which regions to place, repair, split, move and drop.
 
-The controller runs on the system region's leader. It reads the catalog and the stores' reports, and
-returns commands that change the catalog. Reports are not replicated: a new leader starts without
-any and restarts all timers, so it acts late, never early. Each command names the generation of the
-record that it was based on, so an outdated decision has no effect.
+The controller runs on the leader of the system region, the Raft group that stores the catalog of
+all regions. It reads that catalog and the nodes' status reports, and returns commands that change
+the catalog.
+
+The reports are not replicated. A new leader starts without any and restarts all timers, so a
+failover can delay a decision but never hasten it. Each command carries the version (`generation`)
+of the catalog record that it was based on, and has no effect if that record has since changed.
 """
 
 from collections import Counter, defaultdict
@@ -68,7 +71,7 @@ class Cluster(NamedTuple):
 
 
 class Controller:
-    """Keeps every region replicated, small enough and evenly spread."""
+    """Decides when to split regions, replace failed replicas and rebalance them across nodes."""
 
     def __init__(self, settings: PlacementSettings) -> None:
         self.settings = settings
@@ -151,7 +154,10 @@ class _Decision:
         return self._now_ms - self.since_ms[condition]
 
     def _awaits_reports(self) -> bool:
-        """Return whether any store's first status report to this leader may still be on its way."""
+        """Return whether a node has not reported its status to this leader yet, but soon may.
+
+        A node is given two reporting intervals to do so.
+        """
         return any(self._silent_ms[store] < 2 * self._settings.report_ms for store in self._unheard)
 
     def _reports_of(self, record: RegionRecord) -> list[PeerReport]:
@@ -171,7 +177,7 @@ class _Decision:
         return max(reports, key=lambda report: report.applied_index).size if reports else 0
 
     def _is_gone(self, peer: RegionPeer) -> bool:
-        """Return whether a replica's data is lost: it is damaged or its store was removed."""
+        """Return whether a replica is damaged, or its host is no longer a member of the cluster."""
         return peer.store not in self._cluster.servers or self._has_flag(peer, DAMAGED)
 
     def _must_leave(self, peer: RegionPeer) -> bool:
@@ -195,9 +201,10 @@ class _Decision:
         return self._cluster.hosts.get(node) or str(node)
 
     def _usable_stores(self) -> dict[int, balance.Store]:
-        """Return the stores that can take new replicas, by node ID: those up and not being removed.
+        """Return a dict from node ID to current load, for the nodes that can take new replicas.
 
-        As a side effect, this counts each node's ongoing splits and moves in `self._changes`.
+        Those are the nodes that are up and are not being removed. As a side effect, this counts
+        each node's ongoing region splits and replica moves in `self._changes`.
         """
         sizes, peers = Counter[int](), Counter[int]()
         for record in self._records.values():
@@ -262,8 +269,9 @@ class _Decision:
     ) -> int:
         """Choose a node for a new replica of a region, and return the node's ID, or 0 if none fits.
 
-        The replica is added to that node's size and replica count, so that later choices account
-        for it. `others` has the nodes of the region's other replicas.
+        The replica is counted toward that node's load, so that later choices account for it.
+        `others` lists the nodes of the region's other replicas. Neither they nor `excluded` nodes
+        are chosen.
         """
         candidates = [
             store
@@ -282,8 +290,9 @@ class _Decision:
     def _repair(self, record: RegionRecord) -> Iterator[Command]:
         """Yield at most one command to repair a region.
 
-        The command replaces or removes a failed or draining replica, adds a missing replica, or
-        changes the preferred leader if that node is down.
+        The command replaces or removes a replica that has failed or whose node is being removed, or
+        adds a missing replica. Otherwise, if the region's preferred leader is down, it makes the
+        current leader the preferred one.
         """
         leader, desired = self._leader(record), record.desired_peers
         if leader is None or self._awaits_reports():
@@ -320,10 +329,10 @@ class _Decision:
         return is_leaving and is_down and self._stores.keys() <= occupied
 
     def _can_cancel_move(self, record: RegionRecord) -> bool:
-        """Return whether a region's only replica is being moved, so that its target may be removed.
+        """Return whether a region's only replica is being moved, a move that may be canceled.
 
-        Both peers are then marked as leaving. Only one of them is a voter, and Raft never removes
-        its last voter, so the catalog keeps whichever peer remains.
+        Canceling marks the new replica for removal, in addition to the old one. This loses no data,
+        because Raft never removes its last voter, so one of the two remains.
         """
         replicas = self._cluster.catalog.spaces[record.space].replicas
         return replicas == 1 and [peer.is_leaving for peer in record.peers] == [True, False]
@@ -353,10 +362,11 @@ class _Decision:
         return RegionState.SEALING if is_ready else None
 
     def _retire(self, record: RegionRecord, *, is_dropping: bool) -> Iterator[Command]:
-        """Yield the commands that delete a region, or some of its replicas, after a split or drop.
+        """Yield the commands that clean up a region that was split, or whose space was dropped.
 
-        The region is kept until the regions that replace it no longer need its data, and until its
-        history has expired.
+        The region is deleted once the regions that replace it no longer need its data and, unless
+        the space is being dropped, its history has expired. Until then, only individual replicas
+        are deleted, such as those on nodes that are gone.
         """
         age_ms, history_ms = self._duration_ms("sealed", record.id), self._cluster.history_ms
         if any(self._is_short_of_room(record, peer) for peer in record.peers):

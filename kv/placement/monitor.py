@@ -54,7 +54,10 @@ def store_gauges(reports: Sequence[PeerReport]) -> CounterList:
 
 
 class ClusterReports:
-    """Derives metrics and log messages from the catalog and the live stores' latest reports."""
+    """Derives metrics and log messages about the regions from the nodes' status reports.
+
+    Nodes that have not reported recently are treated as down, and their reports are ignored.
+    """
 
     def __init__(self, controller: Controller, cluster: Cluster, now_ms: int) -> None:
         self._cluster = cluster
@@ -89,7 +92,10 @@ class ClusterReports:
         return ("regions_without_leader", leaderless), ("regions_short_of_replicas", short)
 
     def describe(self, command: Command) -> Change:
-        """Return the region ID, action and reason to log for a controller command."""
+        """Return `(region ID, action, reason)`, to log a decision of the placement controller.
+
+        The region ID is None if the command applies to a whole keyspace.
+        """
         if isinstance(command, SetSpaceFull):
             verb = "reject" if command.is_full else "accept"
             size = "exceeds" if command.is_full else "is within"
@@ -175,7 +181,7 @@ class ClusterReports:
         return f"replace it with {noun} {_join(record.children)}", "it has been sealed"
 
     def _failure(self, record: RegionRecord, node: int) -> str:
-        """Return what is wrong with a region's peer on a node, or "" if nothing is."""
+        """Return why the region's replica on `node` must be replaced, or "" if it is fine."""
         for peer in record.desired_peers:
             if peer.node != node:
                 continue
@@ -191,12 +197,12 @@ class ClusterReports:
 
 
 class ChangeLog:
-    """Logs the placement controller's commands, such as splits and moves, for operators.
+    """Writes the placement controller's commands, such as splits and moves, to the event log.
 
     The controller repeats a command until it is applied, but each is logged only once.
 
     Attributes:
-        splits: The number of splits that the controller has completed on this node.
+        splits: The number of region splits completed while the controller ran on this node.
     """
 
     def __init__(self, log_event: Callable[..., None]) -> None:

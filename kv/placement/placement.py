@@ -46,12 +46,12 @@ sooner. CHANGING_DIVISOR applies while one of the store's regions is being split
 class Placement:
     """Manages one node's region replicas (peers), and reports their status to the controller.
 
-    The controller decides on splits and moves. This class also runs it while the node leads the
-    system region (the main Raft group).
+    The controller decides when to split regions and move replicas. It runs inside this class, on
+    the node that leads the system region (the cluster's main Raft group).
 
     Args:
-        regions: The server's regions, to which peers are added.
-        host: The node-wide limits and queues that the regions of sharded spaces use.
+        regions: The regions that run on this node, by ID. This class adds and removes entries.
+        host: The limits and message queues that the node's regions share.
         setup: The storage and the settings for those regions.
         on_stopped: Called with the ID of each region that is removed from `regions`.
     """
@@ -88,7 +88,7 @@ class Placement:
 
     @property
     def is_needed(self) -> bool:
-        """Whether placement has work to do: a sharded space, or a local replica of one, exists."""
+        """Whether a sharded keyspace exists, or this node still hosts a replica of one."""
         return bool(self._system.machine.catalog.regions.spaces or self.replicas)
 
     def reports(self) -> list[PeerReport]:
@@ -96,7 +96,10 @@ class Placement:
         return self._reports if self.replicas else []
 
     def counters(self) -> CounterList:
-        """Return the metrics of this store's peers and, on the leader, of all regions."""
+        """Return metrics for this node's region replicas.
+
+        The node that manages replica placement, the cluster's leader, adds cluster-wide metrics.
+        """
         records = self.catalog.regions.values()
         counters: CounterList = (
             ("regions", sum(record.state in SERVING for record in records)),
@@ -129,7 +132,11 @@ class Placement:
         return ErrorCode.REGION_NOT_FOUND, self._host.endpoints.get(hint, "")
 
     def on_read_index(self, message: ReadIndexResponse) -> None:
-        """Handle the ReadIndex response that checks if the system region replica is current."""
+        """Handle the ReadIndex response that tells if this node's catalog of regions is current.
+
+        The catalog is current once this node has applied that index. A failed request is retried
+        later.
+        """
         self._read_index = message.read_index
         if message.read_index is None:
             self._requested_ms = None
@@ -148,9 +155,10 @@ class Placement:
             )
 
     def tick(self, now_s: float) -> None:
-        """Stop authorizing requests if the node's replica of the users and roles may be too old.
+        """Stop authorizing requests if this node's copy of the users and roles may be out of date.
 
-        After a process pause, this must run before the requests that queued up are authorized.
+        Call this before handling requests. Otherwise a process that resumes after a long pause
+        could accept them under permissions that were revoked meanwhile.
         """
         system, elapsed_ms = self._host.system, int((now_s - self._ticked_s) * 1000)
         self._ticked_s = now_s
@@ -158,11 +166,14 @@ class Placement:
             system.may_authorize = self._may_authorize(self._now_ms + elapsed_ms)
 
     def turn(self, now_ms: int) -> list[Region]:
-        """Do the placement work that is due in this event loop iteration.
+        """Do the replica placement work that is due in this event loop iteration.
 
-        This creates and deletes local replicas to match the catalog, reports their status and, on
-        the leader, decides on splits and moves. It returns the regions that now have work, whose
-        `turn` the caller must run.
+        This creates and deletes local replicas to match the cluster's catalog of regions, and
+        reports their status. The leader of the system region, which stores that catalog, also
+        decides on splits and moves.
+
+        Returns:
+            The regions that now have work. The caller must call `turn` on each.
         """
         self._now_ms = now_ms
         self._confirm(now_ms)
@@ -188,7 +199,11 @@ class Placement:
         return changed
 
     def _confirm(self, now_ms: int) -> None:
-        """Periodically use ReadIndex to check that this node's system region replica is current."""
+        """Periodically confirm with ReadIndex that the local copy of users and roles is current.
+
+        They are stored in the system region (the main Raft group). Without a recent confirmation,
+        this node stops authorizing users' requests to other regions.
+        """
         system = self._system
         if self._read_index is not None and self._read_index <= system.machine.applied_index:
             self._confirmed_ms, self._requested_ms, self._read_index = (

@@ -1,14 +1,16 @@
-"""Creates, splits and deletes the peers on one store, so that they match the catalog.
+"""Creates, splits and deletes this node's region replicas (peers) to match the catalog.
 
-A peer passes through these phases, and a region has at most one peer in the first four:
+The catalog is the replicated list of regions and the nodes that host them. A peer is in one of
+these phases:
 
-    CREATING   the StateWriter is creating its state, either empty or from its sealed parent
-    RUNNING    it has a `Region` in the KVServer and a Raft group
-    STOPPING   Raft is stopping it, and deleting its log unless it is damaged
-    DELETING   the StateWriter is deleting its state, or setting it aside
-    DAMAGED    it must never run again, and waits for the controller to replace it
+    CREATING   its data is being created: empty, or copied from the region that it replaces
+    RUNNING    it takes part in its Raft group
+    STOPPING   its Raft server is being stopped, and its log deleted unless the peer is damaged
+    DELETING   its data is being deleted, or set aside if the peer is damaged
+    DAMAGED    its data is corrupt, so it never runs again and waits to be replaced
 
-A store that learns that it has been removed from the cluster stops all peers, and keeps their data.
+A node has at most one peer of each region, not counting DAMAGED ones. A node that is removed from
+the cluster stops all its peers, but keeps their data.
 """
 
 from collections.abc import Callable, Mapping
@@ -73,7 +75,7 @@ class StoreSetup(NamedTuple):
 
 
 class Phase(Enum):
-    """The lifecycle phase of a peer on this store."""
+    """The lifecycle phase of a region's replica on this node."""
 
     CREATING = auto()
     RUNNING = auto()
@@ -148,12 +150,14 @@ class Replicas:
         self._seen = None
 
     def turn(self, catalog: RegionCatalog, now_ms: int) -> list[Region]:
-        """Start creating, splitting and deleting peers, so that this store matches the catalog.
+        """Start creating, splitting and deleting this node's replicas to match `catalog`.
 
-        Returns the regions that now have work, whose `turn` the caller must run.
+        The catalog is the cluster's list of regions and their replicas. It must be at least as new
+        as any that this node has acted on, even before a restart. An older one could recreate a
+        deleted replica, which could then vote twice in one term.
 
-        The catalog must be at least as new as any that this store has acted on, even before a
-        restart. With an older one, it could recreate a deleted peer, which has forgotten its votes.
+        Returns:
+            The regions that are being split. The caller must call `turn` on each of them.
         """
         self._now_ms = now_ms
         if catalog is not self._seen and not self._is_store_removed:
@@ -183,7 +187,7 @@ class Replicas:
         return reports
 
     def quarantine(self, region: int, reason: str) -> None:
-        """Stop a region's damaged peer for good. The other regions keep running."""
+        """Permanently stop this node's damaged replica of `region`. Other regions keep running."""
         if region in self._regions:
             self._setup.log_event("peer_damaged", "error", region=region, reason=reason)
             peer = self._regions[region].server_id
@@ -192,7 +196,11 @@ class Replicas:
     def on_message(
         self, message: StateCreated | CopyPrepared | PeerStopped | StateDeleted | StoreRemoved
     ) -> None:
-        """Handle the store's removal, or a completed step in the lifecycle of a local replica."""
+        """Handle a notice about a local replica's lifecycle, or this node's removal.
+
+        A notice says that the replica was created, copied for a split, stopped or deleted. If the
+        node was removed from the cluster, all of its replicas are stopped.
+        """
         if self._is_store_removed:
             return
         self._seen = None
@@ -292,7 +300,7 @@ class Replicas:
             self._peers[peer] = _LocalPeer(region, Phase.CREATING, parent)
 
     def _own_peer(self, record: RegionRecord) -> int:
-        """Return the ID of a region's newest peer on this store, or 0 if it has none."""
+        """Return the ID of the region's newest replica on this store, or 0 if there is none."""
         return max((peer.id for peer in record.peers if peer.store == self._store), default=0)
 
     def _start(self, region: int, peer: int) -> None:

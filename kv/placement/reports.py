@@ -1,4 +1,4 @@
-"""Measures the size and load of a store's peers, and finds the keys at which to split regions."""
+"""Measures the size and load of a node's replicas, and finds keys at which to split regions."""
 
 from collections import deque
 
@@ -115,7 +115,8 @@ class PeerMeter:
 def _middle_boundary(keys: Keyspace, shard: Shard) -> bytes:
     """Return a key near the middle of a region at which it can be split, or b"" if there is none.
 
-    A split must not separate keys that have the same shard key (key prefix).
+    Keys with the same shard key (the prefix through the first separator) must stay in one region,
+    so the result is always a boundary between two shard keys.
     """
     start, end = shard.sharding.shard_range(keys.middle_key())
     if start and _first_key(keys, b"", start):

@@ -4,7 +4,7 @@ from typing import NamedTuple
 
 
 class PlacementSettings(NamedTuple):
-    """The `regions` section of the configuration, and intervals that simulations shorten."""
+    """The settings for splitting regions and placing their replicas on nodes."""
 
     region_bytes_max: int = 256 * 2**20
     region_load_max: int = 5_000  # operations per second; 0 disables splitting by load

@@ -30,14 +30,14 @@ GRACE_MS_MIN = 1_000
 
 
 class Applier:
-    """Queues the committed entries of one region, and applies them in bounded portions.
+    """Queues the committed entries of one region, and applies a limited amount at a time.
 
     Args:
         region: The region's ID.
         machine: The state machine.
-        slice_steps: The budget for one event loop iteration, roughly in keys visited.
-        on_applied: Called after each entry with its index, the entry, its responses, and the bytes
-            that it added to the history.
+        slice_steps: The most work to do in one event loop iteration, roughly in keys visited.
+        on_applied: Called after each entry with its index, the entry, the responses to its
+            requests, and the number of bytes by which it grew the MVCC history.
     """
 
     def __init__(
@@ -146,11 +146,14 @@ class LeaseGrace:
         self._was_blocked = False
 
     def blocked_ms(self, now_ms: int) -> int:
-        """Return for how long writes have been blocked, or 0 if they are not."""
+        """Return for how many ms this region has been unable to propose writes, or 0 if it can."""
         return now_ms - (self._unblocked_at_ms or 0) if self._was_blocked else 0
 
     def update(self, now_ms: int, *, is_blocked: bool) -> None:
-        """Recompute how long lease expiry is postponed, given whether writes are stalled now."""
+        """Update the grace period that keeps leases from expiring because of a write stall.
+
+        `is_blocked` says whether writes are stalled now.
+        """
         if self._was_blocked and not is_blocked and self._unblocked_at_ms is not None:
             grace_ms = GRACE_DELAYS * (now_ms - self._unblocked_at_ms)
             # A shorter delay must not shorten the period that a longer one is still owed.

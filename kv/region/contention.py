@@ -1,4 +1,4 @@
-"""Detects when several clients use a region, so that a busy one can be slowed for the others."""
+"""Detects when clients compete for a region, so that one cannot starve the others with reads."""
 
 from collections import deque
 
@@ -20,11 +20,11 @@ most COOLDOWN_MS_MAX.
 
 
 class Cooldown:
-    """A short pause in serving a busy client's queued requests.
+    """A short pause in serving one busy client's queued requests, so that others get a turn.
 
     Attributes:
-        is_active: Whether those requests must wait in the current event loop iteration.
-        is_pending: Whether a pause is requested or active, so that `update` has work to do.
+        is_active: Whether the busy client's requests are paused now.
+        is_pending: Whether a pause is requested or active. If so, `update` must be called.
     """
 
     def __init__(self) -> None:
@@ -32,16 +32,18 @@ class Cooldown:
         self._until_ms = 0
 
     def request(self) -> None:
-        """Ask to pause a busy client's requests, starting in the next event loop iteration.
+        """Ask to pause the requests of a client that is starving the other clients.
 
-        This does nothing if a pause is already active.
+        The pause starts in the next event loop iteration. This does nothing if one is already
+        active.
         """
         self._is_requested, self.is_pending = not self.is_active, True
 
     def update(self, now_ms: int, worked_ms: int) -> None:
-        """Start a requested pause of a busy client's requests, or end a pause that has run out.
+        """Start the pause if one was requested, or end it if it has expired.
 
-        The pause lasts a multiple of `worked_ms`, the duration of the last event loop iteration.
+        The pause holds back a client that is flooding the node with reads or watches. It lasts a
+        multiple of `worked_ms`, the duration of the last event loop iteration.
         """
         if self._is_requested:
             self._until_ms = now_ms + min(COOLDOWN_MS_MAX, COOLDOWN_FACTOR * worked_ms)
@@ -50,7 +52,7 @@ class Cooldown:
 
 
 class Contention:
-    """Keeps latency low for other clients while one client sends as many reads as it can.
+    """Keeps latency low for other clients while one client floods the node with reads.
 
     When a client's reads or watches fill a whole event loop iteration and another client is active,
     the busy client's queued requests are paused briefly. A client is a user if authentication is
@@ -58,8 +60,8 @@ class Contention:
 
     Attributes:
         is_shared: Whether more than one client has sent a request recently.
-        reads: The pause for postponed reads.
-        watches: The pause for the busy client's watches.
+        reads: Tracks whether the busy client's queued reads are paused.
+        watches: Tracks whether the busy client's watches are paused.
     """
 
     def __init__(self) -> None:
@@ -72,11 +74,18 @@ class Contention:
 
     @property
     def is_contended(self) -> bool:
-        """Whether at least two clients send requests frequently, not counting their watches."""
+        """Whether requests from different clients have recently been interleaved.
+
+        Watch requests are not counted.
+        """
         return self._now_ms - self._alternations_ms[0] < SHARED_MS
 
     def on_request(self, account: bytes, *, is_watch: bool = False) -> None:
-        """Record a request from the client whose ID is `account`."""
+        """Record which client sent a request, to detect when several compete for the region.
+
+        `account` identifies the user or, without authentication, the connection. `is_watch` marks a
+        watch's long poll, which does not count toward `is_contended`.
+        """
         if account != self._last_account:
             if self._last_account:
                 self._shared_until_ms = self._now_ms + SHARED_MS
@@ -86,10 +95,10 @@ class Contention:
             self._alternations_ms.append(self._now_ms)
 
     def start_turn(self, now_ms: int, *, has_reads: bool = True) -> None:
-        """Update whether several clients are active, and start or end a busy client's pauses.
+        """Update the contention state. Call this at the start of each event loop iteration.
 
-        Call this at the start of each event loop iteration. The pauses apply to reads and watches,
-        so they are left unchanged if `has_reads` is False.
+        This rechecks whether several clients are active. If `has_reads` is True, it also starts or
+        ends the short pauses in serving a client that floods the node with reads or watches.
         """
         self.is_shared = now_ms < self._shared_until_ms
         worked_ms, self._now_ms = now_ms - self._now_ms if self.is_shared else 0, now_ms

@@ -88,7 +88,7 @@ class WriteBudget:
         return self.used_bytes + size <= self._bytes_max
 
     def add(self, size: int) -> None:
-        """Count `size` more bytes as in use, or release them if it is negative."""
+        """Add `size` bytes to the memory used by pending writes. A negative `size` frees memory."""
         self.used_bytes += size
 
 
@@ -118,12 +118,12 @@ class ResponseBudget:
         return used + size <= USER_UNSENT_BYTES_MAX
 
     def reserve(self, client: bytes, size: int) -> None:
-        """Reserve memory for a response that is about to be queued."""
+        """Charge a response of `size` bytes to the memory budget for unsent responses."""
         self._total += size
         self._by_client[client] = self._by_client.get(client, 0) + size
 
     def release(self, client: bytes, size: int) -> None:
-        """Release the memory of a response that was sent or dropped."""
+        """Return `size` bytes to the memory budget, after a response was sent or dropped."""
         self._total -= size
         self._by_client[client] -= size
         if not self._by_client[client]:
@@ -165,11 +165,11 @@ class DiskStatus:
 class SystemReplica:
     """The node's replica of the system region, the main Raft group that stores cluster metadata.
 
-    The node's other regions read the users and the catalog of regions from it.
+    The node's other regions (Raft groups) look up users and the list of regions in it.
 
     Attributes:
-        may_authorize: Whether the replica is recent enough to authorize users' requests to the
-            regions of sharded spaces.
+        may_authorize: Whether this replica's users and roles are recent enough for the other
+            regions to check permissions against them.
     """
 
     def __init__(self, regions: Mapping[int, "Region"]) -> None:

@@ -122,7 +122,10 @@ _Appended = tuple[int, int, tuple[Pending, ...]]
 
 @dataclass(slots=True)
 class _Cooldown:
-    """The delay imposed on the user or connection that last sent a very large write request."""
+    """A pause in accepting writes from a client that has sent a very large write request.
+
+    The pause keeps that client (a user or a connection) from delaying other clients' small writes.
+    """
 
     account: bytes = b""
     started_ms: int = 0
@@ -175,7 +178,11 @@ class Proposals:
         return not (self._count_by_client or self._proposed or self._appended)
 
     def has_capacity(self, client: bytes, size: int, account: bytes = b"") -> bool:
-        """Return whether another request of `size` bytes may be added for this client."""
+        """Return whether another write request of `size` bytes fits within the queue's limits.
+
+        The number of pending requests is limited per `account` (the authenticated user) if one is
+        given, and otherwise per `client` connection.
+        """
         count = self._count_by_account[account] if account else self._count_by_client.get(client, 0)
         is_below_limit = count < self._client_requests_max
         # All regions share the budget, and one that has lost its quorum can use all of it. A region
@@ -198,11 +205,14 @@ class Proposals:
             self._new.append((pending, request))
 
     def on_member_change(self, pending: Pending) -> None:
-        """Record that a queued request contains a membership change."""
+        """Remember that a queued request changes the membership; see `take_member_changes`."""
         self._member_changes.append(pending)
 
     def take_member_changes(self, batch: Batch) -> bool:
-        """Return whether a batch that is about to be proposed contains a membership change."""
+        """Return whether a batch that is about to be proposed contains a membership change.
+
+        This also removes the batch's requests from the list of queued membership changes.
+        """
         count = len(self._member_changes)
         for pending, _ in batch if count else ():
             if pending in self._member_changes:
@@ -210,7 +220,11 @@ class Proposals:
         return len(self._member_changes) < count
 
     def on_request(self, client: bytes) -> None:
-        """Record that `client` has sent a request, so the next batch need not wait for it."""
+        """Record that a request from `client` has arrived.
+
+        A write batch may be delayed for clients that are expected to write again. This ends the
+        wait for `client`.
+        """
         self._delay.on_request(client)
 
     def is_batch_due(self, now_ms: int) -> bool:
@@ -237,9 +251,12 @@ class Proposals:
     ) -> Iterator[Batch]:
         """Dequeue the write requests to propose now, and yield them in batches, one per log entry.
 
-        With `is_shared` (several clients are active), batches are smaller and small requests may go
-        first. With `is_contended` (several clients send frequently), a client that sends a very
-        large request has its next requests delayed.
+        Args:
+            now_ms: The current time.
+            is_shared: Whether several clients are active. If so, batches are smaller and small
+                requests may go first.
+            is_contended: Whether requests from different clients have recently been interleaved. If
+                so, a client that sends a very large request has its next requests delayed.
         """
         requests = self._dequeue(is_shared=is_shared)
         if requests:
@@ -271,7 +288,7 @@ class Proposals:
             self._appended[index] = term, number, self._proposed.pop(number)
 
     def on_refused(self, number: int) -> tuple[Pending, ...]:
-        """Remove and return the requests of a proposal that Raft refused."""
+        """Remove and return the requests in proposal `number`, which Raft did not append."""
         return self._release(self._proposed.pop(number, ()))
 
     def on_committed(self, index: int, term: int) -> tuple[tuple[Pending, ...], bool]:
@@ -454,7 +471,11 @@ class BatchDelay:
         self._silence_ms_max = max(self._expected // CLIENTS_PER_MS, commit_ms)
 
     def on_request(self, client: bytes) -> None:
-        """Record that a client's write has arrived, so the next batch no longer waits for it."""
+        """Record that a write from `client` has arrived.
+
+        The next batch of writes is delayed for clients that are expected to write again. This
+        client no longer holds it up.
+        """
         if client in self._missing:
             self._missing.remove(client)
             self._slow.pop(client, None)
@@ -501,16 +522,16 @@ class SkipBackoff:
         self._next_skips = 1
 
     def should_try(self) -> bool:
-        """Return True if this attempt should be made, or False if the backoff skips it."""
+        """Return whether to try now, or False to skip this attempt because of a recent failure."""
         if self._remaining_skips:
             self._remaining_skips -= 1
             return False
         return True
 
     def on_failure(self) -> None:
-        """Record a failed attempt, so that the next few attempts are skipped.
+        """Back off after a failure: make the next few calls of `should_try` return False.
 
-        The number of skipped attempts doubles with each failure, up to `SKIPPED_MAX`.
+        The number of such calls doubles with each failure, up to `SKIPPED_MAX`.
         """
         self._remaining_skips = self._next_skips
         self._next_skips = min(2 * self._next_skips, SKIPPED_MAX)

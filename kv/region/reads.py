@@ -135,7 +135,7 @@ class Reads:
 
     @property
     def paused(self) -> int:
-        """The number of long reads that have started but not finished."""
+        """The number of partly executed long reads, paused to let other requests run."""
         return sum(map(len, self._paused.values()))
 
     @property
@@ -200,7 +200,7 @@ class Reads:
             self._leader_seen_ms = now_ms
 
     def waiting_clients(self) -> set[bytes]:
-        """Return the connections with reads that wait for their Raft read index to be applied."""
+        """Return the connections whose reads wait for this node to apply up to their read index."""
         return self._queue.indexed_clients()
 
     def paused_requests(self) -> list[tuple[bytes, int]]:
@@ -234,11 +234,11 @@ class Reads:
             self._refuse(client, request.request_id, ErrorCode.OVERLOADED)
 
     def _may_overtake(self, request: ReadRequest) -> bool:
-        """Return whether a read can be served without waiting for its read index to be applied.
+        """Return whether a read can be served before the log is applied up to its read index.
 
-        Lease renewals can, and so can reads at a past revision that is already applied, unless they
-        read users or roles. This is safe only on the leader, which has applied every acknowledged
-        write.
+        This is true of lease renewals, and of reads at an explicit revision that is already
+        applied, except reads of users or roles. Skipping the wait is safe only on the leader, which
+        has applied every acknowledged write.
         """
         revision = self._region.machine.revision
         return request.consistency == RENEW or all(
@@ -278,7 +278,10 @@ class Reads:
         return view.steps
 
     def _view(self, user: bytes | None) -> ReadView | None:
-        """Return the user's view for the next read, or None if the client must log in first."""
+        """Return a read-only view of the state machine that enforces the user's permissions.
+
+        Return None if authentication is enabled and the client has not logged in (`user` is None).
+        """
         view = self._views.get(user)
         if view is None:
             # A node that is catching up admits reads before it learns that they need a login.
@@ -289,7 +292,7 @@ class Reads:
         return view
 
     def _continue_paused(self) -> None:
-        """Continue the paused reads, taking turns between users and between a user's reads."""
+        """Do more work on the unfinished long reads, round-robin by user and then by read."""
         steps = 0
         while self._paused and steps < self._slice_steps:
             account = next(iter(self._paused))
@@ -488,10 +491,10 @@ class ReadQueue:
         self._stale.append((read_index, [read]))
 
     def start_batches(self, now_ms: int) -> list[tuple[int, bool]]:
-        """Group the new reads into batches, and return the ReadIndex requests to send to Raft.
+        """Group the new reads into batches, and return one ReadIndex request per batch for Raft.
 
-        Each request is a pair: the batch's ID, and whether Raft may use the leader lease. No batch
-        is started until Raft has answered the earlier ones, or BATCH_MS_MAX has passed.
+        Each request is `(batch ID, whether Raft may use the leader lease)`. While Raft has not
+        answered an earlier request, new reads are held back for up to `BATCH_MS_MAX` milliseconds.
         """
         if self._batches and now_ms - self._batch_started_ms < BATCH_MS_MAX:
             return []
@@ -522,11 +525,11 @@ class ReadQueue:
         self._indexed.append((read_index, reads))
 
     def indexed_clients(self) -> set[bytes]:
-        """Return the connections whose reads have a read index but have not been served."""
+        """Return the connection IDs of the queued reads that already have a Raft read index."""
         return {read.client for _, reads in self._indexed for read in reads}
 
     def all(self) -> list[WaitingRead]:
-        """Return all waiting reads. The queue must not be used afterwards."""
+        """Return all waiting reads. This partly drains the queue, so discard it afterwards."""
         indexed = [reads for _, reads in (*self._indexed, *self._stale)]
         batches = [*self._unbatched.values(), *self._batches.values(), *indexed]
         postponed = [read for _, read in self._postponed.take(self._postponed.cost)]
@@ -552,13 +555,13 @@ class ReadQueue:
         """Run the reads whose read index has been applied, by passing them to `execute`.
 
         `execute` returns the cost of a read, roughly in keys visited. If the reads cost more than
-        `steps_max`, each user gets an equal share, and the remaining reads are postponed. With
-        `is_cooling_down`, users who already have postponed reads are not served. Without
+        `steps_max`, each user gets an equal share, and the remaining reads are postponed. Without
         authentication, each connection counts as a user.
 
         Returns:
-            Whether a busy user should be paused: one request exceeded `steps_max`, or all postponed
-            reads belong to one user.
+            Whether one user is monopolizing the server: one request exceeded `steps_max`, or all
+            postponed reads belong to one user. The caller then passes `is_cooling_down` for a
+            while, which holds back the reads of users who already have postponed ones.
         """
         if not (self._indexed or self._stale or self._postponed_counts):
             return False
@@ -623,7 +626,9 @@ def split_values(values: tuple[Any, ...], size: int) -> Iterator[tuple[int, tupl
 
 
 def _refusal(operation: Operation, machine: StateMachine) -> tuple[ErrorCode, int] | None:
-    """Return `(error code, 0)` if this region of a sharded space must refuse a read, or else None.
+    """Return the error result if this region of a sharded space must refuse a read, or else None.
+
+    The result is `(error code, 0)`, where 0 means that the error has no numeric detail.
 
     A region that has been split refuses reads of the current state, but still serves past
     revisions. This is checked after the read index is applied, so a read cannot miss a write that

@@ -92,7 +92,7 @@ class DurableState(Protocol):
 
     @property
     def memtable_bytes(self) -> int:
-        """The estimated memory that the next flush needs."""
+        """The estimated memory needed to write the in-memory changes (memtables) to disk."""
 
     @property
     def memtable_keys(self) -> int:
@@ -114,7 +114,11 @@ class DurableState(Protocol):
         """Return the applied index and the state machine's metadata as stored on disk."""
 
     def freeze(self, meta: bytes, snapshot: Snapshot, retention: Mapping[int, int], /) -> None:
-        """Set the memtables aside for a background flush, and start new ones."""
+        """Set the memtables aside for a background flush, and start new ones.
+
+        `snapshot` and `meta` are the Raft log position and the state machine's metadata to store
+        with them. `retention` maps each database to the oldest revision that must stay readable.
+        """
 
     def has_space(self, times: int = 1, /) -> bool:
         """Return whether the disk has enough free space to flush the memtables `times` times.
@@ -126,7 +130,7 @@ class DurableState(Protocol):
         """Merge the frozen memtables back into the active memtables, because the flush failed."""
 
     def release(self) -> None:
-        """Free the memtables that were set aside for a flush, if that flush has completed."""
+        """Free the in-memory copy of the data that the last flush wrote, if it has completed."""
 
     def adopt(self) -> None:
         """Replace this state with the leader's snapshot, which has just been installed on disk."""
@@ -135,7 +139,8 @@ class DurableState(Protocol):
 def load_machine(factory: MachineFactory, state: DurableState, base: Snapshot) -> StateMachine:
     """Load the state machine from disk.
 
-    If no state was ever flushed, create an empty state machine at log position `base`.
+    If no state was ever flushed, create an empty one that starts at `base`, the position just
+    before the first entry of the Raft log.
     """
     applied_index, meta = state.load()
     return factory(state.keyspaces, state.last_included if applied_index else base, meta)
@@ -174,27 +179,29 @@ class LeaderClock:
         self._last_taken = (0, 0)  # the latest proposal's number, and the time that it carries
 
     def advance(self, now_ms: int, *, is_running: bool) -> None:
-        """Add the time since the last call to the elapsed time that the next log entry records.
+        """Accumulate the time since the last call, so that the next log entry can record it.
 
-        Nothing is added if `is_running` is False, or if a long gap suggests a process pause.
+        Leases expire by the time that the log records. The interval is skipped if `is_running` is
+        False, or if it is so long that the process was probably paused.
         """
         if is_running and self._now_ms is not None and now_ms - self._now_ms <= PAUSE_MS:
             self.unlogged_ms += now_ms - self._now_ms
         self._now_ms = now_ms
 
     def take(self, proposal: int) -> int:
-        """Return the elapsed milliseconds that no log entry has recorded yet, and reset them to 0.
+        """Return the milliseconds that the next log entry must record, and restart the count at 0.
 
-        `proposal` is the ID of the Raft proposal that will record them.
+        `proposal` is the ID of that entry's Raft proposal. Replicas add up the recorded times to
+        decide when leases expire.
         """
         self._last_taken, self.unlogged_ms = (proposal, self.unlogged_ms), 0
         return self._last_taken[1]
 
     def on_refused(self, proposal: int) -> None:
-        """Handle a proposal that Raft refused, so that the replicated clock does not fall behind.
+        """Carry the elapsed time of a proposal that Raft refused over to the next proposal.
 
-        The proposal would have advanced that clock by some milliseconds. The next log entry adds
-        them instead.
+        Replicas keep time by adding up the elapsed milliseconds that the leader records in log
+        entries. Their clock would fall behind if a refused proposal's share were lost.
         """
         number, elapsed_ms = self._last_taken
         # If a later proposal exists, drop the time instead. That proposal may have started TTLs,
@@ -256,18 +263,18 @@ class Region:
 
     @property
     def is_idle(self) -> bool:
-        """Whether the region has no pending requests or entries, so only its timers must run."""
+        """Whether the region has no requests to serve and no log entries to apply."""
         has_requests = self._parked or self.reads.waiting or self.reads.has_work
         return self.proposals.is_idle and self.applier.is_idle and not has_requests
 
     @property
     def has_deadlines(self) -> bool:
-        """Whether the region has anything that must expire on time: TTLs or watch long polls."""
+        """Whether the region needs timers: it has keys with a TTL, or waiting watch requests."""
         return self.machine.deadlines.earliest_ms is not None or bool(self.reads.watches)
 
     @property
     def has_internal_operations(self) -> bool:
-        """Whether internal operations from `propose_internal` are queued or not yet applied."""
+        """Whether operations proposed by the server itself, not by a client, are pending."""
         return bool(self._internal.queued) or self.proposals.last_applied < self._internal.proposal
 
     @property
@@ -334,10 +341,11 @@ class Region:
                 self.proposals.on_member_change(pending)
 
     def propose_internal(self, operations: Sequence[Operation]) -> None:
-        """Propose internal operations, such as Seal, that have no client session and no response.
+        """Propose operations that come from the server itself, and so get no response.
 
-        This does nothing on a follower, or while earlier ones are pending. Operations can be lost,
-        so the caller repeats them until it sees their effect.
+        An example is closing a region to writes before a split. This does nothing on a follower, or
+        while earlier internal operations are pending. A proposal can be lost, so the caller must
+        repeat it until it takes effect.
         """
         if self.is_leader and not self.has_internal_operations:
             self._internal.queued = tuple(operations)
@@ -439,10 +447,10 @@ class Region:
         self._host.outbox.replies += [(client, Busy(each, self.id)) for client, each in requests]
 
     def _flush_for_quota(self) -> bool:
-        """Flush to delete compacted data from disk, and return True if writes must wait for that.
+        """Start a flush if compacted history is still on disk. Return whether writes must wait.
 
-        This runs after a NOSPACE alarm is disarmed, because compacted data counts against the
-        storage quota until a flush has deleted it.
+        This runs after a NOSPACE alarm is disarmed. Compacted history counts against the storage
+        quota until a flush deletes it from disk.
         """
         is_flushed = self.state.applied_index >= self._flush.quota_index
         if (is_flushed and not self.state.has_garbage) or not self._host.disk.has_space:
@@ -454,8 +462,8 @@ class Region:
     def _needs_empty_entry(self) -> bool:
         """Return whether the leader must append a log entry even though no client is writing.
 
-        That is the case when a lease was renewed, when a lease, key or session is due to expire,
-        when all members support a newer log format, or when a compaction can free a full disk.
+        Some changes take effect only when an entry is applied: renewing a lease, expiring a lease,
+        key or session, upgrading the log format, and compacting history to free a full disk.
         """
         machine, disk = self.machine, self._host.disk
         if not (self.is_leader and self.proposals.is_idle) or machine.is_sealed:
@@ -600,9 +608,9 @@ class Region:
     # Flushes and snapshots
 
     def flush(self) -> None:
-        """Start a flush, unless one is in progress or there is nothing to write or delete.
+        """Start writing the applied changes to disk, unless a flush is running or none is needed.
 
-        If an entry is partly applied, the flush starts at the end of that entry.
+        If a log entry is only partly applied, the flush is postponed until that entry is finished.
         """
         machine, state = self.machine, self.state
         self._flush.is_wanted = self.applier.is_mid_entry
@@ -626,7 +634,7 @@ class Region:
             self._host.outbox.to_raft.append(StateSaved(self.id, self.state.applied_index))
 
     def on_flush_failed(self) -> None:
-        """Make the frozen memtables active again, because the disk was too full to flush them."""
+        """Handle a flush that failed on a full disk, by keeping its data in memory for a retry."""
         self._flush.is_requested = False
         self.state.thaw()
 

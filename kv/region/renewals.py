@@ -1,9 +1,12 @@
 """Renews leases without making clients wait for the Raft log.
 
-A long command delays every later write, which could make a client miss its lease's TTL. The leader
-therefore answers a renewal like a linearizable read, and logs it afterwards: every new log entry
-lists the lease until one of those entries is applied. An entry renews its listed leases before it
-expires any lease. If the leader is deposed first, the next leader renews all leases.
+A slow command delays every later log entry, so a lease could expire while its renewal waits in the
+log. The leader therefore confirms its leadership, as for a linearizable read, and may respond
+before the renewal is committed.
+
+The lease still cannot expire early. The leader includes the renewal in every new log entry until
+one of them is applied, and applying an entry performs its renewals before it expires any lease. If
+the leader is deposed before that, the next leader renews all leases.
 """
 
 from collections import deque
@@ -42,7 +45,7 @@ class _DelayedResponse(NamedTuple):
 
 
 class Renewals:
-    """The lease renewals that a leader has accepted but not yet applied through the log."""
+    """Tracks the lease renewals that a leader has accepted, until their log entry is applied."""
 
     def __init__(self, region: "Region", host: Host) -> None:
         self._region = region
@@ -55,7 +58,7 @@ class Renewals:
 
     @property
     def needs_entry(self) -> bool:
-        """Whether an accepted lease renewal still has to be applied through the Raft log."""
+        """Whether an accepted lease renewal is not yet part of any applied log entry."""
         return self._last_needed > self._region.proposals.last_applied
 
     @property
@@ -64,9 +67,9 @@ class Renewals:
         return self._last_needed > self._region.proposals.last_proposed
 
     def serve(self, client: bytes, request: ReadRequest, now_ms: int) -> int:
-        """Handle a lease renewal request, and return the number of leases that it names.
+        """Handle a lease renewal request, and return the number of leases in it.
 
-        Call this once Raft has provided the request's read index.
+        Call this only after Raft's ReadIndex check has confirmed leadership for the request.
         """
         region, user = self._region, self._host.user_of(client)
         count = sum([len(leases) for _, leases in request.operations])
@@ -93,8 +96,12 @@ class Renewals:
     def for_entry(self, proposal: int, elapsed_ms: int, grace_ms: int) -> tuple[int, ...]:
         """Return the IDs of the leases that a new log entry must renew.
 
-        Also record, under the ID `proposal`, how far the entry advances the lease clock
-        (`elapsed_ms`) and how long it postpones lease expiry (`grace_ms`).
+        Also remember the entry's effect on lease expiry until it is applied.
+
+        Args:
+            proposal: The entry's proposal number.
+            elapsed_ms: How far the entry advances the state machine's clock.
+            grace_ms: How far past its deadline a lease must be for the entry to expire it.
         """
         self._unapplied[proposal] = elapsed_ms, grace_ms
         return tuple(self._promised)
@@ -119,7 +126,11 @@ class Renewals:
             self.send_responses(now_ms)
 
     def send_responses(self, now_ms: int) -> None:
-        """Respond to each lease renewal once its log entry is applied, or after a short timeout."""
+        """Respond to the lease renewals whose log entry has been applied or is taking too long.
+
+        A renewal succeeds in both cases, because the leader applies it before it expires any lease.
+        The short wait only lets later reads see the renewal.
+        """
         region, responses = self._region, self._responses
         while responses and (
             responses[0].proposal <= region.proposals.last_applied or responses[0].due_ms <= now_ms
@@ -139,7 +150,12 @@ class Renewals:
         return all(owner in (None, user) for _, _, owner in states)
 
     def _renew(self, leases: tuple[int, ...], expired_ms: int) -> tuple[int, ...]:
-        """Promise to renew the leases that outlive `expired_ms`. Return OK and each one's TTL."""
+        """Accept lease renewals, which the leader will include in its next log entries.
+
+        A lease is not renewed if it does not exist, or is about to be revoked because its deadline
+        is at or before `expired_ms`. Return the status code OK followed by each lease's TTL, which
+        is 0 if the lease was not renewed.
+        """
         table, result = self._region.machine.leases, [_OK]
         for lease in leases:
             state = table.get(lease)
@@ -151,10 +167,11 @@ class Renewals:
         return tuple(result)
 
     def _latest_expired_deadline(self) -> int:
-        """Return the latest lease deadline that the proposed but unapplied entries will expire.
+        """Return the deadline up to which leases will expire once all proposed entries are applied.
 
-        A lease with an earlier deadline is about to be revoked. The time is on the replicated
-        clock, and is 0 if no entry is waiting to be applied.
+        Each log entry advances the state machine's clock, so a lease with an earlier deadline is
+        about to be revoked. The result is in milliseconds on that clock, or 0 if no entry is
+        pending.
         """
         clock_ms, expired_ms = self._applied_clock_ms, 0
         for elapsed_ms, grace_ms in self._unapplied.values():

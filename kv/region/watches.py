@@ -165,10 +165,10 @@ class Watches:
             del self._count_by_client[watch.client]
 
     def pop_due(self, skipped: bytes | None = None) -> WaitingWatch | None:
-        """Return the next long poll to check for new events, or None if no poll is queued.
+        """Dequeue the next watch request (a long poll) to check for new events, or return None.
 
-        `skipped` names a user or connection whose polls must stay queued. The caller must pass the
-        returned poll to `suspend`, `repeat` or `remove`.
+        The requests of `skipped`, a user or connection that is being throttled, stay queued. The
+        caller must pass the returned request to `suspend`, `repeat` or `remove`.
         """
         for account, watches in self._due.items():
             if account != skipped:
@@ -191,7 +191,11 @@ class Watches:
         self._indexes[space].add(watch)
 
     def may_repeat(self, watch: WaitingWatch, now_ms: int) -> bool:
-        """Return whether a long poll may stay open after its next response."""
+        """Return whether a watch's long-poll request may stay open after its next response.
+
+        The client then receives further events without sending a new request. The number of
+        responses to one request and the request's age are limited.
+        """
         if not watch.command.options & ESTABLISHED or watch.command.offset:
             return False
         share = UPDATES_PER_CLIENT // self._count_by_client[watch.client]
@@ -199,9 +203,10 @@ class Watches:
         return watch.repeats + 1 < min(UPDATES_MAX, share) and now_ms - arrived_ms < REPEAT_MS
 
     def repeat(self, watch: WaitingWatch, after: int, revision: int) -> None:
-        """Keep an answered long poll open for the events that follow revision `after`.
+        """Keep a long poll open after a response, so that the client need not send it again.
 
-        `revision` is the store's current revision.
+        The poll continues with the events after revision `after`. `revision` is the store's current
+        revision.
         """
         watch.command, watch.requested_after = _starting_after(watch.command, after), after
         watch.repeats += 1
@@ -228,9 +233,9 @@ class Watches:
             self._resume([watch])
 
     def oldest(self, count: int) -> list[WaitingWatch]:
-        """Return up to `count` of the pending long polls, without removing them.
+        """Return up to `count` pending watch requests (long polls), without removing them.
 
-        The polls that are queued to be checked for new events come first.
+        Those that are due to be checked for new events are listed before the idle ones.
         """
         return list(islice(chain(*self._due.values(), self._suspended), count))
 
@@ -241,9 +246,10 @@ class Watches:
         return tuple([WatchedRange(*key, count) for key, count in counts.most_common(RANGES_MAX)])
 
     def _wake_space(self, index: "RangeIndex", space: Space | None, machine: StateMachine) -> None:
-        """Wake the suspended watches on one keyspace whose keys have changed since the last call.
+        """Wake the idle watches on `space` for which a watched key has changed.
 
-        If the changed keys cannot be determined quickly, wake all watches on that keyspace.
+        `index` holds those watches. All of them are woken if the changed keys cannot be determined
+        quickly.
         """
         if space is None or space.create_revision > index.revision or machine.is_sealed:
             self._resume(list(index.all()))  # the keys have been dropped, or have moved elsewhere
@@ -281,11 +287,11 @@ class Watches:
 class RangeIndex:
     """Finds the watch requests whose key ranges contain any of a set of changed keys.
 
-    Ranges are indexed by their *stem*, the prefix that their bounds have in common. Every key in a
-    range starts with its stem, so a change need not be compared with all ranges.
+    Ranges are indexed by their *stem*, the common prefix of their start and end. Every key in a
+    range starts with its stem, so a changed key need not be compared with all ranges.
 
     Attributes:
-        revision: The changes up to this revision have been examined.
+        revision: The last revision whose changed keys have been matched against these watches.
     """
 
     def __init__(self, revision: int) -> None:
@@ -334,7 +340,10 @@ def _starting_after(command: Changes, after: int) -> Changes:
 
 
 def _stem(start: bytes, end: bytes) -> bytes:
-    """Return a prefix of every key in `[start, end)`: the longest that the bounds share."""
+    """Return the longest common prefix of `start` and `end`.
+
+    Every key in `[start, end)` has this prefix.
+    """
     length = min(len(start), len(end))
     difference = int.from_bytes(start[:length]) ^ int.from_bytes(end[:length])
     return start[: length - (difference.bit_length() + 7) // 8]

@@ -1,1 +1,1 @@
-"""The core of the KVServer actor: the state that a node has once, however many regions it hosts."""
+"""The node-wide logic of the KVServer actor, which all regions (Raft groups) on a node share."""

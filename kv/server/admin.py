@@ -145,7 +145,7 @@ class Admin:
             self._system.refuse(client, 0, request.request_id, ErrorCode.OVERLOADED)
 
     def on_raft(self, message: LogStatus | RaftView) -> None:
-        """Answer the status requests that were waiting for this information from Raft."""
+        """Answer the client requests that were waiting for this report from the Raft thread."""
         if isinstance(message, RaftView):
             self._reply(self._raft_view_client, message)
             self._raft_view_client = b""

@@ -58,7 +58,7 @@ class RateLimiter:
         self._second = 0
 
     def is_exhausted(self, key: bytes, now_ms: int) -> bool:
-        """Return whether `key` has used up its rate limit for the current second."""
+        """Return whether `key`, such as a user, has reached its limit for this second."""
         if now_ms // 1_000 != self._second:
             self._counts.clear()
             self._second = now_ms // 1_000
@@ -73,16 +73,17 @@ class RateLimiter:
 
 
 class Admission:
-    """Decides which requests are passed on to their region, and refuses the others.
+    """Checks each client request, and either passes it to its region (Raft group) or refuses it.
 
     Args:
-        regions: The node's regions. Users are looked up in the system region.
+        regions: The node's region replicas, by region ID.
         limits: The size limits for keys and values.
-        operator_digest: The digest of the operator's secret.
-        outbox: Receives the responses of sealed regions.
+        operator_digest: The hash of the built-in administrator's login secret.
+        outbox: The queue for replies to writes whose region is sealed (closed to writes for a
+            split).
 
     Attributes:
-        system: The node's replica of the system region.
+        system: The node's replica of the system region, which stores the users.
     """
 
     def __init__(
@@ -258,8 +259,9 @@ class Admission:
     def _may_serve(self, region: Region, user: bytes | None) -> bool:
         """Return whether a region of a sharded space may accept a user's requests right now.
 
-        It may not during recovery from a lost quorum. If this node's copy of the permissions may be
-        outdated, it serves only the operator.
+        A region accepts none while it recovers from a lost quorum. If this node's copy of the
+        permissions may be outdated, the region serves only the operator, who logs in with the
+        cluster key.
         """
         record = self.system.machine.catalog.regions.regions.get(region.id)
         if record and record.is_recovering and record.state is not RegionState.SEALED:
@@ -271,9 +273,9 @@ class Admission:
     ) -> tuple[int, ErrorCode] | None:
         """Check a write to a sharded space. Return the first refused operation's index and error.
 
-        Permissions and quotas are checked only here. The region cannot look them up while it
-        applies the write, because its peers' replicas of the system region are at different
-        indexes.
+        Permissions and quotas are checked here rather than when the write is applied. They are
+        stored in another Raft group (the system region), which each node applies at its own pace,
+        so replicas could reach different decisions.
         """
         shard, catalog = region.machine.shard, self.system.machine.catalog
         if shard is None or not self._may_serve(region, user):
@@ -299,7 +301,8 @@ class Admission:
         the log. Permissions are checked again when an entry is applied.
 
         A new leader may have outdated permissions, so it skips the check until it has applied an
-        entry of its own term. A membership change delays all writes, so it must be retried instead.
+        entry of its own term. Until then it rejects membership changes with OVERLOADED, because
+        even a forbidden one would delay all other writes.
         """
         system, guard = self._regions[SYSTEM_REGION], self._auth.guard(user)
         if guard is None:

@@ -55,11 +55,11 @@ class FlushPolicy:
         return total > UNFLUSHED_BYTES_MAX and total > 2 * self._limits.bytes_max
 
     def on_turn(self, region: Region) -> None:
-        """Mark a region as possibly needing a flush, after the event loop has run it."""
+        """Note that the event loop has processed `region`, which may therefore need a flush."""
         self._unflushed[region.id] = region
 
     def on_result(self, region: Region, *, has_failed: bool) -> None:
-        """Record whether a region's last flush failed for lack of disk space."""
+        """Record the result of a region's flush. `has_failed` means that the disk was full."""
         if has_failed:
             self._failed.add(region.id)
         else:

@@ -65,7 +65,10 @@ class ServerMetrics:
 
     @property
     def timed_region(self) -> int | None:
-        """The ID of the region whose write batch is being timed for the metrics, or None."""
+        """The ID of the region whose write latency is being measured, or None.
+
+        The node measures only one batch of writes at a time.
+        """
         return None if self._in_flight is None else self._in_flight.region
 
     def counters(self) -> CounterList:
@@ -194,7 +197,7 @@ class OperationTotals:
             self.reads += reads - counted_reads
 
     def forget(self, region: int) -> None:
-        """Stop counting a region whose peer has been removed from the node."""
+        """Stop tracking the metrics of a region whose replica has been removed from this node."""
         self._counted.pop(region, None)
 
 

@@ -1,1 +1,1 @@
-"""The replicated state machine of one region: keys, sessions, leases and the replicated clock."""
+"""The replicated state machine of one region: keys, client sessions, leases and their expiry."""

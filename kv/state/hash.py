@@ -92,9 +92,11 @@ class HashChain:
             yield len(changes) // 2
 
     def is_scrub_due(self, clock_ms: int, elapsed_ms: int, changes: int) -> bool:
-        """Return whether it is time to hash a few more stored keys, to detect corruption on disk.
+        """Return whether it is time to scrub: to hash a few stored keys to detect corruption.
 
-        This is the case about once per `scrub_interval_ms`, and less often under heavy write load.
+        A scrub is due about once per `scrub_interval_ms`, and less often under heavy write load.
+        `elapsed_ms` is how far the log entry being applied has advanced `clock_ms`, and `changes`
+        is the number of changes that the entry made.
         """
         interval_ms = self._scrub_interval_ms * (BUSY_INTERVALS if changes > BUSY_CHANGES else 1)
         return clock_ms % interval_ms < elapsed_ms

@@ -1,10 +1,12 @@
-"""The index database, which lists the leases, the keys of each lease, and the keys with a TTL.
+"""The internal index of leases, the keys attached to each lease, and the keys with a TTL.
+
+Each row's key is a one-letter prefix followed by the fields on the left:
 
     l lease                   the lease's TTL, last saved renewal and owner
     a lease space-id key      the key is attached to the lease
     t deadline space-id key   the key expires at the deadline
 
-It is an ordinary keyspace, so it is limited only by the disk, and it is flushed, verified, hashed
+The index is an ordinary keyspace, so it need not fit in memory, and it is flushed, verified, hashed
 and sent in snapshots like any other. It counts its own revisions, which clients never see.
 """
 
@@ -22,11 +24,11 @@ _NUMBER = Struct(">cQ")
 
 
 class DeadlineBounds:
-    """An in-memory summary of the keys' TTL deadlines, which tells when expiry may be due.
+    """Tracks the earliest TTL deadline, to avoid searching for expired keys before it.
 
     Attributes:
-        earliest_ms: A lower bound on all deadlines, or None if there are none.
-        added: The number of deadlines that this replica has ever set.
+        earliest_ms: No key expires before this time. None if no key has a TTL.
+        added: A running count of the deadlines that have been set.
     """
 
     def __init__(self, earliest_ms: int | None = None) -> None:
@@ -34,9 +36,10 @@ class DeadlineBounds:
         self.added = 0
 
     def on_added(self, deadline_ms: int) -> None:
-        """Record a key's new TTL deadline, which may lower the bound on the earliest deadline.
+        """Record a key's new TTL deadline, and lower `earliest_ms` to it if it is earlier.
 
-        A rollback need not undo this, because a bound that is too low only causes an extra check.
+        This need not be undone if the write is rolled back: an `earliest_ms` that is too low only
+        causes an extra check for expired keys.
         """
         self.added += 1
         if self.earliest_ms is None or deadline_ms < self.earliest_ms:
@@ -45,7 +48,8 @@ class DeadlineBounds:
     def take_due(self, index: Keyspace, now_ms: int, limit: int) -> Sliced[list[bytes]]:
         """Find up to `limit` keys whose TTL has expired, earliest first.
 
-        Return the keys of their rows in `index`, the internal index of leases and TTLs.
+        `index` is an internal keyspace that has one row per key with a TTL, sorted by deadline. The
+        result lists the keys of those rows, not the expired keys themselves.
         """
         if self.earliest_ms is None or self.earliest_ms >= now_ms:
             return []
@@ -58,7 +62,7 @@ class DeadlineBounds:
 
 
 def lease_key(lease: int) -> bytes:
-    """Return the key of a lease's row in the internal index of leases and TTLs."""
+    """Return the key under which a lease is stored in the internal keyspace for leases and TTLs."""
     return _NUMBER.pack(b"l", lease)
 
 
@@ -77,7 +81,7 @@ def number_in(row_key: bytes) -> int:
 
 
 def attachment_in(row_key: bytes) -> Attachment:
-    """Extract the (space ID, user's key) from a row key of the lease and TTL index."""
+    """Return the (space ID, key) that an index row attaches to a lease or a TTL deadline."""
     return EXPIRY_KEY.unpack_from(row_key)[2], row_key[EXPIRY_KEY.size :]
 
 
@@ -86,8 +90,8 @@ def first_keys(
 ) -> Sliced[list[bytes]]:
     """Return the first `limit` row keys in a range of the internal index of leases and TTLs.
 
-    The `before` callback returns the point in the history at which to read. It is called again
-    after each pause, because the index keeps no old versions.
+    This generator yields between batches of rows, and writes may be applied in between. The index
+    keeps no old versions, so each batch calls `before` to get a fresh history position to read at.
     """
     rows: list[Row] = []
     rest: KeyRange | None = keys

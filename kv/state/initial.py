@@ -1,4 +1,4 @@
-"""The first log entry of a cluster that is bootstrapped with authentication enabled."""
+"""Builds the log entry that enables authentication and creates a new cluster's first user."""
 
 from ...messages import access
 from ...messages.client import VALUE_BYTES_LIMIT
@@ -18,10 +18,11 @@ SESSION = 1
 
 
 def initial_auth_entry(key_digest: str) -> Entry:
-    """Return an entry of term 1 that adds an administrator and enables authentication.
+    """Return the log entry that makes a new cluster start with authentication enabled.
 
-    Each initial member builds the entry itself, so it must depend on nothing but `key_digest`, the
-    hex-encoded digest of the administrator's login key.
+    The entry has term 1 and also adds an administrator. `key_digest` is the hex-encoded digest of
+    the administrator's login key. Each initial member builds the entry itself and all copies must
+    be identical, so the entry must depend on nothing else.
     """
     digest = bytes.fromhex(key_digest)
     salt = access.digest_of(digest).hex()[: access.SALT_DIGITS]

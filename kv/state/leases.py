@@ -1,12 +1,12 @@
 """The table of leases, ordered by deadline.
 
-Leases expire on the replicated clock, which advances only through log entries. A paused process, a
-clock jump or a lost quorum therefore never expires a lease early, and every replica expires it at
-the same log index.
+Deadlines refer to a clock in the state machine, which advances only when log entries are applied. A
+paused process, a clock jump or a lost quorum therefore never expires a lease early, and every
+replica expires it at the same log index.
 
-Each lease is a row in the index database (index.py), and this table holds a copy in memory. Writing
-the row on every renewal would be slow, so each flush saves the recent renewals in one record
-instead. Renewals since the last flush are replayed from the log after a crash.
+Each lease is stored as a database row (see index.py), and this table holds a copy in memory.
+Rewriting the row on every renewal would be slow, so each flush to disk saves the recent renewals
+together in one record. After a crash, renewals since the last flush are replayed from the log.
 """
 
 from collections import Counter
@@ -48,7 +48,9 @@ NO_LEASES = ()
 
 
 class LeaseTable:
-    """All committed leases by ID. Times are on the replicated clock.
+    """All committed leases, by ID.
+
+    Times are on the replicated clock, which advances by the elapsed time in each log entry.
 
     Args:
         index: The internal keyspace in which the leases are stored.
@@ -56,7 +58,7 @@ class LeaseTable:
 
     Attributes:
         last_id: The next allocated ID is above this one.
-        owned: The number of leases by owner.
+        owned: The number of leases that each user has granted.
     """
 
     def __init__(self, index: Keyspace, dump: tuple[Any, ...] | None = None) -> None:
@@ -124,8 +126,9 @@ class LeaseTable:
     def take_unsaved(self, limit: int) -> dict[int, Lease]:
         """Return up to `limit` renewed leases for the caller to store, and mark them as stored.
 
-        The result is empty unless more than `UNSAVED_RENEWALS_MAX` leases have unsaved renewals.
-        Smaller numbers are written to disk with the state machine's metadata instead.
+        Renewals are normally saved as part of the state machine's metadata. This method handles the
+        overflow, so it returns nothing unless more than `UNSAVED_RENEWALS_MAX` leases are waiting
+        to be stored individually.
         """
         if len(self._unsaved) <= UNSAVED_RENEWALS_MAX:
             return {}
@@ -158,8 +161,9 @@ class LeaseTable:
         return None
 
     def dump(self) -> tuple[Any, ...]:
-        """Return the lease state that a flush saves, apart from the leases themselves.
+        """Return the lease metadata that is saved when the state machine is flushed to disk.
 
-        This is (the time when all leases were last renewed, the last lease ID, recent renewals).
+        The tuple holds the time when a new leader last restarted all TTLs, the last lease ID, and a
+        dict from lease ID to renewal time for renewals that are not yet in the lease's own row.
         """
         return self._all_renewed_ms, self.last_id, self._unsaved

@@ -100,7 +100,10 @@ _OK = ErrorCode.OK
 
 
 class LeaderSettings(NamedTuple):
-    """The leader's limits and view of the voters, which reach all replicas in the log entry."""
+    """The leader's configured limits, and which voters it considers healthy.
+
+    The leader writes these into the log entry, so that all replicas apply it with the same values.
+    """
 
     value_bytes_max: int = VALUE_BYTES_LIMIT
     quotas: Quotas = NO_QUOTAS
@@ -109,10 +112,12 @@ class LeaderSettings(NamedTuple):
 
 @dataclass(slots=True)
 class LeaderHints:
-    """Requests that commands leave for the leader to act on, kept only in this node's memory.
+    """Actions that applied commands ask the leader to take. They are kept only in memory.
 
-    A command can ask for a leadership transfer, or ask that compaction spare the revision that a
-    paginated scan is reading.
+    Attributes:
+        transfer_to: The node to which leadership should be transferred.
+        scanned_revision: A revision that a paginated scan is still reading, and that should
+            therefore not be compacted yet.
     """
 
     transfer_to: int | None = None
@@ -123,25 +128,25 @@ class StateMachine:
     """The replicated state of one region.
 
     Args:
-        keyspaces: The keys as of `applied`.
-        applied: The log position of the stored state.
-        meta: What `meta()` returned at that position, or b"" for a new cluster.
+        keyspaces: The stored keys, as of `applied`.
+        applied: The index and term of the last log entry that the stored state includes.
+        meta: All state other than the keys, as serialized by `meta()`, or b"" for a new cluster.
         session_idle_ms: How long an unused session lives. Must be the same on all replicas.
         scrub_interval_ms: How often stored keys are hashed to detect corruption. Must be the same
             on all replicas.
 
     Attributes:
         revision: The revision of the last change to a key.
-        users_revision: The same for the users space, which has its own revisions.
-        index_revision: The same for the index database.
+        users_revision: The separate revision of the internal space that stores users and roles.
+        index_revision: The separate revision of the internal index of leases and TTLs.
         compacted: Reads before this revision fail with COMPACTED.
-        settings: The limits in the entry that is being applied.
-        shard: The region's place in its sharded space. It is None in the system region, and in a
-            new peer that has yet to receive a snapshot.
+        settings: The leader's limits, from the entry that is being applied.
+        shard: Which part of a sharded space the region holds. It is None in the system region, and
+            in a new replica that has yet to receive a snapshot.
 
     Raises:
-        UnsupportedFeatureLevel: The state was written by a newer version.
-        CorruptRecord: The keys do not belong to the metadata.
+        UnsupportedFeatureLevel: The state was written by a newer version of Kvorum.
+        CorruptRecord: `keyspaces` and `meta` are at different revisions.
     """
 
     supported_level = FEATURE_LEVEL
@@ -252,11 +257,14 @@ class StateMachine:
         return self.shard is not None and self.shard.sealed_index > 0
 
     def sealed_response(self, session_id: int, number: int) -> Sealed | ErrorResponse:
-        """Return the response to a write that reached this region after it was split or dropped.
+        """Return the response to a write that arrived after this region was sealed.
 
-        The response has the results of the session's executed writes, or is an error if the session
-        does not exist. `number` is the write's sequence number. For an OpenSession request,
-        `session_id` is 0 and `number` is the request ID.
+        A region is sealed (closed to writes) when it is split or dropped. The response holds the
+        results of the session's executed writes, so that the client can tell which writes took
+        effect. It is an error if the session does not exist.
+
+        `number` is the write's sequence number. For an OpenSession request, `session_id` is 0 and
+        `number` is the request ID.
         """
         session = self.sessions.get(session_id)
         if session is None:
@@ -299,8 +307,9 @@ class StateMachine:
     def oldest_readable(self, space: Space, offset: int = 0) -> int:
         """Return the oldest revision at which clients can read a keyspace.
 
-        A nonzero `offset` means that the client repeats a read from the middle of a transaction. It
-        names the revision before that transaction, even if the transaction created the keyspace.
+        A nonzero `offset` marks a read of the state partway through a transaction. Such a read
+        specifies the revision before the transaction, so it may use the revision just before the
+        keyspace was created.
         """
         compacted = 0 if space.name == USERS else self.compacted
         return max(self._retention(space), compacted, space.create_revision - bool(offset))
@@ -327,7 +336,7 @@ class StateMachine:
         return retention | {INDEX_DATABASE: self.index_revision}
 
     def on_flush_started(self) -> None:
-        """Record that the history that is compacted by now may be deleted from storage."""
+        """Stop relying on compacted history, which the flush that is starting may delete."""
         self._deleted_below = self._history_start
 
     def hash_at(self, index: int) -> int | None:
@@ -337,8 +346,9 @@ class StateMachine:
     def read_view(self, user: bytes | None, unlogged_ms: int = 0) -> ReadView:
         """Return a read-only view of the state, restricted to what `user` may read.
 
-        `user` is None for a client that has not logged in. `unlogged_ms` is the leader's time
-        since the last log entry; the view adds it to the replicated clock.
+        `user` is None for a client that has not logged in. `unlogged_ms` is the time that has
+        passed on the leader since the last log entry. The view adds it to the time recorded in the
+        log, to get the current time for leases and TTLs.
         """
         return ReadView(self, self.auth.guard(user), self.sessions.clock_ms + unlogged_ms)
 
@@ -360,7 +370,7 @@ class StateMachine:
         return revision
 
     def on_unfinished_scan(self, revision: int) -> None:
-        """Record that a client is going to read more pages at `revision`."""
+        """Record that a paginated scan still needs `revision`, so that compaction is delayed."""
         self._hints.scanned_revision = min(revision, self._hints.scanned_revision or revision)
 
     def apply(self, log_index: int, entry: Entry) -> list[Response]:
@@ -440,9 +450,10 @@ class StateMachine:
     def advance_clock(
         self, elapsed_ms: int, lease_grace_ms: int = 0, renewed: Sequence[int] = ()
     ) -> Sliced[None]:
-        """Advance the replicated clock and expire sessions, leases and keys whose time is up.
+        """Advance the state machine's clock, and expire sessions, leases and keys that are due.
 
-        The leases in `renewed` are renewed first.
+        The leases in `renewed` are renewed first. A lease expires only once it is `lease_grace_ms`
+        past its deadline.
         """
         self.sessions.advance(elapsed_ms)
         now_ms, deleted = self.sessions.clock_ms, 0
@@ -507,7 +518,7 @@ class StateMachine:
         self._history_start = max(self._history_start, revision - keep_events)
 
     def raise_revision(self, revision: int) -> None:
-        """Skip ahead to `revision` and discard all history."""
+        """Advance the store's revision to at least `revision`, and compact all history."""
         self.revision = max(self.revision, revision)
         self.compact(self.revision, keep_events=False)
         self._deleted_below = self.revision
@@ -565,7 +576,10 @@ class StateMachine:
         user: bytes | None,
         budget: "EntryBudget",
     ) -> Sliced[None]:
-        """Execute each write in its own transaction, until the entry's work `budget` runs out."""
+        """Execute a session's writes in order, each in its own transaction.
+
+        If the work `budget` of the log entry runs out, the remaining writes are not executed.
+        """
         revision_before = self.revision
         count = self._apply_plain_puts(operations, user) if operations[0][0] == PUT else 0
         if count == len(operations):
@@ -591,7 +605,11 @@ class StateMachine:
         self._record(session, count, () if is_plain else tuple(map(_result, revisions, values)))
 
     def _execute_in_txn(self, operation: Operation, user: bytes | None) -> Sliced[tuple[Any, int]]:
-        """Execute one write, and return its result or `Rejected`, and the steps that it took."""
+        """Execute one write in a transaction of its own, which is rolled back if it is rejected.
+
+        Return the write's result or its `Rejected` error, and the work done, roughly in keys
+        visited.
+        """
         txn = WriteTxn(self, self.auth.guard(user), self.sessions.clock_ms, user)
         try:
             value = decode(operation).apply(txn)
@@ -694,7 +712,7 @@ class EntryBudget:
     """Limits the work that applying one log entry may do, in total and for each session.
 
     A limit on the entry's size is not enough, because a request of a few bytes can read thousands
-    of keys. Plain puts are not counted.
+    of keys. Simple puts are not counted, since their work is bounded by their size.
     """
 
     def __init__(self) -> None:
@@ -709,7 +727,11 @@ class EntryBudget:
         self._by_session[session_id] = self._by_session.get(session_id, 0) + steps
 
     def is_exhausted(self, session_id: int, operation: Operation) -> bool:
-        """Return whether this session or log entry has done too much work to run `operation`."""
+        """Return whether `operation` must be skipped because a work budget is used up.
+
+        Applying a log entry has two budgets, roughly in keys visited: one for each client session,
+        and one for the whole entry. Clients resend the skipped operations.
+        """
         if self._by_session.get(session_id, 0) >= SESSION_STEPS_MAX:
             return True
         # If long commands used up the share of light ones, they could starve lease renewals.

@@ -1,8 +1,9 @@
-"""The changes that commands can make to the desired membership, and the checks on them.
+"""Applies membership commands to the desired member list, and rejects unsafe ones.
 
-Whether a change is safe depends on which voters are healthy, and on the changes that were accepted
-before it but have not taken effect yet. The log entry has the voters' health, and the catalog has
-the pending changes, so every replica reaches the same decision (decision 0064).
+Whether a change is safe depends on which voters are healthy, and on earlier changes that have not
+taken effect yet. The leader records the voters' health in the command's log entry, and the pending
+changes are part of the replicated state, so every replica reaches the same decision (decision
+0064).
 """
 
 from ...messages.errors import ErrorCode
@@ -24,13 +25,14 @@ class MemberEditor:
     """Applies one command to the desired membership, or raises `Rejected` if it is unsafe.
 
     Args:
-        catalog: The catalog before the command.
-        voters: The voters and their health, from the log entry. The applied membership is no
-            substitute, because a node that replays the log does not know the initial members.
-        now_ms: The replicated clock.
+        catalog: The cluster's metadata, including its desired membership, before the command.
+        voters: The voters and their health, as the leader recorded them in the log entry. They
+            cannot be derived from earlier entries, because a node that replays the log does not
+            know the initial members.
+        now_ms: The time on the replicated clock, which advances only through log entries.
 
     Attributes:
-        catalog: The catalog with the changes so far.
+        catalog: The cluster's metadata with the changes so far.
     """
 
     def __init__(self, catalog: Catalog, voters: Voters, now_ms: int) -> None:
@@ -46,7 +48,11 @@ class MemberEditor:
         self.catalog = catalog._replace(outages=outages)
 
     def set_member(self, node: int, member: MemberAddress, *, is_new: bool, force: bool) -> None:
-        """Add a node, or change its addresses or role."""
+        """Add a node to the member list, or change its addresses or its voter or learner role.
+
+        With `is_new`, a node ID or name that another member has is rejected. `force` skips the
+        check that the change leaves a quorum of healthy voters.
+        """
         before = self.catalog.members.get(node)
         # The address of an initial member is only in config.yaml, so any address may be a new one.
         is_move = member.peer and member.peer != (before and before.peer)
@@ -68,7 +74,12 @@ class MemberEditor:
         self.catalog = self.catalog.with_member(node, None)
 
     def reserve_outage(self, node: int, *, force: bool) -> None:
-        """Count a voter as down for `OUTAGE_MS`, because it is about to be restarted or wiped."""
+        """Record that a voter is about to be restarted or wiped, so that it counts as down.
+
+        For the next `OUTAGE_MS`, the quorum checks of other membership changes do not rely on this
+        voter. Unless `force` is set, the call is rejected if the outage itself would endanger a
+        quorum.
+        """
         if node not in self._servers:
             return
         if not force:
@@ -78,7 +89,7 @@ class MemberEditor:
         self.catalog = self.catalog._replace(outages=outages)
 
     def release_outage(self, node: int) -> None:
-        """End a voter's reservation early."""
+        """Stop counting a voter as down, before the period set by `reserve_outage` has ended."""
         outages = dict(self.catalog.outages)
         outages.pop(self._servers.get(node, 0), None)
         self.catalog = self.catalog._replace(outages=outages)
@@ -97,7 +108,11 @@ class MemberEditor:
 
     @property
     def _voters(self) -> int:
-        """The worst-case number of voters: pending removals of unhealthy voters do not count."""
+        """The number of voters to assume in quorum checks.
+
+        A voter that is being removed is left out only if it is healthy. An unhealthy one is still
+        counted, which is the worst case for the quorum.
+        """
         return len(self._servers.keys() - (self._leaving & self._responding - self._reserved))
 
     def _is_taken(self, node: int, member: MemberAddress) -> bool:
@@ -120,7 +135,11 @@ class MemberEditor:
             raise Rejected(ErrorCode.MEMBER_BUSY if is_busy else ErrorCode.QUORUM_AT_RISK, healthy)
 
     def _check_regions(self, node: int) -> None:
-        """Allow one reservation per region, because the catalog does not know its peers' health."""
+        """Reject a planned outage of `node` if it shares a region with another node that has one.
+
+        The health of a region's replicas is not known here, so only one of them may be taken down
+        at a time.
+        """
         others = self._reserved - {node}
         for record in self.catalog.regions.regions.values() if others else ():
             nodes = {peer.node for peer in record.peers}

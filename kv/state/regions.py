@@ -84,14 +84,15 @@ def initial_state(
 
 
 class CatalogEditor:
-    """Applies one command to the catalog of regions.
+    """Applies one command to the catalog, the cluster's metadata about its regions.
 
-    The methods that take a `generation` fail with REGION_BUSY if the region's record has a
-    different generation. Operators pass 0, which skips that check.
+    A `generation` argument is the version of the region's record that the caller last saw. The
+    method fails with REGION_BUSY if the record has changed since. A `generation` of 0 skips that
+    check.
 
     Args:
         catalog: The catalog before the command.
-        membership: The members of the system region, which are the stores.
+        membership: The cluster's members, which can host replicas of the regions.
 
     Attributes:
         catalog: The catalog with the changes so far.
@@ -102,10 +103,10 @@ class CatalogEditor:
         self._members = membership.servers()
 
     def create_space(self, space: ShardedSpace, revision_min: int) -> None:
-        """Add a sharded space with one region, which has no peers yet.
+        """Add a sharded keyspace with one region, which has no replicas yet.
 
-        The space's first revision is at least `revision_min`. If no space has ever been dropped,
-        it is exactly that, so that a restored space stays below the revisions of a later restore.
+        Its first revision is `revision_min`, which a restore from a backup sets. It may be higher
+        if `revision_min` is 0, or if any region has ever been removed from the cluster.
         """
         catalog = self.catalog
         is_exact = revision_min and len(catalog.regions) == catalog.last_region
@@ -132,8 +133,8 @@ class CatalogEditor:
     def place(self, region: int, nodes: Sequence[int], stores: Sequence[int] = ()) -> None:
         """Assign a new sharded space's first region to `nodes`, with one replica on each.
 
-        `nodes[0]` is the preferred leader. `stores` has the server IDs of the cluster's members,
-        which the catalog records the first time that any region is placed.
+        `nodes[0]` is the preferred leader. `stores` lists the Raft server IDs of all cluster
+        members. It is saved as the catalog's `first_stores`, unless that is already set.
         """
         record = self._record(region, 0, PENDING)
         if record.peers or not nodes or len(set(nodes)) < len(nodes):
@@ -149,8 +150,9 @@ class CatalogEditor:
     def split(self, name: bytes, key: bytes, generation: int) -> bool:
         """Start splitting the region that contains `key` in the sharded space `name`.
 
-        The split point is the shard key of `key`: its prefix through the first separator. Returns
-        False if a region already starts there.
+        The split point is `key`'s shard key: its prefix up to and including the space's first
+        separator. Returns False if a region already starts there. `generation` is the expected
+        version of the region's record, or 0 to accept any version.
         """
         space = self.catalog.spaces.get(name)
         if space is None or space.is_dropping or not space.sharding.splittable:
@@ -175,9 +177,11 @@ class CatalogEditor:
         return True
 
     def advance(self, region: int, generation: int, state: int) -> None:
-        """Move a region to `state`, the next step of a split or a drop.
+        """Move a region to `state`, the next step in splitting or dropping it.
 
-        A split goes from SPLITTING to SEALING to SEALED. Going back to ACTIVE abandons the split.
+        A split goes from SPLITTING (copying the keys) through SEALING to SEALED (closed to writes).
+        Going from SPLITTING back to ACTIVE abandons the split. A drop goes from ACTIVE directly to
+        SEALING.
         """
         record = self._record(region, generation, ACTIVE, SPLITTING, SEALING)
         is_dropping = self.catalog.spaces[record.space].is_dropping
@@ -195,10 +199,10 @@ class CatalogEditor:
             raise Rejected(ErrorCode.REGION_BUSY)
 
     def drop_region(self, region: int) -> None:
-        """Remove a region that is no longer in use from the catalog.
+        """Remove a region that is no longer in use from the cluster's metadata.
 
-        The region must be sealed (read-only after a split or a drop), or belong to a dropped space
-        and have no replicas.
+        The region must either be sealed (closed to writes because it was split or its space was
+        dropped), or have no replicas and belong to a space that is being dropped.
         """
         record = self._record(region, 0, PENDING, SEALED)
         space = self.catalog.spaces[record.space]
@@ -211,11 +215,13 @@ class CatalogEditor:
             self._change(spaces=spaces)
 
     def move(self, region: int, generation: int, source: int, target: int) -> bool:
-        """Start moving a region's peer from node `source` to node `target`.
+        """Start moving a region's replica from node `source` to node `target`.
 
-        With a `source` of 0, this only adds a peer, and with a `target` of 0, it only removes one.
-        Removing the target of a move of the only replica cancels that move; see `drop_peer`.
-        Returns False if the peer has already been moved.
+        A `source` of 0 only adds a replica, and a `target` of 0 only removes one. If a region's
+        only replica is being moved, removing the new replica cancels the move.
+
+        `generation` is the version of the region's record that automatic placement based the move
+        on, or 0 if an operator requested it. Returns False if the replica has already been moved.
         """
         record = self._record(region, generation, ACTIVE)
         nodes = {peer.node for peer in record.desired_peers}
@@ -242,10 +248,11 @@ class CatalogEditor:
         return True
 
     def drop_peer(self, region: int, peer: int) -> None:
-        """Remove one of a region's replicas (peers) from the catalog.
+        """Remove one of a region's replicas (peers) from the cluster's catalog of regions.
 
-        The replica must be marked as leaving, unless the region was sealed by a split or a drop. If
-        this leaves one replica, that replica stays even if it was leaving, as in a cancelled move.
+        The replica must be marked as leaving, unless the region is sealed (permanently closed to
+        writes by a split or a deletion). If an unsealed region is left with only a leaving replica,
+        that mark is cleared, which cancels the replica's move to another node.
         """
         record = self._record(region, 0, *RegionState)
         kept = tuple(each for each in record.peers if each.id != peer)
@@ -274,8 +281,12 @@ class CatalogEditor:
         no keys if `is_empty` is set. If the region was split but `node` missed the split, the split
         is undone.
 
-        `is_copy` accepts the old replica even though the node's store ID has changed, as it does
-        after `kvorum recover`. `skip` adds to the revisions that the new region skips.
+        Set `is_copy` if the node runs on a copy of its data made by `kvorum recover`. The old
+        replica is then accepted although it is registered under the ID of the original data
+        directory.
+
+        The new region's revision jumps ahead, so that the revisions of lost writes are never
+        reused. `skip` makes it jump that much further.
         """
         if skip > SKIP_MAX:
             raise Rejected(ErrorCode.FUTURE_REVISION, SKIP_MAX)

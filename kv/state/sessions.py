@@ -66,7 +66,9 @@ class Session:
 
 
 class Sessions:
-    """The sessions of a region, in least-recently-used order, and the replicated clock.
+    """A region's client sessions, in least-recently-used order, and the clock that expires them.
+
+    Only log entries advance the clock, so all replicas expire the same sessions.
 
     Args:
         idle_ms: How long an unused session lives. Simulations shorten it.
@@ -86,15 +88,16 @@ class Sessions:
 
     @property
     def clock_interval_ms(self) -> int | None:
-        """How often the leader must append an entry so that idle sessions can expire.
+        """How often the leader must append a log entry, or None if there are no sessions.
 
-        The value is None if there are no sessions.
+        Sessions expire by a clock that only log entries advance, so without new entries an idle
+        session would never expire.
         """
         return self._idle_ms // CLOCK_UPDATES if self._sessions else None
 
     @property
     def open_before_ms(self) -> int:
-        """The deadline to put in a new OpenSession request, on the replicated clock.
+        """The deadline to put in a new OpenSession request, in the time kept by the Raft log.
 
         Servers refuse the request after this time, so a delayed copy cannot reopen an old session.
         """
@@ -108,13 +111,14 @@ class Sessions:
     def open(
         self, session_id: int, before_ms: int, user: bytes | None = None, quota: int = 0
     ) -> bool:
-        """Open a session. Return False if the request's deadline, `before_ms`, has passed.
+        """Open a client session, unless the request is too old. Return whether it is open.
 
-        Opening an existing session is harmless. But a delayed request must not reopen a session
-        that has expired or was evicted, because that session's delayed writes would then execute
-        twice.
+        A request is too old if its deadline, `before_ms`, has passed, or if it may predate an
+        eviction. It could otherwise reopen a session whose deduplication state is gone, and delayed
+        writes would execute twice. Opening an existing session does nothing.
 
-        If `user` already has `quota` sessions, the least recently used of them is displaced.
+        If `user` already has `quota` sessions, the least recently used one is evicted. A `quota` of
+        0 means no limit.
         """
         if session_id in self._sessions:
             return True
@@ -144,7 +148,10 @@ class Sessions:
         return session
 
     def has_capacity(self, session: Session, operations: int) -> bool:
-        """Return whether the session can store the results of a request with this many writes."""
+        """Return whether the session has space for the results of `operations` more writes.
+
+        A session keeps results until the client acknowledges them, so that it can answer retries.
+        """
         size = session.result_bytes + RESULT_OVERHEAD_BYTES * (1 + operations)
         return len(session.results) < UNACKNOWLEDGED_MAX and size <= RESULT_BYTES_MAX
 
@@ -176,14 +183,17 @@ class Sessions:
             del session.results[:count]
 
     def advance(self, elapsed_ms: int) -> None:
-        """Advance the replicated clock and remove the sessions that have expired."""
+        """Advance the clock by the time that a log entry records, and expire idle sessions."""
         self.clock_ms += elapsed_ms
         cutoff_ms = self.clock_ms - self._idle_ms
         while self._sessions and next(iter(self._sessions.values())).used_at_ms < cutoff_ms:
             self._remove_oldest()
 
     def evict_all(self) -> None:
-        """Remove all sessions. A delayed OpenSession request cannot reopen them afterwards."""
+        """Expire all client sessions.
+
+        The time is recorded, so that a delayed OpenSession request cannot recreate one of them.
+        """
         self._sessions.clear()
         self._by_user.clear()
         self.result_bytes = 0
@@ -249,7 +259,7 @@ class Sessions:
 
 
 def empty_sessions(clock_ms: int) -> tuple[Any, ...]:
-    """Return an empty session table in serialized form, with its replicated clock at `clock_ms`."""
+    """Return a serialized session table with no sessions and its expiry clock at `clock_ms`."""
     table = Sessions()
     table.advance(clock_ms)
     return table.dump()

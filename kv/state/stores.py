@@ -56,9 +56,13 @@ class Keyspace(Protocol):
         """
 
     def count(self, start: bytes, end: bytes, before: Position) -> tuple[int, KeyRange | None, int]:
-        """Count the keys in a range, stopping early if that takes too much work.
+        """Count the keys in `[start, end)` as of just before the history position `before`.
 
-        Return the count, the range that is still uncounted, and roughly the number of rows visited.
+        To limit the work per call, this may count only the first part of the range.
+
+        Returns:
+            The count; the part of the range that is still uncounted, or None; and an estimate of
+            the rows visited.
         """
 
     def events(
@@ -70,13 +74,18 @@ class Keyspace(Protocol):
         """
 
     def changed_keys(self, since: Position) -> list[bytes] | None:
-        """Return the keys changed at or after `since`, or None if finding them would be slow."""
+        """Return the keys that changed at or after the history position `since`.
+
+        Return None if that would be slow, because the changes are too many or no longer in memory.
+        """
 
     def recent_changes(self, since: Position, limit: int) -> tuple[list[Any], Position | None]:
-        """Return `(changes, next position)` for up to `limit` memtable changes from `since` on.
+        """List up to `limit` unflushed changes, starting at position `since` in the history.
 
-        The changes are input for the hash that replicas compare. The next position is where to
-        continue, or None if there are no more changes.
+        Replicas hash these changes to detect divergence.
+
+        Returns:
+            The changes, and the position at which to continue, or None if no changes remain.
         """
 
     def put(self, revision: int, key: bytes, value: bytes, expiry: int = 0) -> int:
@@ -98,10 +107,10 @@ class Keyspace(Protocol):
         """
 
     def changes_in(self, revision: int) -> int:
-        """Return how many changes the uncommitted `revision` has made."""
+        """Return the number of changes that the transaction in progress has made at `revision`."""
 
     def growth_in(self, revision: int) -> int:
-        """Return how many bytes of keys and values the uncommitted `revision` has added."""
+        """Return the net bytes of keys and values that the uncommitted `revision` has added."""
 
     def undo(self, revision: int) -> int:
         """Roll back some changes of the uncommitted `revision`, and return how many are left.
@@ -111,7 +120,7 @@ class Keyspace(Protocol):
 
 
 class Keyspaces(Protocol):
-    """A region's key storage: a mapping from LMDB database number to the keyspace stored there."""
+    """A region's key storage: its keyspaces, indexed by the number of their LMDB database."""
 
     @property
     def memtable_bytes(self) -> int:
@@ -126,4 +135,7 @@ class Keyspaces(Protocol):
     def __getitem__(self, database: int, /) -> Keyspace: ...
 
     def clear(self, database: int, /) -> None:
-        """Delete all keys and history in a database, so that a new keyspace can use it."""
+        """Delete all keys and history in the storage slot `database`, so that it can be reused.
+
+        Each keyspace is stored in one such numbered slot.
+        """

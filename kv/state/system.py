@@ -1,6 +1,7 @@
-"""The cluster-wide state kept by the system region: spaces, desired members and alarms.
+"""The cluster-wide state: keyspaces, the desired membership and alarms.
 
-Leases, which also belong to it, are in leases.py.
+It is replicated by the system region, the Raft group that holds the cluster's metadata. Leases are
+also cluster-wide, but are implemented in leases.py.
 """
 
 from collections.abc import Collection, Mapping
@@ -40,15 +41,18 @@ class Revisions(Enum):
 
     @classmethod
     def of(cls, space: Space) -> "Revisions":
-        """Return the revision counter of a keyspace: USERS for users and roles, else KEYS."""
+        """Return which revision counter a write to `space` advances.
+
+        That is USERS for the internal keyspace that stores users and roles, and KEYS for any other.
+        """
         return cls.USERS if space.name == USERS else cls.KEYS
 
 
 class Catalog(NamedTuple):
-    """An immutable snapshot of the keyspaces, the desired membership, alarms and regions.
+    """An immutable snapshot of the cluster's metadata: keyspaces, members, alarms and regions.
 
-    A transaction derives new catalogs as it goes and publishes the last one when it commits, so a
-    rejected transaction has nothing to undo here.
+    A transaction changes the metadata by making a modified copy, which replaces the original only
+    on commit. A rejected transaction therefore has nothing to undo here.
     """
 
     spaces: Mapping[bytes, Space] = {DEFAULT_SPACE.name: DEFAULT_SPACE}
@@ -76,10 +80,10 @@ class Catalog(NamedTuple):
         value_bytes_max: int,
         reserved: Collection[int],
     ) -> "Catalog":
-        """Return a copy of the catalog that contains a new keyspace.
+        """Return a copy of this catalog with a new keyspace added.
 
-        The keyspace gets a new ID and an unused LMDB database number. The numbers in `reserved` are
-        not used.
+        The keyspace gets a new ID and an unused LMDB database number. `reserved` lists numbers to
+        avoid: those of dropped keyspaces whose keys have not been deleted yet.
         """
         in_use = {space.database for space in self.spaces.values()}.union(reserved)
         database = next((index for index in range(SPACES_MAX) if index not in in_use), None)

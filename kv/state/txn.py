@@ -1,8 +1,8 @@
 """The contexts that commands run in: a `ReadView` for each read, a `WriteTxn` for each write.
 
-Both check the user's permissions where a command touches data. A transaction writes the next
-revision in place, and a view reads the last committed one. A view therefore never sees a part of a
-transaction, even while that transaction is paused.
+Both check the user's permissions whenever a command accesses data. A write stores its changes
+directly, under the next revision, while reads use the last committed revision. A read therefore
+never sees a partial write, even if it runs between the steps of a long one.
 """
 
 from collections.abc import Callable, Iterator, Mapping
@@ -113,7 +113,7 @@ class ReadView:
         }
 
     def reset_steps(self) -> None:
-        """Reset the work counter to 0, so that this view can be reused for another request."""
+        """Reset `steps`, the measure of work done for a request, to reuse this view for another."""
         self.steps = 0
 
     def keys(self, space: bytes | None) -> "SpaceReader":
@@ -140,10 +140,10 @@ class ReadView:
         return attachments
 
     def may_revoke(self, lease: int, user: bytes) -> bool:
-        """Return whether `user` appears to have permission to revoke a lease.
+        """Quickly check whether `user` may revoke a lease.
 
-        Return False only if another user owns the lease and `user` may not write its first attached
-        key. This is a quick precheck; the revocation itself checks all attached keys.
+        Return False only if another user owns the lease and `user` may not write the first key
+        attached to it. True is not final: the other keys are checked when the lease is revoked.
         """
         state = self.lease(lease)
         if state is None or state[2] == user:
@@ -156,7 +156,10 @@ class ReadView:
         return True
 
     def check_attachments(self, permission: int, attachments: list[Attachment]) -> None:
-        """Reject the command unless the user has `permission` for each `(space ID, key)` pair."""
+        """Reject the command unless the user has `permission` for each key attached to a lease.
+
+        `attachments` lists those keys as `(space ID, key)` pairs.
+        """
         if self.guard is not None:
             names = {space.id: name for name, space in self.catalog.spaces.items()}
             for space_id, key in attachments:
@@ -185,17 +188,19 @@ class ReadView:
 class WriteTxn(ReadView):
     """The transaction of one write operation.
 
-    Keys and index rows are changed in place, under the next revision. Changes to the catalog and
-    the leases are made on private copies. All other effects are deferred until `commit`.
+    Keys and index rows are changed in place, under the next revision. The catalog (metadata such as
+    the list of keyspaces) and the leases are changed in private copies. All other effects are
+    deferred until `commit`.
 
     Args:
         machine: The state to change.
         guard: The user's permissions, or None if the user may do everything.
-        now_ms: The replicated clock.
+        now_ms: The time according to the Raft log, which is the same on every replica.
         user: The user's name, or None if the client has not logged in.
 
     Attributes:
-        written: A dict from each changed keyspace to the revision counter that it uses.
+        written: Maps each changed keyspace to its revision counter. Keys, users and indexes each
+            have their own counter.
     """
 
     # Most writes are plain puts, so the rarely used attributes have class-level defaults.
@@ -573,9 +578,9 @@ class LeaseWriter:
     def check_may_attach(self, lease: int) -> None:
         """Reject the command unless the lease exists and the user may attach a key to it.
 
-        As in etcd, a user cannot attach keys to a lease that holds keys which the user may not
-        write. For speed, only the lease's first key is checked. The owner and administrators are
-        exempt.
+        As in etcd, the user needs write permission for the keys that are already attached to the
+        lease. For speed, only the first of them is checked. The lease's owner and administrators
+        are exempt.
         """
         txn = self._txn
         state = txn.lease(lease)
@@ -586,7 +591,7 @@ class LeaseWriter:
             txn.check_attachments(WRITE, list(map(index.attachment_in, first)))
 
     def commit(self) -> None:
-        """Apply the changes to the state machine's lease table."""
+        """Apply this transaction's lease grants, renewals and revocations to the lease table."""
         self._txn.machine.leases.commit(self.changes, self._last_id)
 
     def _controls(self, state: Lease) -> bool:
