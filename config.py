@@ -297,7 +297,7 @@ class Config(Struct, frozen=True):
         return {purpose: port for purpose, port in ports.items() if port}
 
     def listen_address(self, node: NodeAddress, purpose: str) -> tuple[str, int]:
-        """Return the host and port that the node binds for one of the purposes in `ports`."""
+        """Return the host and port that `node` binds for "client", "peer", "web" or "etcd"."""
         port = getattr(self.host, f"listen_{purpose}_port") or self.ports(node)[purpose]
         return self.host.listen_address or node.host, port
 
@@ -309,8 +309,9 @@ class Config(Struct, frozen=True):
     def client_encryption(self) -> str:
         """The effective value of `security.client_encryption`.
 
-        "auto" exempts loopback addresses because other machines cannot reach them. That no longer
-        holds if a node advertises such an address but listens on the network.
+        "auto" does not encrypt connections to a loopback address, which other machines cannot
+        reach. It becomes "always" if the node is configured to listen on the network, whichever
+        address it advertises.
         """
         mode = self.security.client_encryption
         return "always" if mode == "auto" and self._listens_on_network else mode
@@ -434,7 +435,7 @@ def setting_variables(environment: Mapping[str, str]) -> dict[str, str]:
 
 
 def variable_warnings(environment: Mapping[str, str]) -> list[str]:
-    """Return a warning for each variable that is ignored, but may be meant as a setting."""
+    """Return a warning for each environment variable that looks like a misspelled setting."""
     warnings = []
     for name in sorted(_own_variables(environment).keys() - VARIABLES.keys()):
         section, _, setting = name.removeprefix(PREFIX).lower().partition("_")

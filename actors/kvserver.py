@@ -130,7 +130,10 @@ class KVServerActor(Actor):
                 self._log.event("states_differ", "warning", **fields, reason=reason)
 
     def flush(self) -> None:
-        """Process the received input and send the output, starting with client responses."""
+        """Run the server on the messages received so far, and send the messages it produces.
+
+        Responses to clients are sent first, then messages to the Raft and state writer threads.
+        """
         self._notice_disconnection()
         self._large_responses.release_sent()
         now = time.monotonic_ns()
@@ -154,7 +157,11 @@ class KVServerActor(Actor):
         self._metrics.on_turn_end(time.monotonic_ns())
 
     def wait_ms(self, until_tick_ms: int) -> int:
-        """Return how long to wait for a message: until the next timer tick, or less if busy."""
+        """Return how long the event loop may block while it waits for a message.
+
+        This is `until_tick_ms` at most. It is shorter if the server has pending work, or must check
+        whether large responses have been sent.
+        """
         if self._server.needs_turn:
             return min(1, until_tick_ms)
         if self._large_responses:
@@ -189,9 +196,9 @@ class KVServerActor(Actor):
             self._inbox.on_decoded(client, time.thread_time() - started_s)
 
     def _notice_disconnection(self) -> None:
-        """If the client port was reopened to drop all connections, start using its new socket.
+        """Switch to the new client socket if the listener has reopened its port.
 
-        This also discards the state of the dropped connections.
+        Reopening the port drops all client connections, so this also discards their state.
         """
         if self._router is not self._listener.router:
             self._router, self.has_new_sockets = self._listener.router, True

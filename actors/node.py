@@ -119,7 +119,7 @@ def run(
 
 
 def _serve_or_repair(process: NodeProcess, member: MemberFile) -> int:
-    """Run the node, or repair its data if that data is damaged or stale.
+    """Run the node, and repair its data if it is damaged or has lost acknowledged log entries.
 
     Returns the exit code, or `FINISHED` if the node has replaced its data and can start again.
     """
@@ -201,11 +201,10 @@ class Node:
             return self._process.run_actors(self._plans())
 
     def _check_metadata(self, stored: StoredPeer) -> StoredPeer:
-        """Check that a region replica's metadata can be loaded from disk, and return the replica.
+        """Return `stored`, marked as damaged if this region replica's metadata cannot be loaded.
 
-        If the metadata is corrupt, the result is marked as damaged, so that only this replica is
-        repaired. If the error surfaced later, it would be mistaken for damage to the node's main
-        state.
+        Checking at startup means that only this replica is repaired. A later error would be
+        mistaken for damage to the state of the cluster's main Raft group.
         """
         region, peer, saved = stored
         try:

@@ -63,7 +63,7 @@ class StandbyPort:
         return time.monotonic() < self._permitted_until
 
     def set_role(self, role: str) -> None:
-        """Change the role that the status reports, now that the node has stopped waiting."""
+        """Set the role that status responses report, and clear the node's reason for waiting."""
         self._role, self.reason = role, ""
 
     def explain(self, reason: str) -> None:
@@ -143,9 +143,10 @@ def open_peer_port(process: NodeProcess, keys: CurveKeys, bootstrap: Bootstrap) 
 
 
 def config_digest(config: Config) -> int:
-    """Hash the settings that all initial members must share: node IDs and names, and the admin.
+    """Hash the settings on which all initial members must agree.
 
-    Addresses are left out because they may differ between hosts.
+    These are the node IDs, the node names and `security.initial_admin`. Addresses are left out
+    because they may differ between hosts.
     """
     nodes = sorted((node.node_id, node.name) for node in config.nodes)
     lines = "".join(f"{node_id} {name}\n" for node_id, name in nodes)

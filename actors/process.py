@@ -91,7 +91,10 @@ class NodeProcess:
         self._is_stopping = False
 
     def finish(self) -> None:
-        """End the bootstrap or repair phase by stopping its actors. Any thread may call this."""
+        """Stop the running actor threads, so that the node moves on to its next startup phase.
+
+        An actor calls this when it has completed a bootstrap or a repair. It is thread-safe.
+        """
         self._events.put(_FINISHED)
 
     def on_repaired(self, part: str, moved_to: Path) -> None:
@@ -151,7 +154,11 @@ class NodeProcess:
         return actor
 
     def _wait(self, actors: int) -> str:
-        """Wait until the actors must stop, and return the reason."""
+        """Wait until the node's actor threads must stop, and return the reason.
+
+        `actors` is the number of those threads. Once all have started, systemd is notified that the
+        node is ready.
+        """
         while (event := self._next_event()) == _CREATED:
             actors -= 1
             # Readiness does not wait for a leader. That needs other nodes or `kvorum bootstrap`,

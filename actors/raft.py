@@ -40,12 +40,13 @@ SLEEP_MS_MAX = 250
 
 
 class ServerQueue:
-    """Holds back Raft's messages to the KVServer until one is urgent, or until the next tick.
+    """Batches the messages from the Raft thread to the KVServer thread.
 
-    Batching avoids waking the KVServer thread, which costs about as much as handling a write. A
-    message is urgent if a client may be waiting for it. Only two kinds are not: the log index
-    assigned to a proposal, and committed entries on a follower that is not serving linearizable
-    reads (decision 0056).
+    Waking the KVServer thread costs about as much as handling a write. Messages are therefore held
+    until the next tick, or until one arrives that a client may be waiting for.
+
+    Only two kinds of message can wait: the notice of a proposal's log index, and committed entries
+    on a follower that is not serving linearizable reads (decision 0056).
 
     Attributes:
         messages: The queued messages, in order.
@@ -59,7 +60,11 @@ class ServerQueue:
         self._has_readers = False  # a read index has been passed on since the last tick
 
     def add(self, messages: list[ToServer]) -> None:
-        """Queue messages, and mark the queue for sending if a client is waiting for one of them."""
+        """Queue messages for the KVServer thread.
+
+        If a client may be waiting for one of them, set `is_due` so that they are sent without
+        delay.
+        """
         self.messages += messages
         for message in messages:
             if type(message) is Committed:
@@ -69,7 +74,11 @@ class ServerQueue:
                 self._has_readers |= type(message) is ReadIndexResponse
 
     def tick(self) -> None:
-        """Mark the queued messages as ready to send, so that none waits longer than one tick."""
+        """Mark the queued messages as ready to send.
+
+        Non-urgent messages are held back to be sent in batches. This limits their delay to one
+        tick.
+        """
         self.is_due, self._has_readers = bool(self.messages), False
 
     def take(self) -> list[ToServer]:

@@ -164,7 +164,10 @@ class StateRepairActor(Actor):
 
 
 class LogRepairActor(Actor):
-    """Waits until the other nodes have a quorum, so that a node with a damaged log can rejoin."""
+    """Runs on a node whose Raft log is damaged, until the other nodes have a quorum without it.
+
+    Only then can the node rejoin the cluster.
+    """
 
     def __init__(self, process: NodeProcess) -> None:
         self._process = process
@@ -176,11 +179,11 @@ class LogRepairActor(Actor):
         self._probe = ClusterProbe(process.context, self._endpoints, self._encryption)
 
     def sockets(self) -> dict[Socket, Handler]:
-        """Return the socket of the client port, with its message handler."""
+        """Return the only socket to poll, the client port's, mapped to its message handler."""
         return {self._port.listener.router: self._port.on_client}
 
     def tick(self) -> None:
-        """Poll the other nodes' statuses, and stop this actor once those nodes have a quorum."""
+        """Poll the other nodes, and stop waiting once they have a quorum without this node."""
         process, cluster_id = self._process, self._process.key.cluster
         if self._port.listener.enforce_limits():
             self.has_new_sockets = True

@@ -1,8 +1,8 @@
-"""The asyncio transport.
+"""The client's network transport for asyncio.
 
-All clients of an event loop send their frames together and share one timer. Waking libzmq's thread
-costs more than sending a frame, and frames sent back to back wake it only once.
-See docs/decisions/0006-clerk-io-thread.md.
+All clients on one event loop share a timer and send their frames in one burst. Waking libzmq's I/O
+thread costs more than sending a frame, and a burst wakes it only once. See
+docs/decisions/0006-clerk-io-thread.md.
 """
 
 import os

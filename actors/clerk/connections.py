@@ -1,7 +1,8 @@
-"""A client's sockets to the servers. The sans-IO `Router` decides what to send on them.
+"""A client's sockets to the servers. `Router`, which does no I/O, decides what to send.
 
-The blocking and the asyncio client run the same I/O loop. One iteration, called a turn, is
-`receive`, `step`, `flush`, then `recheck`.
+The blocking client and the asyncio client run the same I/O loop. Each iteration reads responses
+(`receive`), handles timeouts and retries (`step`), sends requests (`flush`), and checks for input
+that arrived meanwhile (`recheck`).
 """
 
 import logging
@@ -143,9 +144,9 @@ class Connection:
         return get_option(self.socket, EVENTS)
 
     def has_moved(self, now: float) -> bool:
-        """Return whether the server should now be reached at another address of its host name.
+        """Resolve the server's host name, and return whether its IP address has changed.
 
-        If the name has just been resolved for the first time, the socket is connected instead.
+        When the name resolves for the first time, this also connects the socket, and returns False.
         """
         has_failed = not self.is_up and now - self.created_at >= ADDRESS_S
         address = resolve(self.endpoint, self.address, has_failed=has_failed)
@@ -155,7 +156,7 @@ class Connection:
         return address != self.address
 
     def needs_attention(self) -> bool:
-        """Return whether the socket has an unread message or a new connect or disconnect."""
+        """Return whether the socket has an unread message, or its connection state changed."""
         events = self.events()
         return bool(events & READABLE) or bool(events & WRITABLE) is not self.is_up
 
@@ -175,9 +176,10 @@ class Connections:
     `flush` or `receive`, call `recheck` until it returns False.
 
     Args:
-        target: The cluster.
-        watch: Called with each new file descriptor. Call `receive` when it becomes readable.
-        unwatch: Called before a file descriptor is closed.
+        target: The cluster to connect to.
+        watch: A callback that adds a file descriptor to the caller's poller. The caller must call
+            `receive` when the descriptor becomes readable.
+        unwatch: A callback that removes a file descriptor from the poller before it is closed.
         diagnose: Whether to find out why servers are unreachable, to improve error messages.
     """
 
@@ -273,7 +275,7 @@ class Connections:
     def error(
         self, make_error: ErrorFactory, outcome: Failed | Unknown, request: AnyRequest
     ) -> Exception:
-        """Build the exception for a failed request.
+        """Build the exception for a request that failed, or whose outcome is unknown.
 
         If the cluster was unreachable, the message lists the servers that were tried.
         """
@@ -319,7 +321,7 @@ class Connections:
         return self.router.close()
 
     def _maintain(self, now: float) -> None:
-        """Follow servers to their new addresses, and find out why they are unreachable."""
+        """Drop connections to outdated IP addresses, and diagnose connection failures."""
         self._maintain_at = now + REFRESH_S
         for connection in list(self._by_endpoint.values()):
             if connection.has_moved(now):

@@ -141,9 +141,10 @@ class StatusPoller:
         return node.has_served_read
 
     def permit_bootstrap(self, name: str) -> bool:
-        """Permit a waiting node to create a cluster. Return False if it has rejected the secret.
+        """Tell a node that is waiting to bootstrap that it may create a new cluster.
 
-        This does not block. The permission soon expires, so call this on every turn.
+        This does not block. The permission soon expires, so call this repeatedly. Returns False if
+        the node has rejected the operator's secret, which authenticates the request.
         """
         node = self._nodes[name]
         if "bootstrap" not in node.in_flight and node.permitted_at != node.polled_at:

@@ -1,7 +1,8 @@
-"""Marks a data directory whose cluster.key is new, and has never been used by a cluster.
+"""The marker file that lets `kvorum up` bootstrap a new local cluster automatically.
 
-Only in such a directory does `kvorum up` bootstrap a local cluster by itself. A directory that has
-lost its nodes' data, or that holds a copy of cluster.key, has no marker.
+The marker is created along with a new cluster.key (the cluster's shared secret), and removed before
+a node first takes part in a cluster. A data directory that has lost its nodes' data, or whose key
+was copied from elsewhere, has no marker and so is not mistaken for a new one.
 """
 
 from pathlib import Path
@@ -12,18 +13,25 @@ FILE = "first-start"
 
 
 def mark_first_start(data: Path) -> None:
-    """Mark a data directory. Call this before creating its cluster.key."""
+    """Create the marker file that lets `kvorum up` bootstrap a new cluster in `data`.
+
+    Call this before creating the directory's cluster.key.
+    """
     (data / FILE).touch()
     sync_directory(data)
 
 
 def is_first_start(data: Path) -> bool:
-    """Return whether a data directory is marked."""
+    """Return whether a data directory is marked as new, so that no cluster has used it yet."""
     return (data / FILE).exists()
 
 
 def end_first_start(data: Path) -> None:
-    """Durably remove the marker. A node calls this before it first takes part in a cluster."""
+    """Durably remove the file that marks `data` as a new, unused data directory.
+
+    A node calls this before it first takes part in a cluster, so that `kvorum up` never bootstraps
+    from this directory again.
+    """
     if is_first_start(data):
         (data / FILE).unlink(missing_ok=True)
         sync_directory(data)

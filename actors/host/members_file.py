@@ -43,11 +43,12 @@ class KnownMembers(NamedTuple):
         return tuple((remaining | updated).values())
 
     def merge(self, members: Iterable[ListedMember], nodes: Nodes) -> "KnownMembers":
-        """Return a copy of this record of added and removed nodes, updated from a member list.
+        """Return a copy of these membership changes, updated from the cluster's member list.
 
         Args:
             members: The member list that the cluster reported.
-            nodes: The members known so far, which supply the addresses of removed members.
+            nodes: The previously known nodes. If `members` marks one as removed, its last address
+                is taken from here.
         """
         updated = {node.node_id: node for node in self.updated}
         removed = {node.node_id: node for node in self.removed}

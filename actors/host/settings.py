@@ -9,7 +9,10 @@ VERSION_PREFIX = "version_"
 
 
 def reported_settings(config: Config, node: NodeAddress) -> CounterList:
-    """Return a node's version, timeouts and exposure. docs/wire.md describes each name."""
+    """Return a node's version and main settings as `(name, integer)` pairs, for remote checks.
+
+    docs/wire.md describes each name.
+    """
     is_on_network = not all(map(is_loopback, (node.host, config.listen_address(node, "client")[0])))
     has_etcd = config.etcd_port(node) is not None
     return (

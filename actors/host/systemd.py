@@ -21,7 +21,10 @@ class Notifier:
 
     @classmethod
     def from_environment(cls) -> Self:
-        """Take the socket from the environment, so that child processes do not inherit it."""
+        """Create a notifier for the systemd socket named in $NOTIFY_SOCKET.
+
+        The variable is removed from the environment, so that child processes do not inherit it.
+        """
         return cls(os.environ.pop(VARIABLE, ""))
 
     def ready(self) -> None:

@@ -106,7 +106,7 @@ def configured_encryption(config: Config) -> Encryption:
 
 
 def encryption_with_key(public_key: str) -> Encryption:
-    """Return settings that encrypt every connection with this public key.
+    """Return client settings that encrypt every connection, given the cluster's public key.
 
     The special value "none" disables encryption.
     """
@@ -172,9 +172,9 @@ class ConnectionProbe:
         return [endpoint for endpoint, fault in self.faults.items() if fault in _HANDSHAKE_FAULTS]
 
     def poll(self, endpoints: Sequence[str], now: float) -> None:
-        """Continue diagnosing unreachable servers, without blocking.
+        """Find out why servers are unreachable, by making test connections. Call this repeatedly.
 
-        Once the test connection to one server has a result, the next server is tried.
+        It tests one of `endpoints` at a time, never blocks, and records the results in `faults`.
         """
         if self._attempt:
             fault = self._attempt.fault()

@@ -1,7 +1,7 @@
-"""Receives clients' requests fairly, and disconnects (expels) a client that harms the others.
+"""Receives clients' requests fairly, and disconnects (expels) a client that floods the node.
 
-libzmq reads everything that a client sends, and has no call that closes one connection of a ROUTER.
-An abusive connection is therefore cut off at its TCP socket (decision 0054).
+libzmq reads everything that a client sends, and cannot close a single connection of a ROUTER
+socket. This module therefore shuts down the underlying TCP socket (decision 0054).
 """
 
 import os
@@ -103,10 +103,10 @@ class Inbox:
         self._turn = 0
 
     def receive(self) -> Iterator[list[bytes]]:
-        """Yield the requests for one event loop iteration as [routing ID, frame], without blocking.
+        """Yield the waiting requests as [routing ID, frame], without blocking.
 
-        The iteration also ends once the caller has spent about `TURN_S` seconds handling the
-        requests.
+        To keep the event loop responsive, this stops early after `DRAIN_BYTES_MAX` bytes, or once
+        the caller has spent about `TURN_S` seconds handling the requests.
         """
         router, size, deadline = self._listener.router, 0, time.monotonic() + TURN_S
         turn = self._turn = self._turn + 1
@@ -158,10 +158,10 @@ class Inbox:
             self._expel(client)
 
     def tick(self, now_s: float) -> None:
-        """Stop reading from clients whose unprocessed requests use too much memory.
+        """Stop reading from clients that have sent far more data than the node has processed.
 
-        The sockets of such clients stay open for `HOLD_S` seconds to delay a reconnect, and are
-        then closed here.
+        Closing such a client's socket at once would let it reconnect at once, so a later tick
+        closes it, after `HOLD_S` seconds.
         """
         if self._held and self._held[0][0] <= now_s:
             while self._held and self._held[0][0] <= now_s:
@@ -183,7 +183,10 @@ class Inbox:
         self._closed.clear()
 
     def close(self) -> None:
-        """Close the sockets of the abusive connections that were cut off but kept open."""
+        """Close the remaining sockets of clients that were cut off for abusing the server.
+
+        Such sockets are kept open for a while, unread, to delay the client's reconnect.
+        """
         while self._held:
             self._held.popleft()[1].close()
 
@@ -214,10 +217,10 @@ class Inbox:
         self._listener.disconnect_all()
 
     def _expel_backlogged(self) -> None:
-        """Cut off each connection that has sent far more bytes than the node has handled.
+        """Stop reading from each client that has sent far more bytes than the node has handled.
 
-        The byte counts come from the kernel, because libzmq does not report an unfinished multipart
-        message.
+        The bytes received are taken from the kernel's socket statistics, because libzmq buffers an
+        unfinished multipart message without reporting it.
         """
         listener = self._listener
         framing = CURVE_FRAMING_BYTES if listener.is_encrypted else FRAMING_BYTES
@@ -231,10 +234,11 @@ class Inbox:
                 connection.is_expelled = True
 
     def _cut_off(self, descriptor: int, received_bytes_min: int) -> bool:
-        """Stop reading from a client's socket, but keep it open for `HOLD_S` to delay a reconnect.
+        """Stop reading from an abusive client's socket, and return whether that was done.
 
-        Does nothing, and returns False, unless `descriptor` is a connection to the client port that
-        has received at least `received_bytes_min` bytes and is still being read.
+        The socket stays open for `HOLD_S` seconds, so that the client does not reconnect at once.
+        Descriptors get reused, so this first checks that `descriptor` is a client connection that
+        has received at least `received_bytes_min` bytes and is not already cut off.
         """
         if any(held.fileno() == descriptor for _, held in self._held):
             return False

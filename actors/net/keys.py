@@ -25,7 +25,10 @@ CLUSTER_BYTES = 6
 
 
 class ClusterKey(NamedTuple):
-    """The contents of cluster.key: the cluster ID, and the secret for deriving port keys."""
+    """The contents of the cluster.key file: the cluster ID and a secret.
+
+    The encryption keys for client and peer connections are derived from the secret.
+    """
 
     cluster: str
     secret: bytes

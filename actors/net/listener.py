@@ -1,12 +1,12 @@
 """A listening port that limits how much memory its connections can consume.
 
 libzmq accepts all incoming data, and buffers a multipart message until its last frame arrives. Its
-own limit, RCVHWM, is unusable because it lets a peer abort the process (decision 0003). So when the
-node's memory has grown too much, the node closes the ROUTER socket, which frees its buffers, and
-opens a new one. The TCP port stays open throughout.
+own limit, RCVHWM, is unusable because a remote client could then trigger a crash in libzmq
+(decision 0003). So when the node's memory has grown too much, the node closes the ROUTER socket,
+which frees its buffers, and opens a new one. The TCP port stays open throughout.
 
-This is the last resort against many abusive connections, because inbox.py expels a single one much
-earlier. Well-behaved clients that are disconnected along with them reconnect and retry.
+This disconnects every client; well-behaved ones reconnect and retry. It is a last resort against
+many abusive connections at once. inbox.py disconnects a single abusive client much earlier.
 """
 
 import errno
@@ -50,10 +50,13 @@ OPEN_S_MAX = 5.0
 
 
 class Listener:
-    """A node's client port or peer port.
+    """The port on which a node listens for clients, or the one for other nodes.
+
+    It drops all connections if the process is running out of memory or file descriptors.
 
     Attributes:
-        router: The port's ZeroMQ socket. It is replaced whenever all connections are dropped.
+        router: The port's ZeroMQ ROUTER socket. Dropping all connections replaces it with a new
+            one.
     """
 
     def __init__(

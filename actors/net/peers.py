@@ -171,9 +171,8 @@ class PeerTransport:
 
         Messages to a server with no known address are dropped without being reported.
 
-        `servers` returns a dict from node ID to that node's server ID in the main Raft group (the
-        system region). Messages of all other Raft groups are batched per node and addressed to that
-        ID.
+        A node has a different server ID in each Raft group, but the transport addresses it by its
+        ID in the main group (the system region). `servers` returns a dict from node ID to that ID.
         """
         if self._partitioned.is_set():
             return set()

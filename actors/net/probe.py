@@ -113,7 +113,10 @@ class ClusterProbe:
         return {name: probe.status for name, probe in self._probes.items() if probe.status}
 
     def members(self, cluster_id: str) -> tuple[ListedMember, ...]:
-        """Poll without blocking, and return the most up-to-date member list of this cluster."""
+        """Poll the nodes without blocking, and return the most up-to-date member list they report.
+
+        Nodes whose cluster ID is not `cluster_id` are ignored.
+        """
         lists = [
             (status.applied_index, self._probes[name].members)
             for name, status in self.statuses().items()

@@ -31,7 +31,11 @@ class _Name:
         self._failed: list[str] = []  # the most recent failure is last
 
     def choose(self, current: str, *, has_failed: bool) -> str:
-        """Keep a working address. Otherwise pick the one that failed longest ago, or never."""
+        """Return the resolved address to connect to, or "" if there is none.
+
+        Keep `current` if the host name still resolves to it and it has not failed. Otherwise prefer
+        an address that has never failed, and then the one that failed longest ago.
+        """
         addresses = self.addresses
         if current in addresses and not has_failed:
             return current
@@ -95,9 +99,10 @@ def is_unknown(endpoint: str) -> bool:
 
 
 def connect_locally(config: Config, node: NodeAddress) -> None:
-    """Make this process reach `node`, which runs on this machine, at its listen address.
+    """Make this process connect to the local `node` at the address that the node listens on.
 
-    A node's probes and gateways must not depend on DNS or on hairpin NAT.
+    The node's advertised address may depend on DNS or hairpin NAT, and health probes and gateways
+    on the same machine must work without those.
     """
     host, port = config.listen_address(node, "client")
     host = "127.0.0.1" if host == "0.0.0.0" else host  # noqa: S104 - only compared

@@ -39,7 +39,7 @@ class ZapActor(Actor):
         return {self._socket: self._on_request}
 
     def tick(self) -> None:
-        """Log refused connections."""
+        """Log a warning, at most once a minute per cause, if more connections have been refused."""
         self._log.report_growth("too_many_clients", {"clients": self._refused_clients})
         self._log.report_growth("authentication_failed", {"connections": self._unauthenticated})
 
