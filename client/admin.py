@@ -228,8 +228,9 @@ class Admin:
         """List the members of the cluster.
 
         Args:
-            node: Read this node's local copy of the list, which needs no quorum. That copy includes
-                removed members, and omits the names of the nodes that bootstrapped the cluster.
+            node: Read this node's local copy of the list instead of the leader's, which works
+                without a quorum. The result then includes removed members, and the cluster's
+                initial members may have an empty `name`.
             timeout: How long to wait for each request, in seconds.
 
         Raises:
@@ -260,8 +261,8 @@ class Admin:
     ) -> None:
         """Add a node to the cluster's desired membership, or update its addresses or role.
 
-        The leader applies the change in the background. A voter that gets a new peer address counts
-        as down for 30 seconds, as after `set_outage`.
+        The leader applies the change in the background. If a voter gets a new peer address, the
+        quorum checks of other membership changes assume for 30 seconds that it is down.
 
         Args:
             node: The node's ID.
@@ -270,7 +271,7 @@ class Admin:
             peer: Its address for other nodes.
             learner: Keep it a non-voting member instead of promoting it once it has caught up.
             new: Fail if another member has this ID or name, instead of updating that member.
-            force: Skip the quorum check.
+            force: Skip the check that enough healthy voters remain for a quorum.
             timeout: How long to wait, in seconds.
 
         Raises:
@@ -299,14 +300,15 @@ class Admin:
     def set_outage(
         self, node: int, *, active: bool, force: bool = False, timeout: float | None = None
     ) -> None:
-        """Reserve a voter's downtime before you stop or wipe it, or release the reservation.
+        """Announce that a voter is about to be stopped or wiped, or withdraw the announcement.
 
-        For 30 seconds, or until it is released, other membership changes count the voter as down.
-        `force` skips the quorum check.
+        With `active=True`, the cluster counts the voter as down for 30 seconds when it checks
+        whether a membership change or another outage would break the quorum. `active=False` ends
+        this early. `force` skips the checks below.
 
         Raises:
-            MembershipRejected: The other healthy voters are not a quorum, or a node that shares a
-                region with this one has a reservation.
+            MembershipRejected: The other healthy voters are not a quorum, or an outage is already
+                announced for a node that shares a region with this one.
         """
         self._call(op.set_outage(node, active=active, force=force, timeout=timeout))
 
@@ -328,12 +330,12 @@ class Admin:
         consistency: Consistency = "linearizable",
         timeout: float | None = None,
     ) -> list[RegionInfo]:
-        """List the regions of one sharded space or of all, ordered by space and key.
+        """List the regions of one sharded space, or of all spaces, ordered by space and key.
 
         Args:
             space: The name of the space. By default, all spaces that the user may access.
-            include_sealed: Also list the regions that have been split but keep their history, and
-                the children of a split in progress.
+            include_sealed: Also list the regions that are not serving: old regions that are kept
+                after a split for their history, and new regions whose split has not finished.
             consistency: With "stale", any node can list the regions, even without a quorum.
             timeout: How long to wait for each page of the list, in seconds.
         """
@@ -366,10 +368,13 @@ class Admin:
         return _peer_reports(response)
 
     def split_region(self, space: Text, key: Text, *, timeout: float = REGION_TIMEOUT_S) -> bool:
-        """Split a sharded space at the shard key of `key`, and wait until the split is complete.
+        """Split the region that holds `key` in two, and wait until the split is complete.
+
+        The second region starts at the shard key of `key`: its prefix through the space's first
+        shard separator, such as `user1/`, or the whole key if it contains no separator.
 
         Returns:
-            True, or False if a region already started at that shard key.
+            True, or False if there already was a region boundary at that point.
 
         Raises:
             NotApplied: The space is not sharded, or was created with `splittable=False`.
@@ -390,17 +395,20 @@ class Admin:
     def move_region(
         self, region: int, source: Node, target: Node, *, timeout: float = REGION_TIMEOUT_S
     ) -> bool:
-        """Move a region's peer from one node to another, and wait until it has moved.
+        """Move a region's replica from one node to another, and wait until it has moved.
 
         Automatic balancing then leaves the region alone for ten minutes.
 
         Returns:
-            True, or False if the peer was already on `target` instead of `source`.
+            True if the replica was moved, or False if it was already on `target` instead of
+            `source`.
 
         Raises:
-            NotApplied: The region does not exist, `source` has no peer, or `target` has one. Or the
-                move was cancelled, because `target` failed and no other node could take the peer.
-            OutcomeUnknown: The move has not finished after `timeout` seconds. It continues.
+            NotApplied: The region does not exist, `source` has no replica of it, or `target`
+                already has one too. Also raised if the move was cancelled because `target` failed
+                and no other node could take the replica.
+            OutcomeUnknown: The move has not finished after `timeout` seconds. It continues in the
+                background.
         """
         deadline = time.monotonic() + timeout
         command = MovePeer(region, 0, self._node_id(source), self._node_id(target))
@@ -445,13 +453,14 @@ class Admin:
 
         The new region is built from the replica on `node`. Writes that this replica has not
         received are lost, even if they were acknowledged. First make sure that the other replicas
-        can never return, by removing or wiping their nodes. Removed nodes must also be stopped:
-        while they are only partitioned, they can accept writes that the new region never gets.
+        can never return, by removing or wiping their nodes. Also stop the nodes that you remove: if
+        they are only cut off by a network partition, they can accept writes that the new region
+        never gets.
 
         Args:
-            region: The ID of the region. If `node` was down when the region was split from its
-                parent, pass the parent's ID. None of the parent's children may then have a running
-                replica.
+            region: The ID of the region. If it was created by a split while `node` was down, `node`
+                has only the region from before the split, so pass that region's ID. This is refused
+                if any region that resulted from the split still has a running replica with data.
             node: The node whose replica provides the keys.
             empty: Create the new region on `node` without any keys. Use this if no replica is left.
             timeout: How long to wait until the new region serves requests, in seconds.
@@ -464,7 +473,7 @@ class Admin:
         if survives_in_descendants(self.regions(include_sealed=True), region):
             raise NotApplied(
                 f"region {region} cannot be recovered: it has been replaced by regions that are"
-                " running"
+                " running and hold its keys; see `kvorum region list`"
             )
         successor: int = self._change_region(Request(command), deadline)
         while (info := self._region(successor)) and not (info.is_serving and info.leader):
@@ -534,11 +543,12 @@ class Admin:
     def compact(self, revision: int, *, timeout: float | None = None) -> None:
         """Discard key versions from before a revision. The revision itself stays readable.
 
-        This applies to all unsharded spaces, which share their revisions. If this clerk uses a
-        sharded space with `splittable=False`, it applies only to that space.
+        Unsharded spaces share one revision counter, so they are all compacted together. If this
+        clerk uses a sharded space, only that space is compacted. It must have been created with
+        `splittable=False`, because each region counts its own revisions.
 
         Raises:
-            InvalidRequest: This clerk uses a sharded space that can split.
+            InvalidRequest: This clerk uses a sharded space that can split into several regions.
             Compacted: The history is already compacted that far.
             FutureRevision: The store has not reached the revision.
         """
@@ -554,8 +564,9 @@ class Admin:
     def raise_revision(self, revision: int, *, timeout: float | None = None) -> bool:
         """Advance the store's revision to `revision`, and discard all older key versions.
 
-        This applies to all unsharded spaces, which share their revisions. The revisions of a
-        sharded space cannot be raised.
+        Use this after restoring data, so that revisions which clients have already seen are not
+        reused. It affects all unsharded keyspaces, because they share one revision counter. The
+        revisions of a sharded keyspace cannot be raised.
 
         Returns False, and changes nothing, if the store has already reached that revision.
 
@@ -883,7 +894,7 @@ class Admin:
         for endpoint, status in statuses.items():
             if status and node in (status.name, status.node):
                 return endpoint
-        raise LookupError(f"none of {', '.join(statuses)} responded as node {node!r}")
+        raise LookupError(f"node {node!r} is unknown or unreachable; tried {', '.join(statuses)}")
 
     def _list(self, prefix: bytes) -> list[tuple[str, bytes]]:
         paginator = op.Paginator(prefix)

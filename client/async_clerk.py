@@ -595,7 +595,8 @@ class AsyncClerk(hints.ClerkHints, Generic[V]):
     async def delete_range(self, start: Text, end: Text, *, timeout: float | None = None) -> int:
         """Atomically delete all keys in `[start, end)`, and return how many there were.
 
-        An empty bound is open. Other writes wait until the deletion has finished.
+        An empty `start` or `end` means no limit on that side. Other writes wait until the deletion
+        has finished.
         """
         return await self._call(op.delete_range(start, end, timeout=timeout))
 
@@ -838,7 +839,8 @@ class AsyncClerk(hints.ClerkHints, Generic[V]):
             start: The start of an explicit range, inclusive.
             end: The end of that range, exclusive.
             after: Start with the changes after this revision. The default is the current revision.
-                In a sharded space, this needs a range within one shard key.
+                In a sharded space, all watched keys must have the same shard key (their prefix
+                through the first separator, such as `user1/`).
             cursor: Resume where an earlier watch on the same keys stopped; see `Watch.cursor`.
             previous: Include the key's previous item in each event.
             puts: Whether to report writes.
@@ -1077,9 +1079,10 @@ class AsyncClerk(hints.ClerkHints, Generic[V]):
         return await self._call(request)
 
     async def drop_space(self, name: Text, *, timeout: float | None = None) -> bool:
-        """Atomically delete a named keyspace and all of its keys. Return whether it existed.
+        """Delete a named keyspace and all of its keys. Return whether it existed.
 
-        A sharded space is deleted region by region. The call returns once all are gone.
+        An unsharded space is deleted atomically. A sharded space is deleted one region (key range)
+        at a time, and the call returns once all of its regions are gone.
 
         Raises:
             ValueError: The name is empty or longer than 64 bytes.
@@ -1212,8 +1215,8 @@ class AsyncClerk(hints.ClerkHints, Generic[V]):
     def revision(self) -> int:
         """The highest revision that this clerk has seen in a response, or 0 if it has seen none.
 
-        This is the revision of the unsharded spaces, even if the clerk uses a sharded one. There,
-        use the revision that a write returns, or `op.with_revision`.
+        Sharded spaces count their revisions separately, and those are not included. To get a
+        revision in a sharded space, use the one that a write returns, or `op.with_revision`.
         """
         router = self._transport.router
         return router.revision if router else 0

@@ -593,7 +593,8 @@ class Clerk(hints.ClerkHints, Generic[V]):
     def delete_range(self, start: Text, end: Text, *, timeout: float | None = None) -> int:
         """Atomically delete all keys in `[start, end)`, and return how many there were.
 
-        An empty bound is open. Other writes wait until the deletion has finished.
+        An empty `start` or `end` means no limit on that side. Other writes wait until the deletion
+        has finished.
         """
         return self._call(op.delete_range(start, end, timeout=timeout))
 
@@ -835,7 +836,8 @@ class Clerk(hints.ClerkHints, Generic[V]):
             start: The start of an explicit range, inclusive.
             end: The end of that range, exclusive.
             after: Start with the changes after this revision. The default is the current revision.
-                In a sharded space, this needs a range within one shard key.
+                In a sharded space, all watched keys must have the same shard key (their prefix
+                through the first separator, such as `user1/`).
             cursor: Resume where an earlier watch on the same keys stopped; see `Watch.cursor`.
             previous: Include the key's previous item in each event.
             puts: Whether to report writes.
@@ -1072,9 +1074,10 @@ class Clerk(hints.ClerkHints, Generic[V]):
         return self._call(request)
 
     def drop_space(self, name: Text, *, timeout: float | None = None) -> bool:
-        """Atomically delete a named keyspace and all of its keys. Return whether it existed.
+        """Delete a named keyspace and all of its keys. Return whether it existed.
 
-        A sharded space is deleted region by region. The call returns once all are gone.
+        An unsharded space is deleted atomically. A sharded space is deleted one region (key range)
+        at a time, and the call returns once all of its regions are gone.
 
         Raises:
             ValueError: The name is empty or longer than 64 bytes.
@@ -1207,8 +1210,8 @@ class Clerk(hints.ClerkHints, Generic[V]):
     def revision(self) -> int:
         """The highest revision that this clerk has seen in a response, or 0 if it has seen none.
 
-        This is the revision of the unsharded spaces, even if the clerk uses a sharded one. There,
-        use the revision that a write returns, or `op.with_revision`.
+        Sharded spaces count their revisions separately, and those are not included. To get a
+        revision in a sharded space, use the one that a write returns, or `op.with_revision`.
         """
         router = self._transport.router
         return router.revision if router else 0

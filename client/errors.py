@@ -156,7 +156,12 @@ class Conflict(NotApplied):
 
 
 class CrossShard(NotApplied):
-    """A transaction, or a read at one revision, spans several shard keys of a sharded space."""
+    """A transaction, or a read at one revision, spans several shard keys of a sharded space.
+
+    A key's shard key is its prefix up to and including the space's `shard_separator` (such as
+    "ann/" for "ann/cart"), or else the whole key. Only keys with the same shard key are guaranteed
+    to be in the same Raft group.
+    """
 
 
 class InvalidRequest(NotApplied):
@@ -167,7 +172,7 @@ class InvalidRequest(NotApplied):
 
 
 class RegionBusy(NotApplied):
-    """The region cannot be split or moved until the change that is in progress has finished."""
+    """The region cannot be split or moved until an earlier split or move has finished."""
 
 
 class MembershipRejected(NotApplied):
@@ -288,10 +293,10 @@ def make_error(
 
 
 def _exceeded_limit(command: Iterable[Any], limit: int, limits: SizeLimits) -> tuple[str, str]:
-    """Work out which size limit a rejected command exceeded, for the error message.
+    """Return which part of a rejected command was too large, and its limit, for an error message.
 
-    Returns what was too large, such as "key", and the limit as text. `limit` is the limit that the
-    server reported, or 0 if it reported none.
+    An example result is `("key", "1024 bytes")`. The argument `limit` is the number that the server
+    reported. If it is 0, the command is compared with `limits` instead.
     """
     if limit:
         is_result = limit == 2 * RESULT_BYTES_MAX and isinstance(command, Transaction)

@@ -117,7 +117,11 @@ class RenewalSchedule:
     def on_renewed(
         self, leases: Sequence[BaseLease], alive: Sequence[bool], requested_at: float
     ) -> None:
-        """Extend the leases that a keep-alive request renewed, and drop those that are lost."""
+        """Handle a keep-alive response: extend the renewed leases, and stop renewing lost ones.
+
+        `alive` says for each lease whether it still existed. `requested_at` is when the request was
+        sent.
+        """
         for lease, is_alive in zip(leases, alive, strict=True):
             if lease not in self._renew_at:
                 continue  # revoked in the meantime
@@ -158,9 +162,10 @@ class Lease(BaseLease):
         self._keeper = keeper
 
     def revoke(self) -> bool:
-        """Revoke the lease and delete its keys. Return whether it was still alive.
+        """Revoke the lease and delete its keys. Return whether the lease was still alive.
 
-        In a forked child it does nothing and returns False.
+        In a forked child process, this does nothing and returns False, because the lease belongs to
+        the parent process.
         """
         return self._is_held and self._keeper.revoke(self)
 

@@ -49,12 +49,13 @@ class RegionInfo(NamedTuple):
     """A region: the Raft group that holds the keys in `[start, end)` of a sharded space.
 
     Attributes:
-        id: Region IDs are never reused.
+        id: Its ID, which is never reused.
         space: The name of its space.
-        start: Its first key.
+        start: The start of its key range, inclusive.
         end: The exclusive end of its range, or b"" if it is the last region of its space.
-        state: "pending", "active", "splitting", "sealing" or "sealed". A sealed region has been
-            replaced by its children, and serves only its history.
+        state: "pending" (being created), "active", "splitting" (copying its keys to the regions
+            that will replace it), "sealing" (being closed to writes) or "sealed" (closed to writes,
+            and serving only past revisions).
         leader: The ID of the node that leads it, or 0 if no responding node does.
         preferred_leader: The ID of the node that should lead it.
         peers: Its replicas.
@@ -63,9 +64,10 @@ class RegionInfo(NamedTuple):
         keys: The number of its keys.
         load: The operations per second that it serves.
         is_hot: Whether its load has exceeded `region_load_max` for a while.
-        is_indivisible: Whether it exceeds `region_bytes_max`, but holds only one shard key.
-        parent: The region from which it was split, or 0.
-        children: The regions that replace it.
+        is_indivisible: Whether it exceeds `region_bytes_max` but cannot be split, because all its
+            keys have the same shard key (the key prefix that keeps keys in one region).
+        parent: The ID of the region from which it was split, or 0.
+        children: The IDs of the regions into which it is split.
     """
 
     id: int
@@ -89,8 +91,8 @@ class RegionInfo(NamedTuple):
     def is_serving(self) -> bool:
         """Whether the region currently serves its key range.
 
-        It does not before it has started ("pending"), or after other regions have replaced it
-        ("sealed").
+        This is False in the states "pending" (not started yet) and "sealed" (closed to writes
+        because it was split or its space was dropped).
         """
         return self.state not in ("pending", "sealed")
 
@@ -102,9 +104,9 @@ class RegionInfo(NamedTuple):
 
 
 def survives_in_descendants(regions: Sequence[RegionInfo], region: int) -> bool:
-    """Return whether any region that was split from `region` has a running replica with data.
+    """Return whether a region created by splitting `region` has a running replica with data.
 
-    Regions that result from further splits count too.
+    This includes the regions that were in turn split from those.
     """
     children = [each for each in regions if each.parent == region]
     has_keys = any(peer.applied_index for child in children for peer in child.peers)

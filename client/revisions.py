@@ -1,9 +1,9 @@
-"""Chooses the first revision of a cluster that replaces another, after a restore or a recovery.
+"""Chooses the first revision of a cluster that was restored from a backup or recovered.
 
-A client may remember any revision of the original cluster, or of an earlier replacement that the
-new one knows nothing about. Only the wall clock orders them all, so a replacement starts at the
-Unix time in microseconds. No Raft group commits a million revisions per second, so it is then
-ahead of all its predecessors. That time stays below 2**53, where floats are exact, until 2255.
+Clients must never see the revision go backwards, but the new cluster cannot know the highest
+revision that they have seen. It therefore starts at the Unix time in microseconds. No Raft group
+commits a million revisions per second, so this is ahead of every earlier cluster, including one
+that was itself restored. Such revisions fit exactly in a float (below 2**53) until the year 2255.
 """
 
 import time
@@ -16,7 +16,10 @@ _CYCLE_US = 10**12
 
 
 def fresh_revision(saved: int, saved_at_us: int | None = None) -> int:
-    """Return a revision above any that a cluster can have reached from revision `saved`.
+    """Return the first revision for a restored or recovered cluster.
+
+    It is higher than any revision that the original cluster can have reached, so that clients never
+    see the revision go backwards.
 
     Args:
         saved: The revision of the backup, or of the node to recover from.

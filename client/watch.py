@@ -64,8 +64,10 @@ class BaseWatch(Generic[V]):
     def revision(self) -> int:
         """The revision up to which all events have been delivered to the caller.
 
-        To resume from this point, pass it as `after` to a new watch. A watch on several shard keys
-        of a sharded space has no such revision, and reports 0; use `cursor` instead.
+        To resume from this point, pass it as `after` to a new watch.
+
+        In a sharded space, this is 0 unless all watched keys have the same shard key (their prefix
+        through the first separator, such as `user1/`). Use `cursor` to resume such a watch.
         """
         return self._loop.revision
 
@@ -155,9 +157,10 @@ class BaseWatch(Generic[V]):
             self._error = error
 
     def _divide_by_region(self, error: BaseException) -> bool:
-        """Switch to watching each region separately, if `error` says that the range spans shards.
+        """Switch to one watch per region if `error` is `CrossShard`. Return whether it switched.
 
-        This is possible only before the watch has started. Returns whether it switched.
+        That error means that the watched range may span several regions. A watch that has already
+        started cannot switch.
         """
         loop = self._loop
         if isinstance(error, CrossShard) and isinstance(loop, WatchLoop) and not loop.has_started:

@@ -78,9 +78,10 @@ def check_clerk(clerk: object, recipe: str) -> None:
 
 
 class SpaceCheck:
-    """Checks that a lock, election, queue or cache is not used in a sharded space.
+    """Checks that a lock, election, queue or cache is not used in a sharded keyspace.
 
-    They need leases or a space-wide revision, and a sharded space has neither.
+    These recipes need leases or a single revision counter. A sharded keyspace is spread over
+    several Raft groups, and has neither.
     """
 
     def __init__(self, clerk: Clerk[Any], recipe: str) -> None:
@@ -89,7 +90,10 @@ class SpaceCheck:
         self._has_passed = False
 
     def run(self) -> None:
-        """Raise `NotApplied` if the clerk's space is sharded. A successful check is cached."""
+        """Raise `NotApplied` if the clerk's space is sharded, which the recipes do not support.
+
+        Once the check has passed, later calls do nothing.
+        """
         space = self._clerk.target.space
         if not self._has_passed and self._clerk.admin.is_sharded(space):
             raise NotApplied(

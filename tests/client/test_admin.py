@@ -16,7 +16,7 @@ def test_a_node_is_identified_by_address_name_or_id(cluster, clerk):
     admin, endpoint = clerk.admin, cluster.endpoints[0]
     for node in (endpoint, "node1", 1):
         assert admin.status(node, timeout=TIMEOUT_S).name == "node1"
-    with pytest.raises(LookupError, match="responded as node 'node9'"):
+    with pytest.raises(LookupError, match="node 'node9' is unknown or unreachable"):
         admin.status("node9")
     assert admin.leader(timeout=TIMEOUT_S) == "node1"
     assert [(member.name, member.client) for member in admin.members()] == [("node1", endpoint)]
