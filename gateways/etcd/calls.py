@@ -71,7 +71,7 @@ It is paused while the client reads too slowly, and closed when the client disco
 
 
 class Pipeline(Protocol):
-    """The state of a stream that sends one small response for each request, in order.
+    """A bidirectional gRPC stream that answers each request with one small response, in order.
 
     Attributes:
         has_capacity: Whether another request may be submitted.
@@ -81,7 +81,7 @@ class Pipeline(Protocol):
 
     @property
     def is_empty(self) -> bool:
-        """Whether the responses to all requests have been popped."""
+        """Whether `pop` has returned the response to every submitted request."""
 
     def submit(self, request: Any) -> None:  # noqa: ANN401 - the method's request type
         """Start handling a request."""
@@ -90,7 +90,7 @@ class Pipeline(Protocol):
         """Return the next response, or None if it is pending. Raise CallFailed if it failed."""
 
     def fail(self, failure: CallFailed) -> None:
-        """Fail the stream after the responses to the requests submitted so far."""
+        """End the stream with `failure`, once all requests submitted so far have been answered."""
 
 
 OpenPipeline = Callable[[Context, Callable[[], None]], AbstractContextManager[Pipeline]]

@@ -14,7 +14,7 @@ CLOCK_SKEW = timedelta(days=1)
 
 
 def new_authority(cluster: str) -> str:
-    """Return the private key and the certificate of a new authority, as PEM."""
+    """Create a certificate authority (CA), and return its private key and certificate as PEM."""
     key, name = ec.generate_private_key(ec.SECP256R1()), _name(f"{cluster[:60]} CA")
     usage = x509.KeyUsage(
         digital_signature=False,
@@ -36,7 +36,7 @@ def new_authority(cluster: str) -> str:
 
 
 def certificate_of(authority: str) -> str:
-    """Return an authority's certificate without its private key, as PEM."""
+    """Return a CA's certificate as PEM, given the PEM text of its private key and certificate."""
     certificate = x509.load_pem_x509_certificate(authority.encode())
     return certificate.public_bytes(serialization.Encoding.PEM).decode()
 
@@ -50,7 +50,7 @@ def issue(authority: str, node: str, host: str) -> str:
     issuer = x509.load_pem_x509_certificate(authority.encode()).subject
     signer = serialization.load_pem_private_key(authority.encode(), None)
     if not isinstance(signer, ec.EllipticCurvePrivateKey):
-        raise ValueError("the authority's key is not an elliptic curve key")  # noqa: TRY004
+        raise ValueError("the CA's private key is not an elliptic curve key")  # noqa: TRY004
     try:
         address: x509.GeneralName = x509.IPAddress(ip_address(host))
     except ValueError:

@@ -119,13 +119,16 @@ def field_tag(message_type: type[Message], field: str) -> bytes:
 
 
 def encode_field(tag: bytes, message: bytes) -> bytes:
-    """Return a serialized message as one entry of the field that has the given tag."""
+    """Encode a serialized message as a protobuf field: `tag`, the length, then the message."""
     return tag + VARINTS[len(message)] + message
 
 
 @lru_cache(maxsize=16)  # reads and lease renewals repeat the same revision
 def encode_header(revision: int, others: bytes = b"") -> bytes:
-    """Serialize the `header` field of a response, given the header's other serialized fields."""
+    """Serialize the `header` field of an etcd response.
+
+    `others` holds the header's fields other than `revision`, already serialized.
+    """
     header = others + b"\x18" + VARINTS[revision]
     return b"\x0a" + VARINTS[len(header)] + header
 

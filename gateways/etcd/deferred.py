@@ -28,10 +28,10 @@ class Deferred(Generic[R]):
         self._build: Callable[[Any], R] = build
 
     def response(self) -> R:
-        """Return the response.
+        """Build the etcd response from the result of the finished Kvorum request.
 
         Raises:
-            CallFailed: The call has failed. Kvorum's errors are converted to etcd's.
+            CallFailed: The request failed. The exception holds the equivalent etcd error.
         """
         try:
             return self._build(self.future.result())

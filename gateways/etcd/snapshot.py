@@ -23,10 +23,10 @@ NUMBER = struct.Struct(">Q")
 def write_snapshot(
     file: BinaryIO, revision: int, items: Iterable[Item], leases: Mapping[int, int]
 ) -> None:
-    """Write a snapshot of `items` at `revision`.
+    """Write an etcd snapshot file that contains `items` at `revision`.
 
     The items must be sorted by their mod revision. `leases` maps lease IDs to TTLs in seconds. It
-    is read after the items, so iterating over them may still add to it.
+    is read only after `items` is exhausted, so `items` may be a generator that adds leases to it.
     """
     meta = {b"consistent_index": NUMBER.pack(1), b"finishedCompactRev": _revision_key(revision, 0)}
     buckets = {

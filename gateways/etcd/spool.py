@@ -1,6 +1,7 @@
-"""Holds large responses until their clients have read them, in memory or in temporary files.
+"""Buffers large responses in memory or temporary files until their clients have read them.
 
-gRPC sends a message's length first, so a response cannot be sent until all of it has been read.
+A gRPC message starts with its length, so the gateway must fetch a whole response from the cluster
+before it can send any of it.
 """
 
 import asyncio
@@ -98,10 +99,11 @@ class Spool:
 
     @asynccontextmanager
     async def admission(self, *, is_continuation: bool = False) -> AsyncIterator[None]:
-        """Wait until a large response may be buffered, and hold that slot during the `with` body.
+        """Limit how many large responses are buffered at once: wait for a turn, and hold it.
 
-        If a response enters this context several times, set `is_continuation` after the first time.
-        It then does not wait for disk space, so partly built responses cannot deadlock.
+        A new response also waits while there are too many temporary files. Set `is_continuation`
+        for the later parts of a response to skip that wait. Otherwise, partly buffered responses
+        could deadlock, each waiting for the others' files.
         """
         while True:
             async with self._writers:

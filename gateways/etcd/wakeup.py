@@ -4,7 +4,11 @@ from asyncio import Future, get_running_loop
 
 
 class Wakeup:
-    """Wakes one waiting task. It has no state, so the task must check its condition in a loop."""
+    """Wakes one waiting task.
+
+    Unlike with `asyncio.Event`, a notification is lost if no task is waiting, so a task must check
+    its condition before each wait.
+    """
 
     __slots__ = ("_loop", "_waiter")
 

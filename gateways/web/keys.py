@@ -121,11 +121,12 @@ class KeyBrowser:
         return {"items": items}
 
     async def check_auth_disabled(self, *, fail_closed: bool) -> None:
-        """Check that the cluster accepts anonymous clients, such as this page.
+        """Check that authentication is disabled, since the web page has no login.
 
         Raises:
             PermissionDenied: Authentication is enabled.
-            KvorumError: No node responded and `fail_closed` is set.
+            KvorumError: The check itself failed, for example because no node responded. Such errors
+                are ignored unless `fail_closed` is set.
         """
         try:
             await self._revision()
@@ -170,10 +171,10 @@ async def _count(space: AsyncClerk, start: bytes, end: bytes) -> dict[str, Any]:
 
 
 async def _revisions(space: AsyncClerk, key: bytes, known: int) -> list[tuple[int, int | None]]:
-    """Return a key's recent history as `(revision, value size)` pairs.
+    """Return a key's recent history as `(revision, value size)` pairs, oldest first.
 
-    The size is None for a revision that deleted the key. The history is read in pages, oldest
-    first, and at least up to `known`, which is a revision that is known to have written the key.
+    The size is None for a revision that deleted the key. `known` is a revision at which the key is
+    known to have been written, so an empty page of history before it does not end the search.
     """
     revisions: list[tuple[int, int | None]] = []
     after = 1

@@ -116,7 +116,10 @@ def first_read(
 
 
 def is_in_stored_order(request: RangeRequest) -> bool:
-    """Return whether a request reads keys in ascending order, without revision filters."""
+    """Return whether a range request wants ascending key order and has no revision filters.
+
+    Its keys can then be returned as they are stored.
+    """
     return not (_needs_sort(request) or _is_descending(request) or _has_filters(request))
 
 
@@ -147,11 +150,11 @@ class RangeReader:
         *,
         is_continuation: bool = False,
     ) -> RangeResult:
-        """Read the pages of a range that follow `first`, and return the complete result.
+        """Finish a range read whose first page is `first`, and return the complete result.
 
-        The keys are serialized as entries of the protobuf field with the given `tag`. Set
-        `is_continuation` if the same response has already buffered another range, so that this one
-        does not wait for buffer space.
+        The keys are serialized as entries of the repeated protobuf field with the given `tag`. A
+        large result may have to wait for buffer space. Set `is_continuation` to skip that wait if
+        an earlier range of the same response is already buffered.
         """
         if not isinstance(first, Page) or first.rest is None:
             return select(request, first, tag)
@@ -251,10 +254,10 @@ class RangeScan:
 
 
 def select(request: RangeRequest, whole: FirstResult, tag: bytes) -> RangeResult:
-    """Build the result of a range request from `whole`, a read that covered the entire range.
+    """Build the result of a range request from `whole`, the result of reading the entire range.
 
-    This applies the request's filters, sort order and limit, and serializes the keys as entries of
-    the protobuf field with the given `tag`.
+    This applies the request's filters, sort order and limit, and encodes the keys as a repeated
+    protobuf field. `tag` is that field's encoded tag.
     """
     if isinstance(whole, int):
         return RangeResult([], whole, more=False)

@@ -56,12 +56,13 @@ def delete_response(
 
 
 class TxnResponseBuilder:
-    """Builds the response to a committed transaction.
+    """Builds etcd's response to a committed transaction.
 
     Args:
         txn: The transaction.
         revision: The store's revision after the commit.
-        result: The transaction's result. If `txn.reads_ranges`, a `PageReader` has completed it.
+        result: The transaction's result. Kvorum returns key ranges in pages, so the caller must
+            first fetch the remaining pages with a `PageReader`.
     """
 
     def __init__(self, txn: Txn, revision: int, result: TxnResult) -> None:
@@ -115,7 +116,10 @@ class PageReader:
         self._has_spooled = False
 
     async def complete_txn(self, txn: Txn, result: TxnResult) -> None:
-        """Complete the result of `txn.request` in place."""
+        """Fetch the remaining pages of an executed transaction's range reads and `prev_kvs`.
+
+        `result` initially holds only the first page of each, and is updated in place.
+        """
         results = result.results
         for kind, request, first, _ in _operations(txn, result):
             if kind == "txn":
@@ -126,7 +130,10 @@ class PageReader:
                 results[first] = await self.read_deleted(request, results[first])
 
     async def read_deleted(self, request: pb.DeleteRangeRequest, first: FirstResult) -> RangeResult:
-        """Return all keys that a delete has removed, given their first page."""
+        """Return the key-value pairs that a delete removed, for the response's `prev_kvs`.
+
+        `first` holds their first page. This method reads any remaining pages.
+        """
         return await self._read(deleted_range(request), first, _PREV_KVS_TAG)
 
     async def _read(self, request: pb.RangeRequest, first: FirstResult, tag: bytes) -> RangeResult:

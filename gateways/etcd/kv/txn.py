@@ -42,7 +42,8 @@ class Txn(NamedTuple):
         request: The equivalent Kvorum request.
         success: The operations that run if all compares hold.
         failure: The operations that run otherwise.
-        reads_ranges: Whether an operation may return more keys than fit into its first page.
+        reads_ranges: Whether any operation returns a range of keys. Kvorum returns ranges in pages,
+            so the rest may have to be fetched after the transaction.
     """
 
     request: Request[TxnResult]
@@ -143,9 +144,10 @@ def _compare(compare: pb.Compare) -> Compare:
 def _branch(
     branch: Sequence[pb.RequestOp], ops_max: int, depth: int
 ) -> tuple[list[Request[Any]], list[Operation], bool]:
-    """Return a branch's Kvorum requests, its operations, and whether it reads ranges.
+    """Translate the success or failure branch of an etcd transaction into Kvorum requests.
 
-    A write with `prev_kv` becomes two requests: a read of the old value, and then the write.
+    Returns the requests, a description of each etcd operation, and whether any of them reads a key
+    range. A write with `prev_kv` becomes two requests: a read of the old value, then the write.
     """
     requests: list[Request[Any]] = []
     operations: list[Operation] = []

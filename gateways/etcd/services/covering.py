@@ -1,11 +1,12 @@
-"""Serves the feeds of many disjoint key ranges from one Kvorum watch that covers them all.
+"""Serves many disjoint watched key ranges from one Kvorum watch that covers them all.
 
-A feed's own watch costs one long poll for every batch of events. When writes are spread over many
-watched ranges, that is one long poll per write, whereas a covering watch needs one for all of them.
+Normally each range has a *feed*: a Kvorum watch of its own, shared by the etcd clients that watch
+that range. A watch costs one long-poll request per batch of events. When writes are spread over
+many ranges, that is one request per write, whereas a covering watch fetches them all with one.
 
-A covering watch is only an optimization. It runs as the feeds' own user, and if it fails for any
-reason, or reads too many events that nobody watches, the feeds resume their own watches. So
-does a feed whose range has become quiet.
+A covering watch is only an optimization, and uses the same credentials as its feeds. If it fails,
+or reads too many events that nobody watches, the feeds go back to their own watches. A feed also
+goes back when its range has had no events for a while.
 """
 
 import asyncio
@@ -60,25 +61,36 @@ class Subscription(NamedTuple):
 
 
 class Member(Protocol):
-    """The interface through which a covering watch serves a feed.
+    """One of the feeds that share a `CoveringWatch`, a single watch over all their key ranges.
+
+    A feed delivers the events of one key range to the etcd clients that watch it.
 
     Attributes:
-        subscription: The feed's key range, login and options.
-        after: The revision up to which the feed has published all events.
+        subscription: The feed's key range, credentials and watch options.
+        after: The revision up to which the feed has delivered all events.
     """
 
     subscription: Subscription
     after: int
 
     def on_events(self, events: list[Event], revision: int) -> None:
-        """Publish the events in the feed's range, which are complete up to `revision`."""
+        """Pass new events in this object's key range on to its etcd watchers.
+
+        After this call, the range has no unreported events up to and including `revision`.
+        """
 
     def resume(self, after: int) -> None:
-        """Continue with an own watch. The range has no unpublished events up to `after`."""
+        """Leave the shared watch, and start a dedicated watch for this feed's key range.
+
+        All of the range's events up to revision `after` have already been published.
+        """
 
 
 class CoveringWatch:
-    """One Kvorum watch for feeds that differ only in their key ranges.
+    """One Kvorum watch that serves several key ranges by watching a range that spans them all.
+
+    Each range belongs to a feed: a group of etcd watchers with the same range, user and options.
+    The feeds served here differ only in their ranges.
 
     Args:
         callers: Provides the Kvorum client.
@@ -101,12 +113,17 @@ class CoveringWatch:
 
     @property
     def revision(self) -> int:
-        """The revision up to which the events of all members have been read."""
+        """The revision up to which events have been read for every key range of this watch."""
         self._update_revision()
         return self._revision
 
     def add(self, feed: Member) -> bool:
-        """Start serving a feed. Return False if it lags or overlaps another, or after giving up."""
+        """Start serving a feed (the shared event stream of one key range) from this watch.
+
+        Return False if the feed is behind this watch's revision, if its range overlaps another
+        feed's, or if this watch has stopped. As an exception, a feed that lies within a wider
+        feed's range may replace that feed, which goes back to a watch of its own.
+        """
         self._update_revision()
         if not self._members or feed.after < self._revision:
             return False
@@ -127,14 +144,21 @@ class CoveringWatch:
         return True
 
     def remove(self, feed: Member) -> None:
-        """Stop serving a feed."""
+        """Stop sending events to `feed`, a group of etcd watchers of one key range.
+
+        The shared watch ends when its last feed is removed.
+        """
         self._discard(bisect_right(self._starts, feed.subscription.start) - 1)
         if not self._members:
             self._task.cancel()
             self._on_end()
 
     def request_progress(self, feed: Member, revision: int) -> None:
-        """Make a feed publish a batch, even an empty one, once `revision` has been read."""
+        """Request a progress report for `feed`, one of the subscribers that share this watch.
+
+        Once the watch has reached `revision`, the feed's `on_events` is called even if it has no
+        new events.
+        """
         revision = self._awaited[feed] = max(revision, feed.after)
         if self._watch is not None:
             self._watch.request_progress(revision)
@@ -183,7 +207,11 @@ class CoveringWatch:
             asyncio.get_running_loop().call_later(RETRY_S, self._on_end)
 
     async def _follow(self, clerk: AsyncClerk) -> None:
-        """Distribute events until the covered range changes or the credit is used up."""
+        """Run the shared Kvorum watch, and pass each event to the feed that watches its key.
+
+        Return when the watched range changes, no feeds are left, or the watch has wasted too much
+        work on keys that nobody watches.
+        """
         watch = self._watch = self._subscription.watch(clerk, self._revision)
         async with watch:
             if self._awaited:

@@ -1,8 +1,9 @@
-"""Reads and encodes the events of a key range once, for all watchers of that range.
+"""Reads and encodes the events of a key range once, for all etcd watchers of that range.
 
-A feed is one Kvorum watch and the watchers that it serves. A watcher that starts in the past, or
-whose client has fallen behind, gets a feed of its own until it has caught up with the shared one.
-When there are many feeds, the active ones give up their own watches for a `CoveringWatch`.
+A feed is one Kvorum watch and the etcd watchers that it serves. A watcher that starts at an old
+revision, or whose client has fallen behind, gets a private feed until it has caught up with the
+shared one. When there are many feeds, those that are receiving events share a single Kvorum watch
+that spans all of their ranges (`CoveringWatch`).
 """
 
 import asyncio
@@ -66,8 +67,9 @@ class Subscriber(Protocol):
     Attributes:
         subscription: The key range, login and options of the watch.
         after: The revision up to which the watcher has received all events.
-        wanted_revision: The revision for which the watcher awaits a progress notification.
-        feed: The feed that serves it, if any.
+        wanted_revision: The revision that the watcher must reach before the client's progress
+            request can be answered, or 0 if there is no such request.
+        feed: The feed that serves the watcher, if any.
     """
 
     subscription: Subscription
@@ -76,19 +78,23 @@ class Subscriber(Protocol):
     feed: "Feed | None"
 
     def on_batch(self, batch: Batch) -> None:
-        """Accept the next batch of events, and advance `after` to the batch's revision."""
+        """Deliver the next batch of events to the watcher.
+
+        The watcher must set `self.after`, the last revision it has received, to the batch's
+        revision.
+        """
 
     def on_error(self, error: KvorumError | CallFailed) -> None:
         """End the watch with an error. The watcher receives no further events."""
 
 
 class Feeds:
-    """Assigns each etcd watcher to a feed, a Kvorum watch that watchers of one range share.
+    """Groups etcd watchers into feeds. The watchers of a feed share one Kvorum watch.
 
     Attributes:
         callers: Provides the Kvorum clients.
         view: Provides the response headers.
-        spool: Holds large batches until all watchers have sent them.
+        spool: Buffers large batches of events until they have been sent to all watchers.
     """
 
     def __init__(self, callers: Callers, view: ClusterView, spool: Spool) -> None:
@@ -154,7 +160,11 @@ class Feeds:
                 self.attach(watcher)
 
     def cover(self, feed: "Feed") -> CoveringWatch | None:
-        """Add a feed to a covering watch if possible, and return that watch."""
+        """Serve a feed (a group of identical etcd watchers) from a watch on a wider key range.
+
+        Many feeds can then share one Kvorum watch. Return that watch, or None if the feed needs its
+        own.
+        """
         if len(self._by_position) < COVERED_FEEDS_MIN or feed.subscription.progress_s:
             return None
         key = feed.subscription._replace(start=b"", end=b"")
@@ -201,12 +211,14 @@ class Feeds:
 
 
 class Feed:
-    """One Kvorum watch on a key range, whose events are encoded once for many etcd watchers.
+    """One Kvorum watch on a key range, shared by many etcd watchers.
+
+    Each event is encoded only once for all of them.
 
     Attributes:
         subscription: The key range, login and options of the watch.
-        after: The revision up to which the feed has published all events.
-        watchers: The watchers that it serves, as an ordered set.
+        after: All events up to this revision have been passed to the watchers.
+        watchers: The etcd watchers that share this feed, as an ordered set.
     """
 
     def __init__(self, feeds: Feeds, subscription: Subscription, after: int) -> None:
@@ -242,7 +254,7 @@ class Feed:
                 self._cover.request_progress(self, revision)
 
     def on_events(self, events: list[Event], revision: int) -> None:
-        """Publish events that the covering watch has read."""
+        """Send this feed's watchers the events from a wider watch that several feeds share."""
         if self._cover is not None:  # publishing to another feed may have closed this one
             try:
                 self._publish(events, revision, is_live=True, is_last=False)
@@ -250,7 +262,10 @@ class Feed:
                 self._feeds.fail(self, error)
 
     def resume(self, after: int) -> None:
-        """Leave the covering watch, which has read up to `after`, and start an own watch."""
+        """Go back to a dedicated watch for this key range, starting after revision `after`.
+
+        Until now, the events came from a wider watch that is shared with other key ranges.
+        """
         self._cover, self._resumed_after = None, max(after, self.after)
         self._task = asyncio.create_task(self._run(self._resumed_after))
 
@@ -297,10 +312,10 @@ class Feed:
         self._feeds.publish(self, batch, is_live=is_live, is_last=is_last)
 
     async def _add_backlog(self, clerk: AsyncClerk, events: list[Event], revision: int) -> int:
-        """Extend `events` with the events after `revision`, and return the last revision read.
+        """Append the events after `revision` to `events`, and return the last revision read.
 
-        Reading stops at the latest known revision, or at `BACKLOG_EVENTS_MAX` or
-        `BACKLOG_BYTES_MAX`.
+        Reading stops at the latest revision that `clerk` has seen, or once `events` has reached
+        `BACKLOG_EVENTS_MAX` events or `BACKLOG_BYTES_MAX` bytes.
         """
         size, latest = _size(events), clerk.revision
         with suppress(Compacted, op.LargeRevision):  # the next watch reports it, after these events
@@ -313,9 +328,9 @@ class Feed:
         return revision
 
     async def _read_large_revision(self, clerk: AsyncClerk, revision: int) -> Batch:
-        """Read the next revision after `revision`, whose events are too large for one page.
+        """Read the events of the first revision after `revision`, when they do not fit in one page.
 
-        The events are read page by page, so that other calls can run in between.
+        They are read page by page, so that other calls can run in between.
         """
         parts: list[bytes | Chunk] = []
         first_revision = offset = 0

@@ -1,4 +1,4 @@
-"""The gRPC health service, and the metrics of the gateway's node."""
+"""Implements the gRPC health service, and reads the metrics of the gateway's local node."""
 
 import asyncio
 from collections.abc import AsyncGenerator, AsyncIterator
@@ -18,9 +18,9 @@ COUNTERS_TIMEOUT_S = 1.0
 class HealthService:
     """Implements Check and Watch of `grpc.health.v1.Health`.
 
-    As in etcd, the only service name is the empty one, and a member without a leader is still
-    serving. A gateway reports NOT_SERVING while its own node does not respond. A standalone gateway
-    does so while no node responds.
+    As in etcd, the only valid service name is "", and a member reports SERVING even if it has no
+    leader. A gateway that belongs to a node reports NOT_SERVING while that node does not respond. A
+    standalone gateway reports NOT_SERVING only while no node responds.
     """
 
     def __init__(self, operator: AsyncClerk, view: ClusterView) -> None:
@@ -47,7 +47,10 @@ class HealthService:
                 await self._view.until(lambda: self._status() != status)  # noqa: B023
 
     async def node_metrics(self) -> Collector | None:
-        """Return the metrics of the gateway's node, or None if it is standalone or down."""
+        """Return the metrics of the Kvorum node that this gateway belongs to.
+
+        Returns None if that node is down, or if the gateway runs on its own, without a node.
+        """
         status = self._view.statuses().get(self._view.own or 0)
         if status is None:
             return None

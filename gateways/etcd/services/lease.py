@@ -39,7 +39,7 @@ class Renewal:
         self.outcome: tuple[int, float] | CallFailed | None = None
 
     def complete(self, outcome: tuple[int, float] | CallFailed) -> None:
-        """Record the outcome."""
+        """Store the renewal's outcome, `(revision, TTL)` or an error, and call `on_done`."""
         self.outcome = outcome
         self.on_done()
 
@@ -80,9 +80,10 @@ class RenewalBatcher:
 
 
 class KeepAliveStream:
-    """The unanswered renewals of one keep-alive stream. It implements `Pipeline`.
+    """Tracks the unanswered lease renewals of one LeaseKeepAlive stream.
 
-    A client sends the renewals of all its leases over one stream, so they must overlap.
+    A client sends the renewals of all its leases over one stream, so they are processed
+    concurrently rather than one at a time. The responses are sent in request order.
     """
 
     def __init__(
@@ -128,7 +129,7 @@ class KeepAliveStream:
         return Composite(pb.LeaseKeepAliveResponse, head)
 
     def fail(self, failure: CallFailed) -> None:
-        """Fail the stream after the responses to the requests submitted so far."""
+        """End the stream with `failure`, once the requests already submitted have been answered."""
         self._has_failed, self.has_capacity = True, False
         self._unanswered.append(last := Renewal(0, self._on_ready))
         last.complete(failure)
@@ -176,7 +177,10 @@ class LeaseService:
     async def keep_alive(
         self, requests: AsyncIterator[pb.LeaseKeepAliveRequest], context: Context
     ) -> AsyncGenerator[Composite[pb.LeaseKeepAliveResponse], None]:
-        """Like `open_keep_alive`, but one request at a time, for the JSON API."""
+        """Renew the lease that each request names, and yield the responses.
+
+        The JSON API uses this. Each request is answered before the next one is read.
+        """
         is_ready = Wakeup()
         with self.open_keep_alive(context, is_ready.notify) as stream:
             async for request in requests:

@@ -1,8 +1,9 @@
-"""Authentication tokens: a login and its issue time, encrypted and authenticated with AES-SIV.
+"""Issues and validates the auth tokens of the etcd API.
 
-A login is a user name and a secret. Signing it is not enough, because the secret never expires and
-the nodes accept it on their client port. AES-SIV (RFC 5297) needs no nonce, so gateways only have
-to share a key.
+A token holds a user name, the user's secret and the issue time. It is encrypted rather than just
+signed, because anyone who could read the secret could log in to the nodes with it even after the
+token has expired. The cipher, AES-SIV (RFC 5297), needs no nonce, so gateways only have to share a
+key.
 """
 
 from cryptography.exceptions import InvalidTag
@@ -36,14 +37,19 @@ class Tokens:
         self._cache: dict[bytes, tuple[str, float]] = {}  # login and last use, oldest first
 
     def issue(self, login: str, now_s: float) -> str:
-        """Return a token for `login`. `now_s` is wall-clock time, comparable across gateways."""
+        """Return an encrypted auth token that contains `login`, the credentials `USER.SECRET`.
+
+        `now_s` must be wall-clock time, because a gateway on another node may check the token's
+        age.
+        """
         plaintext = int(now_s).to_bytes(TIMESTAMP_BYTES) + login.encode()
         return self._cipher.encrypt(plaintext, None).hex()
 
     def use(self, token: str, now_s: float) -> str | None:
-        """Validate an auth token, reset its idle timer, and return the login that it contains.
+        """Validate an auth token, reset its idle timer, and return the credentials in it.
 
-        Returns None if the token is invalid or has expired.
+        The credentials have the form `USER.SECRET`. Returns None if the token is invalid or
+        expired.
         """
         try:
             ciphertext = bytes.fromhex(token)

@@ -101,7 +101,8 @@ class ClusterView:
     def long_read_timeout_s(self) -> float | None:
         """The timeout for a slow read, such as counting a large range.
 
-        While there is no leader, this is None, which selects the client's default timeout.
+        While there is no leader, this is None (the client's shorter default timeout), so that the
+        read fails sooner.
         """
         return LONG_READ_TIMEOUT_S if self._leader else None
 
@@ -204,7 +205,7 @@ class ClusterView:
         return {str(number): node.client for number, node in self.nodes.items()}
 
     def _discover_nodes(self) -> None:
-        """Start polling nodes that have joined or moved."""
+        """Start polling the status of nodes that have joined or changed their address."""
         addresses = map(member_address, self.members())
         nodes = self.nodes | {node.node_id: node for node in addresses if node}
         if nodes != self.nodes:

@@ -66,10 +66,10 @@ class WatchService:
     Attributes:
         callers: Provides a Kvorum client for the calling user.
         view: Provides the response headers.
-        feeds: Reads the events.
+        feeds: Reads the events, with one Kvorum watch for all etcd watches of the same range.
         progress_s: The interval between progress notifications for idle watches.
-        watches_per_user: The most watches of one user, or 0 for no quota. The nodes cannot enforce
-            this on their own, because watches that share a feed look like one to them.
+        watches_per_user: The maximum number of watches per user, or 0 for no limit. The gateway
+            must enforce this, because the nodes see only the shared Kvorum watches.
         watch_count: The number of open watches.
         user_watch_counts: The number of open watches of each user.
     """
@@ -157,8 +157,9 @@ class WatchService:
 class WatchStream:
     """The watches that a client has created on one gRPC Watch stream, and their unsent responses.
 
-    A watch whose client does not keep up is detached from its feed, so that it delays no other
-    watch and buffers nothing more. It continues from the history once the client has caught up.
+    If the client reads too slowly, a watch stops receiving live events, so that it delays no other
+    watch and buffers nothing more. Once the client has caught up, the watch reads the events that
+    it missed from the store's history.
 
     Attributes:
         service: The service that owns the stream.
@@ -360,12 +361,12 @@ class WatchStream:
 
 
 class Watcher:
-    """One watch on a stream. It implements `Subscriber`.
+    """One etcd watch on a client's Watch stream. It forwards batches of events to the stream.
 
     Attributes:
         id: The watch ID, which is unique within the stream.
-        unsent_batches: How many of its batches the stream has not sent yet.
-        sent_revision: The revision of the last batch that was queued for the client.
+        unsent_batches: How many of this watch's batches are queued on the stream but not yet sent.
+        sent_revision: The revision of the last batch that was queued, whether or not it was sent.
     """
 
     def __init__(

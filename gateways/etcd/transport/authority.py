@@ -39,7 +39,8 @@ class AuthorityRewriter:
     def feed(self, data: bytes) -> bytes:
         """Take bytes from the client, and return the bytes to pass on to the HTTP/2 parser.
 
-        Input is buffered as needed to rewrite the `:authority` header of the first request.
+        The first request's `:authority` header is overwritten, because etcd's Go clients send
+        values that the parser rejects. Until then, incomplete frames are buffered.
         """
         if self._is_done:
             return data
@@ -70,9 +71,10 @@ class Varint(NamedTuple):
 
 
 def _rewrite_frame(header: bytes, block: bytes) -> bytes:
-    """Return an HTTP/2 HEADERS frame with its `:authority` value overwritten.
+    """Return an HTTP/2 HEADERS frame with a valid placeholder as its `:authority` value.
 
-    Padded and fragmented frames, which Go clients never send, are returned unchanged.
+    etcd's Go clients send invalid values, which nghttp2 rejects. Frames that are padded, fragmented
+    or carry a priority are returned unchanged.
     """
     if header[4] & (END_HEADERS | PADDED | PRIORITY) == END_HEADERS:
         block = with_plain_authority(block)
@@ -80,7 +82,11 @@ def _rewrite_frame(header: bytes, block: bytes) -> bytes:
 
 
 def with_plain_authority(block: bytes) -> bytes:
-    """Return an HPACK header block with the `:authority` value replaced by "x" characters."""
+    """Return an HPACK header block with the `:authority` value replaced by "x" characters.
+
+    etcd's Go clients send invalid values, which nghttp2 would reject. The gateway does not use the
+    header.
+    """
     offset = 0
     try:
         while offset < len(block):

@@ -65,12 +65,13 @@ SERVER_STOPPED = CallFailed(StatusCode.UNAVAILABLE, "etcdserver: server stopped"
 
 
 class OpenCall:
-    """The state of a call in progress.
+    """The state of a gRPC call in progress.
 
     Attributes:
-        unread: The request bytes that have been neither decoded nor acknowledged.
+        unread: The request bytes not yet decoded, nor acknowledged to HTTP/2 flow control.
         requests: Consumes the requests of a streaming call.
-        weight: How many calls a unary call counts as, or 0 until its request has arrived.
+        weight: How much of the connection's concurrency limit a unary call uses. A larger request
+            weighs more. It is 0 until the request has arrived.
         work: The future or task that must be cancelled to stop the call.
     """
 

@@ -1,8 +1,8 @@
 """Keeps one busy or misbehaving connection from delaying the others on a port.
 
-The calls of all connections wait in the same queues, in the gateway and in the nodes. A connection
-is therefore limited while it is much busier than another one that has recently made a call. One
-that is alone, or about as busy as the others, is not limited.
+All connections share the same request queues, so one connection could fill them. A connection is
+therefore throttled while it is much busier than another recently active one. It is not throttled if
+it is alone, or about as busy as the others.
 """
 
 import asyncio
@@ -66,12 +66,13 @@ class Usage:
 
 
 class Scheduler:
-    """Throttles the busiest connections on a port, based on each connection's recent usage.
+    """Throttles connections that have recently been much busier than others on the same port.
 
     Attributes:
         running_max: How many calls a connection may run at once.
         lightest: The connection with the fewest concurrent calls, exempt from `running_max`.
-        paced: The connections that must pause after processing input.
+        paced: The connections whose input has taken much more processing time than that of others.
+            They must pause after processing input.
     """
 
     def __init__(self) -> None:
@@ -122,7 +123,7 @@ class Share:
 
     @property
     def is_paced(self) -> bool:
-        """Whether the connection is throttled, and must pause between small slices of its input."""
+        """Whether the connection is throttled, so that its input is processed in small pieces."""
         return self in self._scheduler.paced
 
     @property
@@ -131,17 +132,19 @@ class Share:
         return (self._open - self._running - len(self._waiting)) * BYTES_PER_CALL
 
     def record_activity(self) -> None:
-        """Mark this connection as active in the current measurement window.
+        """Mark this connection as recently active.
 
-        Busy connections are throttled only while a much less busy one is active.
+        A busy connection is throttled only while a much less busy one is active, so this call can
+        cause other connections to be throttled.
         """
         usage = self._scheduler.usage(self)
         usage.calls = max(usage.calls, self._open, 1)
 
     def try_acquire(self, weight: int) -> bool:
-        """Like `acquire`, but return False instead of waiting.
+        """Like `acquire`, but return False instead of waiting for the concurrency limit.
 
-        Call `record_activity` after a series of these.
+        Unlike `acquire`, this does not mark the connection as active. Call `record_activity` for
+        that, once after a series of calls.
         """
         if self._waiting or not self._has_capacity():
             return False
@@ -150,7 +153,11 @@ class Share:
         return True
 
     async def acquire(self, weight: int) -> None:
-        """Wait until a call that counts as `weight` calls may run. Call `release` after it."""
+        """Wait until the connection's concurrency limit allows another call to run.
+
+        The call occupies `weight` slots of the limit, more for a larger request. Call `release`
+        when it has finished.
+        """
         if self.try_acquire(weight):
             self.record_activity()
             return
@@ -196,7 +203,8 @@ class Share:
     def charge(self, reading_s: float) -> float:
         """Record that processing this connection's input took `reading_s` seconds.
 
-        Return for how many seconds to stop reading from it, which is 0 unless it is throttled.
+        Return how many seconds to pause before reading from the connection again. This is 0 unless
+        the connection is being throttled for being much busier than another one.
         """
         self._scheduler.usage(self).reading_s += reading_s
         if not self.is_paced:

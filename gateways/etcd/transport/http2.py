@@ -49,7 +49,11 @@ class Receiver(Protocol):
         """Handle a new stream."""
 
     def on_body(self, stream: int, data: bytes, *, is_last: bool) -> None:
-        """Handle a chunk of a request body, which must be acknowledged for flow control."""
+        """Handle a chunk of a request body.
+
+        The receiver must call the connection's `acknowledge` for these bytes, to reopen the HTTP/2
+        flow control window.
+        """
 
     def on_stream_closed(self, stream: int) -> None:
         """Handle a stream that was closed by both sides or reset by either."""

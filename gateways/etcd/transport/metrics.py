@@ -14,7 +14,10 @@ DROP_REASONS = {"refused": REFUSED, "idle": EVICTED, "memory": OVER_BUDGET, "mal
 
 
 class GatewayMetrics(Collector):
-    """A Prometheus collector for the connections of one port, and for a node if one is given."""
+    """A Prometheus collector for the client connections on one port of the etcd gateway.
+
+    If the collector `node` is given, its metrics are included too.
+    """
 
     def __init__(self, tracker: ConnectionTracker, node: Collector | None) -> None:
         self._tracker, self._node = tracker, node

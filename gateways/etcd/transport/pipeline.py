@@ -29,7 +29,10 @@ class PipelineDriver:
         self._is_complete = False
 
     async def run(self, open_pipeline: OpenPipeline, context: Context) -> None:
-        """Serve the stream until the client has ended it and every request has a response."""
+        """Serve a bidirectional gRPC stream until the client ends it and has every response.
+
+        `open_pipeline` creates the handler that answers the stream's requests, in order.
+        """
         with open_pipeline(context, self._advance) as self._pipeline:
             self._advance()
             await self._ended

@@ -52,8 +52,8 @@ class Port:
 
     Args:
         api: The methods and metrics to serve.
-        connections: Enforces the limits for both protocols. By default the connection limit is
-            derived from the file descriptor limit.
+        connections: Tracks and limits the open gRPC and JSON connections. By default, their maximum
+            number is derived from the file descriptor limit.
     """
 
     def __init__(self, api: Api, connections: ConnectionTracker | None = None) -> None:

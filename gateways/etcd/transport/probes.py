@@ -15,7 +15,7 @@ _READ = {"key": "aGVhbHRo", "keys_only": True}
 
 
 class JsonCall(Protocol):
-    """Calls an API method by its JSON path, and returns the response as a dict."""
+    """Calls a method of etcd's JSON API, such as `/v3/kv/range`, and returns a response dict."""
 
     async def __call__(self, path: str, fields: dict[str, Any], **metadata: str) -> dict[str, Any]:
         """Call the API method at `path` without logging in, and return its response."""

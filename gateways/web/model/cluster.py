@@ -86,7 +86,10 @@ class _NodeState:
     votes: dict[int, set[int]] = field(default_factory=dict)
 
     def time_of(self, name: str) -> int | None:
-        """Return a time from the node's Raft view on the gateway's clock, if the view has it."""
+        """Return the timestamp field `name` of the node's Raft status, or None if it is absent.
+
+        The timestamp is converted from the node's clock to the gateway's.
+        """
         return self.raft[name] + (self.clock_offset or 0) if name in self.raft else None
 
     @property
@@ -119,7 +122,10 @@ class _NodeState:
 
 @dataclass(slots=True)
 class _Polling:
-    """The last period during which the page was closed, and the nodes were not polled."""
+    """Tracks when polling of the nodes last paused and resumed.
+
+    The nodes are polled only while the web page is open.
+    """
 
     last_frame_at: int | None = None
     paused_at: int | None = None  # None if the page has been opened only once
@@ -189,7 +195,7 @@ class ClusterModel:
         self._states[name].seen_at = now
 
     def on_status(self, name: str, status: Status, now: int) -> None:
-        """Record a node's status, which is available even during bootstrap."""
+        """Record the status that node `name` reported, and when it was last seen."""
         state = self._states[name]
         state.status, state.seen_at = status, now
 
@@ -353,7 +359,11 @@ class ClusterModel:
             self.events.on_state(self._event_time(now, times), node.name, liveness, behind)
 
     def _reported_times(self, name: str, now: int) -> list[float]:
-        """Return the Unix times that the responding nodes have recorded under `name`."""
+        """Return when each responding node observed an event, in Unix milliseconds.
+
+        `name` is the event's field in a node's Raft status, such as `lost_2`. Nodes that do not
+        report the field are skipped.
+        """
         times = (self._states[self.names[node]].time_of(name) for node in self.up_nodes(now))
         return [self.unix_ms(at) for at in times if at is not None]
 
@@ -456,10 +466,11 @@ class ClusterModel:
         )
 
     def _adjust_sampling(self, now: int, progress: int) -> None:
-        """Adjust the sampling rate for tracing Raft messages, lowering it as the load rises.
+        """Set how many Raft messages the web UI traces: one in N, where N grows with the load.
 
-        The load is the growth of `progress`, a running count of log entries and heartbeat rounds.
-        One in N messages is traced, where N is a power of two so that all gateways tend to agree.
+        `progress` is a running count of log entries and heartbeat rounds, and its growth per second
+        is the load. N is rounded to a power of two, so that the web gateways of different nodes
+        usually choose the same N.
         """
         since, previous = self._last_progress
         if now - since >= 1_000_000:

@@ -39,7 +39,7 @@ class ClusterEvent(NamedTuple):
 
 
 class EventTime(NamedTuple):
-    """When something happened, as far as the gateway can tell."""
+    """The time of a cluster event, such as an election, and how precisely it is known."""
 
     at: float  # Unix time in milliseconds
     is_dated: bool = True  # False if it happened while nobody was polling, and `at` is only a bound

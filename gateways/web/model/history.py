@@ -32,8 +32,8 @@ NO_RATES = Rates()
 def rates_between(before: dict[str, int], after: dict[str, int], seconds: float) -> Rates:
     """Compute a node's throughput and write latency from two readings of its counters.
 
-    The rates are unknown if the node restarted between the readings. If there are sharded spaces,
-    only the writes of the regions that the node leads are counted.
+    Return `NO_RATES` if the node restarted between the readings. In a sharded cluster, a write is
+    counted only on the node that leads its region, not on the followers.
     """
 
     def delta(name: str) -> int:

@@ -1,6 +1,7 @@
-"""Builds the web page's region map from the catalog and the nodes' status reports.
+"""Builds the data for the web page's map of regions (shards).
 
-docs/web.md lists the map's fields. Times are Unix times in milliseconds.
+It combines the cluster's list of regions with the nodes' status reports. docs/web.md lists the
+map's fields. Times are Unix times in milliseconds.
 """
 
 from base64 import b64encode
@@ -42,9 +43,9 @@ class RegionMap:
         self._settled_on: object = None  # the inputs of `_map`, unless time alone will change it
 
     def expire_catalog(self) -> None:
-        """Invalidate the cached catalog of regions, so that the next update reads it again.
+        """Invalidate the cached list of regions, so that the next update fetches it again.
 
-        That read also detects whether authentication now denies the web page access.
+        Fetching it also reveals whether the web page still has permission to read it.
         """
         self._version = None
 
@@ -65,9 +66,10 @@ class RegionMap:
         )
 
     def on_catalog(self, pages: Sequence[op.CatalogPage] | None, version: int, now: float) -> None:
-        """Cache the catalog of regions, which was read from the cluster as `pages`.
+        """Cache the list of regions (the catalog), which was read from the cluster as `pages`.
 
-        `pages` is None if the read was denied because authentication is enabled.
+        `pages` is None if permission to read it was denied. `version` and `now` are stored to
+        decide when the list must be read again.
         """
         if (pages is None) != (self._pages is None):
             self._previous = None
