@@ -44,14 +44,17 @@ LIMITS = Limits(1_024, 1_024, 2**26, 4_096, 65_536, history_ms=600_000, history_
 
 
 class Work(NamedTuple):
-    """The cost of one operation, summed over its client and all three nodes."""
+    """The Python calls and written bytes per operation, summed over the client and all nodes."""
 
     calls: float  # of Python functions, including each resumption of a generator
     written_bytes: float  # Raft log entries, and the growth of the stored state
 
 
 class Node:
-    """The sans-IO cores of one node. Its log is not stored, and its state is stored in LMDB."""
+    """One node's Raft and key-value server logic, run without sockets or threads.
+
+    The Raft log is not written to disk. The keys are stored in LMDB.
+    """
 
     def __init__(self, node: int, directory: Path) -> None:
         base = Snapshot(0, 0, Membership(tuple(NODES)))
@@ -265,7 +268,10 @@ def filled_cluster(clients: int) -> Iterator[LockstepCluster]:
 
 
 def measure(row: str) -> tuple[Work, Counter[CodeType]]:
-    """Run one of `ROWS`. Return the work per operation, and the total calls of each function."""
+    """Run the workload named `row`, and count Python function calls and bytes written.
+
+    Returns the averages per operation, and the total number of calls of each function.
+    """
     clients, workload = ROWS[row]
     calls = Counter[CodeType]()
 
@@ -286,7 +292,10 @@ def measure(row: str) -> tuple[Work, Counter[CodeType]]:
 
 
 def main(arguments: Sequence[str] | None = None) -> int:
-    """Print the work per operation of the selected rows, and return the exit code."""
+    """Print each selected workload's function calls and bytes written per operation.
+
+    Returns the exit code.
+    """
     parser = argparse.ArgumentParser(prog="python -m kvorum.bench.work", description=__doc__)
     parser.add_argument("rows", nargs="*", metavar="ROW", help=f"any of {', '.join(ROWS)}")
     parser.add_argument("--functions", type=int, default=0, help="list the N most called functions")

@@ -29,7 +29,10 @@ _package_parent = TemporaryDirectory()
 
 @event_priority(100)
 def on_config(config: MkDocsConfig) -> None:
-    """Give mkdocstrings a package without the tests and .venv, which are in the same directory."""
+    """Point mkdocstrings at a temporary `kvorum` package of symlinks to the API's source files.
+
+    The real package directory is the repository root, which also contains the tests and .venv.
+    """
     package = Path(_package_parent.name, "kvorum")
     if not package.exists():
         package.mkdir()
@@ -78,7 +81,10 @@ def _site_path(path: str) -> str:
 
 
 def _as_text(path: Path) -> bytes:
-    """Return a file's contents, or the names in a directory, marked as UTF-8 for browsers."""
+    """Return a file's contents, or a directory's listing, as text for the docs site.
+
+    The text starts with a byte order mark, so that browsers decode it as UTF-8.
+    """
     if path.is_file():
         return path.read_text(encoding="utf-8").encode("utf-8-sig")
     names = sorted(child.name for child in path.iterdir() if child.name != "__pycache__")

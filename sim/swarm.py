@@ -180,12 +180,15 @@ def choose_kinds(
 
 
 def units_until(random: Random, mean_ticks: int) -> int:
-    """Return a random delay, in simulated time units, that averages `mean_ticks` ticks."""
+    """Return a random delay that averages `mean_ticks` ticks, in thousandths of a tick."""
     return int(random.expovariate(1 / (mean_ticks * TICK))) + 1
 
 
 def without_faults(swarm: Swarm) -> Swarm:
-    """Return a copy of `swarm` with no faults, short delays and at most 2% clock drift."""
+    """Return a copy of the simulation settings with no faults, short delays and little drift.
+
+    Clock drift is limited to 2%.
+    """
     return swarm._replace(
         delay_units=20,
         delay_spread_units=100,

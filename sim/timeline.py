@@ -32,7 +32,10 @@ class Timeline:
         heappush(self._events, (self.now + units, self._number, action, argument))
 
     def run(self, units: int) -> None:
-        """Advance time by `units`, running the events that fall due."""
+        """Advance simulated time by `units`, running the events that fall due.
+
+        One Raft tick is 1,000 units.
+        """
         events = self._events
         end = self.now + units
         while events and events[0][0] <= end:

@@ -51,7 +51,10 @@ class Transcript:
 
 
 def describe(detail: object) -> str:
-    """Format a value for the event log. Bytes appear as their length, Raft entries as `@term`."""
+    """Format a value for the simulation's event log.
+
+    Bytes are shown as their length, such as `12B`, and a Raft entry as its term, such as `@3`.
+    """
     if detail is None:
         return ""
     if isinstance(detail, bytes):

@@ -15,7 +15,10 @@ LABELS = {"kvorum": "Python client", "gateway": "etcd's Go client, through the g
 
 
 def draw(results: Results, notes: str, file: Path) -> None:
-    """Save the chart as SVG. For latencies, a bar is etcd's time divided by Kvorum's."""
+    """Save an SVG bar chart of Kvorum's speed relative to etcd, with `notes` as its footer.
+
+    Latency ratios are inverted, so that a value above 1 always means that Kvorum is faster.
+    """
     mpl.rcParams["svg.hashsalt"] = "kvorum"  # makes the SVG reproducible
     mpl.rcParams["svg.fonttype"] = "none"
     measured = list(measured_goals(results))

@@ -80,7 +80,10 @@ class Kvorum(System):
         ]
 
     def load_command(self, load: Load, *, nodes_fail: bool = False) -> Command:  # noqa: ARG002
-        """Return the command line for `bench.load`, whose clients fail over automatically."""
+        """Return the command line that runs the load generator, `bench.load`.
+
+        `nodes_fail` is ignored, because Kvorum's clients always fail over to another node.
+        """
         endpoints = (node.client for node in self.nodes)
         processes = max(1, min(load.clients // PROCESS_CLIENTS, load.conns, os.cpu_count() or 1))
         command = [sys.executable, "-m", "kvorum.bench.load", "--processes", str(processes)]

@@ -39,7 +39,7 @@ class PySyncObj(System):
         return [*NODE, str(node.client_port), journal, node.peer, *peers]
 
     def load_command(self, load: Load, *, nodes_fail: bool = False) -> Command:  # noqa: ARG002
-        """Return a command that tells the leader to run the load."""
+        """Return a command line that asks the PySyncObj leader to generate `load`."""
         port = next(node.client_port for node in self.nodes if node.name == self.leader())
         return [*NODE, str(port), json.dumps({"load": load._asdict()})]
 

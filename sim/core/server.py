@@ -225,7 +225,7 @@ class SimulatedServer:
         self._ticks_due = 0
 
     def _finish_turn(self) -> None:
-        """Pass the collected messages to Raft, then process the resulting `Ready`."""
+        """Pass this event loop iteration's messages to Raft, then process the resulting `Ready`."""
         raft, observe = self.raft, self._invariants.observe
         for message in self._taken:
             self._timeline.note(self.server_id, "<-", message)
@@ -266,7 +266,11 @@ class SimulatedServer:
             self.service.on_read_state(*read_state)
 
     def _perform_until_crash(self, ready: Ready) -> None:
-        """Perform the sends and writes in a `Ready`, but stop partway if a crash is scheduled."""
+        """Perform the message sends and disk writes that Raft requests, up to a planned crash.
+
+        The simulation schedules a crash a number of steps ahead. If that point falls within
+        `ready`, only the steps before it are performed, and then the server crashes.
+        """
         count = partial_ready.count_steps(ready)
         if self._crash_countdown > count:
             self._crash_countdown -= count

@@ -44,7 +44,10 @@ class Service:
         self._applying.clear()
 
     def expect(self, context: int) -> None:
-        """Record the commit index as read `context` starts, to check later that it is not stale."""
+        """Record the commit index at the start of a read, to check later that it is not stale.
+
+        `context` is the read's ID.
+        """
         self._floors[context] = self._invariants.history.last_index
 
     def forget(self, context: int) -> None:

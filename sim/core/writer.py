@@ -45,7 +45,7 @@ class SimulatedWriter:
         return self._writing is write
 
     def heal(self) -> None:
-        """End any stall, so that the write in flight completes immediately."""
+        """End any simulated disk stall, so that the write in progress completes immediately."""
         self.stalled_until = 0
         if self._writing is not None:
             self._timeline.after(1, self._on_durable, self._writing)

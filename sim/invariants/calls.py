@@ -253,10 +253,10 @@ class ClientCalls:
         assert value == expected, f"read: expected {expected} at revision {revision}, got {value}"
 
     def _first_events(self, past: Model, watch: Changes, revision: int, offset: int) -> object:
-        """Return the response that a watch should get when its events do not fit in one response.
+        """Return the expected response to a watch whose events do not all fit in one response.
 
-        The response holds the events through `revision`, plus the first `offset` changes of the
-        following revision.
+        It holds the events up to and including `revision`, plus the first `offset` changes of the
+        next revision. `past` is the reference model to read the events from.
         """
         assert (revision, offset) > (watch.after, watch.offset), f"read: no progress in {watch}"
         self._stats["revisions split between responses"] += offset > 0

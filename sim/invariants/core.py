@@ -141,7 +141,7 @@ class Invariants:
             assert excess <= config.append_bytes_max + ENTRY_BYTES_MAX, "bounds: inflight bytes"
 
     def log_end(self, raft: Raft) -> LogEnd:
-        """Return a leader's last index and the latest membership in its log."""
+        """Return a leader's last log index, and the latest membership in its log with its index."""
         view = self._views[raft.server_id]
         return LogEnd(raft.log.last_index, view.membership_index, view.membership)
 
@@ -264,7 +264,10 @@ class Invariants:
     # Writes
 
     def on_write(self, server: int, write: Write, installed: SimulatedState | None) -> None:
-        """Check that a disk write does not roll back the term, the vote or committed entries."""
+        """Check that a disk write does not roll back the term, the vote or committed entries.
+
+        If the write installs a snapshot, `installed` is the state that the snapshot contains.
+        """
         disk = self._disks[server]
         old, new = disk.hard_state, write.hard_state
         assert new.current_term >= old.current_term, "monotonicity: durable term decreased"

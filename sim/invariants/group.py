@@ -51,8 +51,8 @@ class GroupInvariants:
     `base` is the snapshot from which the group's log starts.
 
     Attributes:
-        membership: The last applied membership. In the system region, it is empty until the
-            first membership change.
+        membership: The last applied membership. It starts as that of `base`, which is empty by
+            default.
     """
 
     def __init__(self, stats: Counter[str], base: Snapshot = EMPTY_BASE) -> None:
@@ -141,7 +141,10 @@ class GroupInvariants:
 
 
 class SystemInvariants(GroupInvariants, ABC):
-    """The invariant checker for the system region. `group` returns the other regions' checkers."""
+    """The invariant checker for the system region, the Raft group that holds cluster metadata.
+
+    Its `group` method returns the checker for any region.
+    """
 
     @property
     @abstractmethod
@@ -174,7 +177,8 @@ class SystemInvariants(GroupInvariants, ABC):
         raise AssertionError(f"a replica was started, but no sharded space exists: {message}")
 
     def check_reply(self, commit_at_start: int, reply: ClientReply) -> None:
-        """Check that a node's response to a client is not stale. By default this does nothing.
+        """Check that a node's response to a client is not stale. Subclasses implement this.
 
-        `commit_at_start` is the system region's commit index on that node when the node started.
+        `commit_at_start` is the commit index that the node loaded from disk when it last started. A
+        response must not show an older state.
         """

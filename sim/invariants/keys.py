@@ -86,7 +86,11 @@ class KeyHistory:
         return versions[first:]
 
     def check_read(self, values: Mapping[bytes, bytes | None], called: int) -> None:
-        """Check that all keys had `values` at one instant between logical time `called` and now."""
+        """Check that a read is linearizable: the keys had all of `values` at the same moment.
+
+        That moment must lie between `called`, when the read began, and now. Time is measured by
+        counting the recorded changes.
+        """
         times = set(range(called, self.time + 1))
         for key, value in values.items():
             versions = self.since(key, called)
@@ -128,7 +132,10 @@ class KeyHistory:
 
 
 class Execution(NamedTuple):
-    """One execution of a write in one region: the operation, its result and the reference model."""
+    """One execution of a write in one region, recorded to check the client's result later.
+
+    `model` is the region's reference model, which computes what the real store must return.
+    """
 
     operation: Operation
     result: Result
@@ -137,7 +144,10 @@ class Execution(NamedTuple):
 
 @dataclass(slots=True, eq=False)
 class ShardCall:
-    """A simulated client's call to a sharded space, its outcome, and each region's execution."""
+    """A record of one simulated client call to a sharded keyspace.
+
+    It holds the outcome that the client saw, and the result in each region that executed the call.
+    """
 
     clerk: str
     number: int
@@ -193,8 +203,9 @@ class ShardCalls:
     def on_executed(self, session: int, sequence: int, execution: Execution) -> None:
         """Check a write that a region has just applied.
 
-        It must not have been applied before, must follow the client's earlier writes to the same
-        shard key, and must not have been reported to the client as failed.
+        It must not have been applied before, or reported to the client as failed. A client's writes
+        must also be applied in order if their keys have the same shard key (the key prefix that
+        determines the region).
         """
         if execution.operation == NOOP:
             return
@@ -246,5 +257,5 @@ class ShardCalls:
 
 
 def _range_of(operation: Operation) -> KeyRange:
-    """Return the key range that an operation accesses, or the first one if there are several."""
+    """Return the key range that an operation accesses. If it has several, return the first."""
     return next(spans_of(operation)).keys

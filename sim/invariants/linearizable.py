@@ -97,7 +97,11 @@ def check(history: Iterable[ObservedOperation], states_max: int = STATES_MAX) ->
 
 
 def check_key(operations: list[ObservedOperation], states_max: int) -> Finding:
-    """Search for a linearization of one key's operations, trying the listed order first."""
+    """Search for a linearization of one key's operations.
+
+    The search first tries the order in which `operations` lists them. It gives up, with the verdict
+    UNDECIDED, after visiting more than `states_max` states.
+    """
     order = sorted(range(len(operations)), key=lambda listed: operations[listed].called)
     operations = [operations[listed] for listed in order]
     search = _Search(operations, order)
@@ -269,9 +273,10 @@ def _read_indexes(operations: Sequence[ObservedOperation]) -> Iterable[int]:
 
 
 def _may_originate(operation: ObservedOperation, later: bytes | None) -> bool:
-    """Return whether `operation`, followed by any number of appends, could produce `later`.
+    """Return whether `operation` could be the last overwrite before the key held `later`.
 
-    Only operations that overwrite the key's value count, so this is False for reads and appends.
+    That is the case if the value it writes, followed by any number of appends, could equal `later`.
+    Reads and appends overwrite nothing, so the result for them is False.
     """
     if operation.is_read:
         return False

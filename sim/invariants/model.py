@@ -152,10 +152,10 @@ class Model:
         self._expire_keys(EXPIRED_KEYS_MAX)
 
     def end_entry(self) -> None:
-        """Delete additional expired keys after a log entry is applied, as the real store does.
+        """Delete expired keys at the end of a log entry, as the real store does.
 
-        For each TTL that the entry set, up to one more expired key is deleted. This lets expiry
-        keep up with the rate of writes.
+        Up to one key is deleted for each TTL that the entry set, on top of the fixed number that
+        expire when the clock advances. This lets expiry keep up with the rate of writes.
         """
         added, self.deadlines_added = self.deadlines_added, 0
         self._expire_keys(added)

@@ -1,6 +1,8 @@
-"""Compares the replicas of the system region with a reference replica and a reference model.
+"""Checks the replicas of the system region (the main Raft group) in a simulation.
 
-The node simulation uses this checker. calls.py checks what its clients observe.
+Each replica must reach the same states as an extra reference replica, which applies the same log
+without faults. That replica's results are in turn checked against a model of the store. calls.py
+checks what the clients observe.
 """
 
 from collections import Counter
@@ -198,7 +200,10 @@ class ReferenceMachine(StateMachine):
             self._invariants.calls.on_executed(session.id, *write)
 
     def _check_voters(self) -> None:
-        """Check that a membership change saw the actual voters, and did not remove them all."""
+        """Check the list of voters that the leader put in the log entry of a membership change.
+
+        The list must match the actual voters, and at least one of them must remain a member.
+        """
         voters = tuple(server for server, _ in self.settings.voters)
         is_current = voters == (self.membership.voters or voters)
         assert voters and is_current, f"membership: a change was checked against voters {voters}"
@@ -206,7 +211,7 @@ class ReferenceMachine(StateMachine):
         assert has_voter, "membership: the last voter was removed"
 
     def _check_sessions(self) -> None:
-        """Check that idle sessions expire as soon as the replicated clock passes their timeout."""
+        """Check that no client session is still open after its idle timeout has passed."""
         clock_ms, _, rows = self.sessions.dump()
         oldest = min((used_at for _, used_at, *_ in rows), default=clock_ms)
         assert clock_ms - oldest <= self._session_idle_ms, "bounds: an idle session has not expired"

@@ -1,8 +1,9 @@
 """Checks the catalog of regions, and compares each region's keys with a reference model.
 
-The first replica to reach a log entry applies it in one step, and the model applies it at the same
-time. After a split, a new region's model is derived from its parent's model, so the check does not
-rely on the production code that copies the keys.
+The model applies each log entry together with the first replica to reach it. That replica applies
+the entry without pausing, so that the two can be compared. After a split, a new region's model is
+derived from the model of the region that was split, so the check does not rely on the production
+code that copies the keys.
 """
 
 from collections.abc import Iterable, Mapping
@@ -74,13 +75,14 @@ class ReplicaStates:
 
 
 class ShardInvariants(GroupInvariants):
-    """The invariant checker for one region of a sharded space.
+    """The invariant checker for one region of a sharded keyspace.
 
     Attributes:
-        record: The region's catalog entry when its first replicas were assigned.
+        record: The region's metadata, as of when its first replicas were assigned.
         model: A reference model of the region's keys, or None until a replica has started.
         first_revision: The revision at which the region started.
-        promised: The replicas that have voted or acknowledged an entry, and must keep their logs.
+        promised: The replicas that have taken part in an election or responded to an append. Raft's
+            safety depends on their not losing their state.
     """
 
     def __init__(self, system: "CatalogInvariants", record: RegionRecord) -> None:
@@ -108,7 +110,7 @@ class ShardInvariants(GroupInvariants):
         self.check_keys(node, machine)
 
     def check_keys(self, node: int, machine: StateMachine) -> None:
-        """Check that a replica has exactly the model's keys at its revision."""
+        """Check that a replica's keys match those of the reference model at the same revision."""
         assert self.model is not None
         contents, keyspace = self.model.history.get(machine.revision), machine.keyspaces
         where = f"region {self.record.id} on S{node}"
@@ -120,9 +122,10 @@ class ShardInvariants(GroupInvariants):
             assert is_same, f"state: {where} differs from the model in {key!r}"
 
     def before_entry(self, entry: Entry, level: int) -> None:
-        """Apply a log entry's elapsed time and compaction to the reference model.
+        """Advance the reference model's clock and compact its history, as a log entry says.
 
-        This is called before the first replica applies the entry.
+        This is called before the first replica applies the entry. `level` is the highest feature
+        level (log format version) that may be decoded.
         """
         if entry.kind == COMMAND and self.model is not None and not self.is_sealed:
             payload, revision = decode_payload(entry.payload, level), self.model.revision
@@ -236,19 +239,19 @@ class CatalogInvariants(SystemInvariants):
         return self if region == SYSTEM_REGION else self.shards[region]
 
     def on_peer_start(self, message: StartPeer) -> None:
-        """Check that a replica that starts with an empty log has never voted or acknowledged.
+        """Check that a replica starting with an empty log never voted or acknowledged entries.
 
-        Otherwise it would have forgotten a vote or log entries, which breaks Raft's safety.
+        Otherwise it would have forgotten that vote or those entries, which breaks Raft's safety.
         """
         region, peer, *_ = message
         is_new = peer not in self.shards[region].promised
         assert is_new, f"peer IDs: peer {peer} of region {region} started again with an empty log"
 
     def on_space_started(self, first: ShardInvariants, revision: int) -> None:
-        """Check that no region of a dropped space still accepts writes when it is created again.
+        """Check that when a dropped space is recreated, none of its old regions accepts writes.
 
-        `first` is the checker of the new space's first region. All keys are recorded as absent at
-        `revision`.
+        `first` is the invariant checker of the new space's first region. The new space starts
+        empty, so every key is recorded as absent at `revision`.
         """
         for shard in self.shards.values():
             is_stopped = shard is first or shard.model is None or shard.is_sealed
@@ -319,14 +322,15 @@ class CatalogInvariants(SystemInvariants):
 def is_serving(record: RegionRecord) -> bool:
     """Return whether a region currently owns its key range.
 
-    It does not if it is the child of an unfinished split, or if a split has replaced it.
+    A region created by a split owns its range only once the split has finished. The original region
+    then no longer does.
     """
     is_future = record.state is RegionState.PENDING and record.parent != 0
     return not is_future and record.state is not RegionState.SEALED
 
 
 class _ReportingMachine(StateMachine):
-    """A state machine that reports each entry to its region's checker."""
+    """A state machine that passes each log entry it applies to the region's invariant checker."""
 
     def __init__(
         self,

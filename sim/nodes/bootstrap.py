@@ -1,7 +1,7 @@
 """Simulates the bootstrap of a cluster, and tracks which nodes have lost their data.
 
-Every simulation starts with empty disks. A node runs the production `Bootstrap` core, driven as in
-actors/bootstrap.py, until it knows whether it is an initial member.
+Every simulation starts with empty disks. Each node runs the production startup handshake
+(`Bootstrap`) until it knows whether it is an initial member of the cluster or joins later.
 """
 
 from collections.abc import Callable, Mapping
@@ -164,7 +164,10 @@ class Roster:
         return any(disk.member_state.initial_members for disk in self.disks.values())
 
     def is_voter(self, number: int) -> bool:
-        """Return whether this node, with its current disk, is a voter in the system region."""
+        """Return whether node `number` is a voter in the cluster's main Raft group.
+
+        A wiped node does not count until it has rejoined. During joint consensus, no node counts.
+        """
         member_state = self.disks[number].member_state
         if member_state.stage is MemberStage.WAITING:
             return False

@@ -203,7 +203,7 @@ class CommandGenerator:
 
 
 class SimulatedClerk(ClientProcess):
-    """A client that sends random commands to the system region, and checks every response."""
+    """A client that sends random commands on unsharded keys, and checks every response."""
 
     def __init__(
         self, env: Environment, calls: ClientCalls, commands: CommandGenerator, number: int
@@ -367,9 +367,9 @@ class Workload:
                 clerk.restart(gracefully=True)
 
     def call_everything(self) -> list[ClientCall]:
-        """Have each client submit every read and write command on every key.
+        """Have each client submit one call of every read and write command type, for every key.
 
-        Returns the records that will hold the calls' outcomes.
+        Returns one record per call, which will hold its outcome once the call completes.
         """
         return [
             clerk.call_random(command_type, key)

@@ -99,7 +99,7 @@ class ClientProcess(ABC):
         """Let a subclass check a server's response before the client library processes it."""
 
     def _on_connection_lost(self) -> None:  # noqa: B027 - optional
-        """Notify a subclass that a connection broke, so that immediate retries are expected."""
+        """Called when a connection breaks. Subclasses may override this hook."""
 
     def _start(self) -> None:
         self._runs += 1

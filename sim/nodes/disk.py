@@ -90,7 +90,7 @@ class NodeDisk:
         return False
 
     def restore(self, backup: "NodeDisk") -> None:
-        """Replace the logs and states with those of an older copy."""
+        """Replace this disk's Raft logs and key-value data with those of an older copy."""
         log = self.logs[SYSTEM_REGION]
         self._before_restore = log.hard_state.current_term, log.last_index
         self.logs, self.states, self.regions = backup.logs, backup.states, backup.regions
@@ -104,7 +104,7 @@ class NodeDisk:
             log.reset(SYSTEM_REGION, log.hard_state, Snapshot(0, 0, Membership(voters)))
 
     def create_state(self, region: int, peer: int) -> None:
-        """Create an empty state for a peer."""
+        """Create empty key-value storage for replica `peer` of `region`."""
         assert peer not in self.states, f"peers: the state of peer {peer} was created twice"
         self.states[peer], self.regions[peer] = StateDisk(), region
         self.states[peer].has_space = self.has_space
@@ -116,7 +116,7 @@ class NodeDisk:
         self.damaged.discard(peer)
 
     def damage(self, peer: int) -> None:
-        """Make a peer's state unreadable. A running node notices at its next access to the disk."""
+        """Corrupt a replica's stored data. A running node notices at its next disk access."""
         self.damaged.add(peer)
 
     def save_member_state(self, member_state: MemberState) -> None:

@@ -61,13 +61,13 @@ class Probe:
         self._network.to_node(f"C{PROBE_CLERK}.1", node, encode(request))
 
     def on_frame(self, _name: str, _node: int, frame: bytes) -> None:
-        """Store a node's read response in `response`, unless it answers an earlier request."""
+        """Store a node's reply in `self.response` if it answers the latest read request."""
         reply = decode_reply(frame)
         if isinstance(reply, ReadResponse) and reply.request_id == self._request_id:
             self.response = reply
 
     def on_unreachable(self, _name: str, _node: int) -> None:
-        """Ignore a connection failure. The caller resends the request if no response arrives."""
+        """Ignore a connection failure, because the read is sent again if no response arrives."""
 
 
 class NodeHealing:
@@ -174,7 +174,10 @@ class NodeHealing:
         return len({node.machine().applied_index for node in nodes}) == 1
 
     def _is_repaired(self, node: SimulatedNode) -> bool:
-        """Return whether a snapshot or a later write has replaced the corrupt value."""
+        """Return whether the corruption injected into a node is gone: its keys are all correct.
+
+        A snapshot or a later write may have overwritten the corrupt value.
+        """
         expected = self._workload.calls.model.state
         keyspace = node.machine().keyspaces[DEFAULT_SPACE.database]
         return all(keyspace.record(key) == expected.get(key) for key in self._keys)
@@ -197,7 +200,11 @@ class NodeHealing:
                 self.wait("return of a replaced node", self._roster.is_complete)
 
     def _reset_stale_disks(self) -> None:
-        """Wait for the nodes restored from old backups to recover, and wipe any that cannot."""
+        """Wait for nodes whose disks were rolled back to catch up, and wipe those still stale.
+
+        A node stays stale if it lost a term or log entries that no other node ever saw. The cluster
+        cannot detect that, so an operator would have to wipe the node.
+        """
         disks, servers = self._cluster.disks, self._cluster.servers
 
         def stale() -> set[int]:

@@ -29,7 +29,7 @@ class RegionFault(NamedTuple):
 
 
 class PeerNetwork(Network):
-    """Carries the messages of all regions, and can disrupt a single region."""
+    """The simulated network between nodes. It can also delay or drop one region's messages."""
 
     def __init__(self, timeline: Timeline, receive: Callable[[Any], None]) -> None:
         super().__init__(timeline, receive)
@@ -41,7 +41,7 @@ class PeerNetwork(Network):
         self._region_faults.append(fault)
 
     def end_region_fault(self, fault: RegionFault) -> None:
-        """Undo one `start_region_fault`."""
+        """Stop delaying or dropping the messages that `fault` affects."""
         if fault in self._region_faults:  # heal_all() may have ended it
             self._timeline.note(0, "region fault ends:", fault)
             self._region_faults.remove(fault)

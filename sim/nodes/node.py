@@ -453,7 +453,7 @@ class _ServerChecks:
         self._largest_write_bytes = 0
 
     def on_request(self, frame: bytes) -> None:
-        """Track the size of the largest client write, to check the server's memory limit."""
+        """Track the size of the largest client write, which `check_bounds` needs."""
         request = decode_request(frame)
         # Each region may accept one write beyond the server's memory limit, so `check_bounds`
         # needs the size of the largest write.

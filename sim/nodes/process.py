@@ -32,7 +32,7 @@ class Process:
         return self.is_alive and not self.is_paused
 
     def add_actor(self, actor: "SimulatedActor") -> None:
-        """Register an actor, so that it is woken when the process resumes."""
+        """Register an actor (a simulated thread), to wake it when a process pause ends."""
         self._actors.append(actor)
 
     def crash_after(self, effects: int) -> None:
@@ -45,10 +45,10 @@ class Process:
         self.resume()
 
     def pauses_now(self) -> bool:
-        """Pause the process if a pause in the middle of an event loop iteration was requested.
+        """Pause the process if `pause(in_turn=True)` was called, and return whether it paused.
 
-        The event loop calls this partway through each iteration. Returns True if the process
-        paused.
+        The event loop calls this partway through each iteration, so that the simulation can pause a
+        process in the middle of its work.
         """
         if not self._pauses_in_turn:
             return False

@@ -1,7 +1,7 @@
-"""A region's simulated state store: the production keyspaces over dicts instead of LMDB.
+"""A simulated replica's key-value store: the real MVCC code, backed by dicts instead of LMDB.
 
-The durable state is one immutable value. So a flush is atomic, and an open snapshot is simply a
-reference to an older value.
+The simulated disk contents are one immutable object, which each flush replaces. A flush is
+therefore atomic, and a snapshot only has to keep a reference to that object.
 """
 
 from ast import literal_eval
@@ -109,10 +109,7 @@ class SimulatedStore:
 
     @property
     def installed(self) -> bool:
-        """Whether the last change to the simulated disk was a snapshot installation.
-
-        It becomes False again with the next regular flush.
-        """
+        """Whether the state on the simulated disk came from an installed snapshot, not a flush."""
         return self._visible.installed
 
     @property
@@ -132,7 +129,7 @@ class SimulatedStore:
 
     @property
     def is_flushing(self) -> bool:
-        """Whether a flush is in progress: `freeze` was called, and memtables are still frozen."""
+        """Whether a flush is in progress, that is, memtables are frozen for writing to disk."""
         return self._frozen is not None
 
     def load(self) -> tuple[int, bytes]:
@@ -140,7 +137,10 @@ class SimulatedStore:
         return self.applied_index, self._visible.meta
 
     def freeze(self, meta: bytes, snapshot: Snapshot, retention: Mapping[int, int]) -> None:
-        """Freeze the memtables for `flush` to write, and start empty ones for new writes."""
+        """Set the current memtables aside for `flush` to write, and start empty ones.
+
+        `meta`, `snapshot` and `retention` are kept with them, for use by that flush.
+        """
         assert self._frozen is None, "the previous flush was not released"
         assert snapshot.last_included_index >= self.applied_index
         self._frozen = Frozen(self.keyspaces.freeze(), snapshot, retention, meta)
@@ -150,13 +150,16 @@ class SimulatedStore:
         return self._disk.has_space
 
     def thaw(self) -> None:
-        """Undo `freeze` after a failed flush: merge the frozen memtables into the live ones."""
+        """Undo `freeze` after a failed flush, so that the next flush includes its changes."""
         if self._frozen is not None:
             self.keyspaces.thaw(self._frozen.changes)
             self._frozen = None
 
     def flush(self) -> None:
-        """Make the frozen memtables durable, unless a newer snapshot was installed meanwhile."""
+        """Write the memtables that `freeze` set aside to the simulated disk.
+
+        Nothing is written if a newer snapshot has been installed in the meantime.
+        """
         frozen, durable = self._frozen, self._disk.durable
         if frozen is None:
             return
@@ -200,7 +203,7 @@ class SimulatedStore:
 
 
 def alter_value(database: Database, layout: Layout, key: bytes) -> bool:
-    """Change a stored value as a bug would, so that all checksums remain valid.
+    """Corrupt a key's stored value but keep the checksums valid, to simulate a software bug.
 
     Returns False if the key does not exist.
     """

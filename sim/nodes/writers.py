@@ -105,9 +105,9 @@ class SimulatedLog:
         self._stats["writes shared by two regions"] += len(writes) > 1
 
     def reset(self, region: int, hard_state: HardState, snapshot: Snapshot) -> None:
-        """Discard a region's log entries after `snapshot` was installed.
+        """Discard a region's log entries, because the installed `snapshot` replaces them.
 
-        An empty snapshot deletes the whole log, including its term and vote.
+        If `snapshot` is `EMPTY_BASE`, the region's stored term and vote are deleted too.
         """
         if snapshot == EMPTY_BASE:
             self._disk.logs.pop(region, None)
@@ -127,7 +127,10 @@ class SimulatedLog:
 
 
 class SimulatedReserve:
-    """Simulates the emergency disk space. Only fault injection changes how full the disk is."""
+    """Simulates the disk space that a node sets aside for use when its disk is full.
+
+    Only injected faults fill or free the simulated disk; writes do not.
+    """
 
     def __init__(self, disk: NodeDisk) -> None:
         self._disk = disk
@@ -137,7 +140,7 @@ class SimulatedReserve:
         return self._disk.has_space
 
     def has_space_for_deletions(self, _unused: int) -> bool:
-        """Return whether any of the disk space reserved for emergencies is left."""
+        """Return whether the simulated disk has space to log commands that delete data."""
         return not self._disk.is_full
 
     def release(self) -> bool:
@@ -218,7 +221,7 @@ class SimulatedState(SimulatedStore):
         super().__init__(self.stored)
 
     def flush(self) -> None:
-        """Write the frozen memtable, unless the disk is full."""
+        """Write the changes set aside for this flush. Raise OutOfSpace if the disk is full."""
         self.check_intact()
         if self.disk.is_full:
             raise OutOfSpace
@@ -238,7 +241,8 @@ class SimulatedState(SimulatedStore):
     def verify(self, verifier: Verifier, _size: int) -> None:
         """Check the next few stored rows for corruption.
 
-        The requested size is replaced by a tiny one, so that flushes happen during verification.
+        `_size` is ignored. Each call checks only `VERIFY_STEP_BYTES`, so that verification takes
+        many steps and the simulation can run flushes between them.
         """
         self.check_intact()
         verifier.step(self.stored.durable.database, VERIFY_STEP_BYTES)
@@ -269,7 +273,7 @@ class SimulatedPeers:
         self.damaged = {peer: disk.regions.get(peer, 0) for peer in disk.logs if peer not in intact}
 
     def create(self, region: int, peer: int) -> SimulatedState:
-        """Create and open an empty state, unless the disk is full."""
+        """Create and open empty storage for a replica. Raise `OutOfSpace` if the disk is full."""
         if self._disk.is_full:
             raise OutOfSpace
         self._disk.create_state(region, peer)
@@ -281,12 +285,12 @@ class SimulatedPeers:
         return peer in self.open
 
     def delete(self, _region: int, peer: int) -> None:
-        """Close and delete a state, if it exists."""
+        """Close and delete the stored state machine of the replica `peer`, if it exists."""
         self.open.pop(peer, None)
         self._disk.delete_state(peer)
 
     def set_aside(self, _region: int, peer: int) -> None:
-        """Close a damaged state, and keep it until `delete` is called."""
+        """Close a replica's damaged state store, and keep its data until `delete` is called."""
         if self.open.pop(peer, None):
             self._disk.damage(peer)
 
@@ -327,7 +331,7 @@ class SimulatedStager:
         self._verified: Durable | None = None
 
     def stage(self, offset: int, data: bytes, done: bool) -> None:  # noqa: FBT001 - Figure 13
-        """Store the next chunk. Offset 0 restarts the transfer."""
+        """Store the next chunk of an incoming snapshot. Offset 0 restarts the transfer."""
         if self._disk.is_full:
             raise OutOfSpace
         if offset == 0:
@@ -387,7 +391,7 @@ class StateWriterThread:
         self._start_next()
 
     def tick(self) -> None:
-        """Run the state writer's periodic work, and verify the state if no request is waiting."""
+        """Run the state writer's periodic work. If it is idle, check rows for corruption."""
         if self._job is None:
             self._deliver(self._writer.verify_step())
         if self._process.is_alive:
@@ -395,7 +399,7 @@ class StateWriterThread:
             self._start_next()
 
     def abort(self) -> None:
-        """Close all snapshots that are being sent, and discard those that are partly received."""
+        """Abort all snapshot transfers, both outgoing and incoming."""
         self._writer.close_readers()
         for stager in self._stagers.values():
             stager.lose_chunks()
@@ -460,7 +464,7 @@ def _ignore_event(*_args: object, **_fields: object) -> None:
 
 
 def write_units(process: Process, disk: NodeDisk) -> int:
-    """Return a random duration, in simulated time, for a disk write and its fsync."""
+    """Return a random duration, in simulated time units, for a disk write and its fsync."""
     swarm, timeline = process.timeline.swarm, process.timeline
     units = swarm.write_units + int(timeline.random.random() * swarm.write_spread_units)
     return units + max(0, disk.stalled_until - timeline.now)

@@ -210,7 +210,11 @@ class Workload:
             clerk.resume()
 
     def draw_range(self) -> KeyRange:
-        """Return a random, non-empty key range. It may cover only some of a shard key's keys."""
+        """Return a random, non-empty key range as `(start, end)`, where b"" means no limit.
+
+        A bound may fall between keys that share a shard key (the prefix that keeps them in one
+        region).
+        """
         bounds = [shard + name for shard in self.shards for name in (b"", COUNTER)]
         start, end = sorted(self._random.sample(bounds, 2))
         return self._random.choice((b"", start)), self._random.choice((b"", end))

@@ -23,7 +23,10 @@ SHORT_HISTORY_MS = 1_000
 
 
 class RegionHealing:
-    """The last phase of a simulation. A wait that times out is reported as a liveness violation."""
+    """Checks that a simulated sharded cluster recovers once fault injection has stopped.
+
+    If it does not recover in time, the simulation fails with a liveness violation.
+    """
 
     def __init__(
         self, cluster: NodeCluster, invariants: CatalogInvariants, workload: Workload

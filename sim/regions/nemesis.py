@@ -16,9 +16,10 @@ DELAY_TICKS_MAX, REPORT_DELAY_TICKS_MAX = 10, 40
 
 
 class RegionNemesis(NodeNemesis):
-    """Injects region faults as well as node faults.
+    """Injects faults into individual regions (Raft groups), in addition to whole nodes.
 
-    It makes single regions lag, delays store reports, damages peers and revokes a permission.
+    It drops or delays one region's messages, delays the nodes' status reports, corrupts or deletes
+    a replica's data, and revokes the test user's access.
     """
 
     _operator: RegionOperator

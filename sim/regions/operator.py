@@ -47,7 +47,7 @@ class RegionOperator(Operator):
         self._is_requesting = False
 
     def start_requests(self) -> None:
-        """Start sending random commands."""
+        """Start sending random admin commands to the simulated cluster."""
         self._is_requesting = True
         for kind in self._timeline.swarm.requests:
             self._schedule(kind)
@@ -82,7 +82,10 @@ class RegionOperator(Operator):
         return all(self._has_quorum(record, lost) for record in records if record.peers)
 
     def create_space(self) -> None:
-        """Send the next setup commands: enable authentication if needed, then create the space."""
+        """Take the next step toward creating the simulation's sharded space. Call this repeatedly.
+
+        If the simulation uses authentication, that is enabled first.
+        """
         invariants = self._invariants
         is_busy = any(call.clerk == self._clerk.name for call in invariants.calls.pending)
         if is_busy or not invariants.last_index:  # before the first election, it would only wait
@@ -101,7 +104,10 @@ class RegionOperator(Operator):
             self._submit(request.command)
 
     def update_access(self) -> None:
-        """Grant or revoke the simulated user's access to the space, to match `denies_access`."""
+        """Grant or revoke the simulated user's access to the test keyspace, if it needs changing.
+
+        Access is revoked while `self.denies_access` is True, and granted otherwise.
+        """
         is_denied = self._invariants.denied_since is not None
         if self._invariants.is_auth_enabled and is_denied != self.denies_access:
             permissions = (access.Permission(access.READ | access.WRITE, SPACE),) * is_denied
@@ -159,8 +165,8 @@ class RegionOperator(Operator):
     def _is_intact(self, record: RegionRecord, peer: RegionPeer, lost: Collection[int]) -> bool:
         """Return whether a replica has its data, or can get it without a snapshot from a leader.
 
-        A replica that a split creates can copy its data from the parent region's replica on the
-        same node. The replicas whose IDs are in `lost` are assumed to have lost their data.
+        A replica created by a split can copy its data from the same node's replica of the region
+        that was split. The replicas whose IDs are in `lost` are assumed to have lost their data.
         """
         disk = self._roster.disks[peer.node]
         is_there = not self._roster.is_absent(peer.node) and (
