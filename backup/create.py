@@ -162,10 +162,10 @@ class Backup:
                 self._throttle(started)
 
     def _sharded_entries(self, clerk: Clerk, name: bytes) -> Iterator[Entry]:
-        """Yield the keys of a sharded space, and note its region boundaries and highest revision.
+        """Yield the keys of a sharded space, and save its layout for the backup's summary.
 
-        Each region is read at one revision. If it splits in the meantime, its remaining keys are
-        still read from the original region, which keeps its history.
+        The saved layout is the region boundaries and the highest revision of any region. Each
+        region is read at a single revision, even if it splits during the backup.
         """
         space, pages = clerk.space(name), op.Paginator()
         starts: list[bytes] = []

@@ -17,14 +17,16 @@ from .file import BackupError, BackupHeader, BackupReader
 
 
 class Pruned(NamedTuple):
-    """The outcome of applying the retention limit."""
+    """The result of deleting old backups: the deleted files, and why any others were skipped."""
 
     deleted: list[Path]
     skipped: list[str]  # for each file that was neither counted nor deleted, the reason
 
 
 class BackupDirectory:
-    """The scheduled backups of the cluster that `header` describes.
+    """Adds and prunes one cluster's backup files in a directory.
+
+    `header` is the header of the new backup, and identifies the cluster.
 
     Attributes:
         file: The path of the new backup, once `add` has completed.
@@ -39,7 +41,9 @@ class BackupDirectory:
 
     @contextmanager
     def add(self) -> Iterator[BinaryIO]:
-        """Open a file for the new backup. It gets its name only once it is synced and verified.
+        """Yield a temporary file to which to write a new backup.
+
+        When the `with` block ends, the file is synced, verified and renamed to its final name.
 
         Raises:
             BackupError: Another backup is in progress, or the file is corrupt when read back.
@@ -69,7 +73,7 @@ class BackupDirectory:
             os.close(directory)
 
     def discard(self) -> None:
-        """Delete the partial file, unless another run is writing it. This is safe at any moment."""
+        """Delete the unfinished backup file, if there is one and no other backup is writing it."""
         with suppress(OSError, BackupError), ExitStack() as stack:
             output = self._output
             if output is None or output.closed:
@@ -80,9 +84,9 @@ class BackupDirectory:
     def prune(self, keep: int) -> Pruned:
         """Delete all but the newest `keep` backups. Call this after `add`.
 
-        A file that is truncated or unreadable is not deleted, and does not count as a backup. The
-        same goes for one with a higher revision than the new backup: the cluster has then lost
-        data, for example because it was bootstrapped again with the same key.
+        Two kinds of file are never deleted, and do not count toward `keep`: those that are
+        truncated or unreadable, and those with a higher revision than the new backup. A higher
+        revision means that the cluster has lost data, which may survive only in that file.
         """
         files = [file for _, file in self._listing()]
         older = files[: files.index(self.file)] if self.file in files else []

@@ -1,13 +1,14 @@
 """Restores a backup into a running cluster.
 
-The restore first raises the store's revision to a base value that no earlier cluster has reached
-(see client/revisions.py), and records that value in the cluster. It then writes the n-th batch of
-keys (block) at revision base + n. The revision therefore shows how far an interrupted restore has
-come, and whether another client has written.
+The restore first raises the cluster's revision to a base value above any that clients can have seen
+before (see client/revisions.py), and records that value in the cluster. It then writes the n-th
+batch of keys (block) at revision base + n. The revision therefore shows how far an interrupted
+restore has come, and whether another client has written.
 
-Three kinds of data would break this numbering: keys with a TTL advance the revision when they
-expire, and writes of users and of sharded spaces (see sharded.py) do not advance it at all. They
-are restored in an idempotent second pass. The restore then records that it has finished.
+Three kinds of data would break this numbering. Keys with a TTL advance the revision when they
+expire. User accounts and keys in sharded spaces (see sharded.py) do not advance it when they are
+written. All three are restored in an idempotent second pass. The restore then records that it has
+finished.
 """
 
 from collections import deque
@@ -39,12 +40,13 @@ NOT_EMPTY = (
 class Restore:
     """Writes a backup to a cluster, resuming an earlier attempt if there was one.
 
-    The first pass writes the keys that have no TTL. A second pass writes the keys with a TTL, the
-    users and roles, and the sharded spaces. With `force`, the first pass writes all unsharded
+    The first pass writes one block (batch of keys) per revision, so the cluster's revision shows
+    where to resume. Keys with a TTL, users, roles and sharded spaces would break that count, so
+    they are written afterwards. A `force` restore cannot resume, and defers only the sharded
     spaces.
 
     Attributes:
-        block_count: The number of blocks (batches of keys) to write in the first pass.
+        block_count: The number of blocks to write in the first pass.
         blocks_done: How many of those blocks an earlier attempt has written.
     """
 
@@ -115,7 +117,11 @@ class Restore:
             self._raise_revision(is_finished=True)
 
     def _raise_revision(self, *, is_finished: bool) -> int:
-        """Raise the revision above that of all earlier clusters, record it, and return it."""
+        """Raise the revision above any that clients saw before the restore, and return it.
+
+        The same transaction records this revision and `is_finished` as the restore's progress. If
+        `is_finished`, it also enables authentication if the backup had it enabled.
+        """
         header = self._backup.header
         current = self._clerk.call(op.page(limit=0)).revision
         revision = max(fresh_revision(header.revision, header.created_at_us), current + 1)
@@ -138,9 +144,11 @@ class Restore:
         ]
 
     def _check_sharded_spaces(self) -> None:
-        """Raise `BackupError` if the cluster's sharded spaces conflict with the backup.
+        """Raise `BackupError` if the cluster's sharded keyspaces conflict with the backup.
 
-        This also records which batches of keys in those spaces an interrupted restore has written.
+        A keyspace that exists in both must be sharded in both or in neither. Unless `force` is set,
+        a sharded keyspace may hold only keys from the backup, left by an interrupted restore. Those
+        keys are recorded as already restored.
         """
         saved = {space.name for space in self._backup.summary.spaces}
         for name, _, _, _, *sharding in self._clerk.call(LIST_SPACES):
@@ -160,8 +168,8 @@ class Restore:
     def _numbered_blocks(self) -> Iterator[BackupBlock]:
         """Yield the batches of keys that the first pass of the restore writes.
 
-        The users and roles, and all keys with a TTL, are left to a second pass unless `force` is
-        set.
+        Each batch is one transaction, so the cluster's revision shows how many have been restored.
+        Unless `force` is set, users, roles and keys with a TTL are left to a second pass.
         """
         # Each block is written in one transaction, so the revision counts the restored blocks.
         for block in self._unsharded_blocks():
@@ -261,10 +269,11 @@ def _create_keys(block: BackupBlock) -> Request[Any]:
 
 
 def _write_block(block: BackupBlock, *, force: bool) -> Request[int]:
-    """Build a transaction that writes one block of a backup and returns the write's revision.
+    """Build a transaction that restores one block (a batch of keys, or a keyspace) of a backup.
 
-    The transaction is idempotent, because an interrupted restore may already have sent the same
-    block.
+    Its result is the create revision of the keyspace or of the first key. Unless `force` is set,
+    the keys are written only if the first one is missing, because an interrupted restore may
+    already have written the block.
     """
     space, options, items = block
     read_revision = _read_create_revision(block)

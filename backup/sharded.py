@@ -1,8 +1,8 @@
-"""Restores a sharded space from a backup.
+"""Restores a sharded space (a keyspace spread over several Raft groups) from a backup.
 
-Each region has its own revisions, and a transaction cannot span shard keys, so a revision cannot
-track the progress of the restore. Instead, each key is created by an idempotent request, and a
-later attempt compares the stored keys with the backup to find what is missing.
+Other keyspaces use the revision to track the progress of a restore. That does not work here,
+because each Raft group counts its own revisions. Instead, each key is created by an idempotent
+request, and a resumed restore compares the stored keys with the backup to find what is missing.
 """
 
 from collections import deque
@@ -41,13 +41,14 @@ class ShardedRestore:
         self._sharding = space.sharding
 
     def blocks(self) -> Iterator[BackupBlock]:
-        """Yield the blocks that hold the space's keys."""
+        """Yield the backup file's blocks (batches of keys) for the space being restored."""
         return (each for each in self._backup.blocks() if each.space == self.name and each.items)
 
     def find_restored_blocks(self) -> bool:
-        """Compare the cluster's keys with the backup, and add the restored blocks to `blocks_done`.
+        """Add the backup blocks whose keys are already in the cluster to `blocks_done`.
 
-        Returns False if the space in the cluster has a key or value that is not from the backup.
+        A block is a batch of keys in the backup file. Returns False if the keyspace being restored
+        has a key or value that is not from the backup.
         """
         stored = self._clerk.scan(timeout=WRITE_TIMEOUT_S)
         item = next(stored, None)
@@ -67,7 +68,11 @@ class ShardedRestore:
         return item is None
 
     def create(self) -> bool:
-        """Create the space, above any revision that it has had. Return False if it exists."""
+        """Create the sharded space to restore into. Return False if it already exists.
+
+        It starts at a higher revision than the original space can have reached, so that clients
+        never see the revision go backwards.
+        """
         request = op.create_space(
             self.name,
             history=self._space.history,
@@ -82,15 +87,16 @@ class ShardedRestore:
         return self._clerk.call(request._replace(command=command._replace(revision=revision)))
 
     def run(self, on_progress: OnProgress, *, split: bool, force: bool) -> None:
-        """Write the missing keys. Call `create` first.
+        """Restore the backup's keys into the space. Call `create` first.
 
         Args:
-            on_progress: Called after each block, with its number of keys.
-            split: Split the space as in the backup first.
+            on_progress: Called with the number of keys in each block of the backup, once it is
+                done.
+            split: Before writing, split the space into regions at the boundaries in the backup.
             force: Overwrite existing keys.
 
         Raises:
-            BackupError: Another client wrote one of the keys.
+            BackupError: A key already exists with a different value, and `force` is not set.
         """
         if split:
             self._split()

@@ -75,7 +75,10 @@ def connection_options(command: Callable[..., Any]) -> Callable[..., Any]:
 
 
 def login_options(command: Callable[..., Any]) -> Callable[..., Any]:
-    """Add the connection options to a command, but hide --endpoints from its help."""
+    """Add the connection options to a command that normally needs only the login ones.
+
+    --endpoints is accepted, but hidden from the command's help.
+    """
     return _with_connection(command, hide_endpoints=True)
 
 

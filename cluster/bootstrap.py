@@ -1,7 +1,8 @@
 """Creates a new cluster from running, empty nodes.
 
-The nodes do all the work, in the handshake of raftstore/bootstrap.py. This module only gives them
-permission, which is never stored and expires within a second.
+The nodes agree on the initial members among themselves; see raftstore/bootstrap.py. This module
+only sends them permission to create a cluster. The permission is never stored, and expires within a
+second.
 """
 
 import time
@@ -40,7 +41,7 @@ def bootstrap_cluster(
     key, deadline = read_key(config.data_directory), time.monotonic() + timeout_s
     for directory in sorted(config.data_directory.glob("*/")):
         if "." not in directory.name and has_joined(directory):  # not NODE.damaged or NODE.older
-            raise _already_exists(f"{directory} holds its data")
+            raise _already_exists(f"{directory} holds data of that cluster")
     has_begun = False
     with closing(_poller(config)) as poller:
         while True:
@@ -60,10 +61,11 @@ def bootstrap_cluster(
 
 
 def bootstrap_new_nodes(config: Config, timeout_s: float, is_running: Callable[[], bool]) -> None:
-    """Bootstrap nodes that the caller has just started with a new cluster.key, skipping all checks.
+    """Bootstrap a temporary cluster from nodes that the caller has just started.
 
-    This returns once the nodes have formed a cluster, `is_running` returns False, or the timeout
-    expires. It is meant for temporary clusters.
+    Nothing checks whether the nodes already belong to a cluster, so they must have a newly
+    generated cluster.key. This returns once the nodes have formed a cluster, `is_running` returns
+    False, or the timeout expires.
     """
     deadline = time.monotonic() + timeout_s
     with closing(_poller(config)) as poller:
@@ -92,15 +94,15 @@ def _check_nodes(
             raise _different_key(name)
         if not is_from(status, config.cluster, cluster_id, node):
             raise ConfigError(
-                f"{node.client} is {status.name} (ID {status.node}) of cluster {status.cluster},"
-                f" not {name}: use the same config file as the nodes"
+                f"expected {name} at {node.client}, but found {status.name} (ID {status.node}) of"
+                f" cluster {status.cluster}: use the same config file as the nodes"
             )
         if CLUSTER_EXISTS in status.reason or NOT_A_MEMBER in status.reason:
-            raise _already_exists(f"{name} has found one of its members")
+            raise _already_exists(f"{name} has found a member of that cluster")
         # `reason` is empty on an initial member, but set on a node that is joining a cluster.
         is_joining = status.role == MemberStage.NEW or status.reason
         if status.role != MemberStage.WAITING and (is_joining or not has_begun):
-            raise _already_exists(f"{name} belongs to it")
+            raise _already_exists(f"{name} belongs to that cluster")
 
 
 def _permit(poller: StatusPoller, statuses: Mapping[str, Status]) -> None:

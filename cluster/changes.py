@@ -81,17 +81,17 @@ class ChangeListener(Protocol):
         """Report how far the node has caught up."""
 
     def on_regions(self, progress: RegionProgress) -> None:
-        """Report how many of a node's region replicas have been moved away or repaired."""
+        """Report the progress of moving a node's replicas to other nodes, or of repairing them."""
 
 
 @contextmanager
 def change_members(
     cluster: ClusterHandle, target: Target, listener: ChangeListener, *, force: bool = False
 ) -> Iterator["MemberChanges"]:
-    """Yield an object that adds, removes and moves members of a running cluster.
+    """Yield an object that adds and removes a running cluster's nodes, or changes their addresses.
 
-    The cluster itself rejects the changes that could cost its quorum, so commands may run at the
-    same time, on any machines.
+    Concurrent use from several machines is safe, because the cluster itself rejects any change that
+    could make it lose its quorum.
 
     Args:
         cluster: The cluster to change.
@@ -313,7 +313,14 @@ class MemberChanges:
     def _outage(
         self, node: NodeAddress, risk: str, region_risk: Callable[[RegionMap, int, str], str]
     ) -> Iterator[None]:
-        """Reserve a voter's downtime, and release it if the block fails before it takes effect."""
+        """Tell the cluster that the `with` block is about to take `node` down, if it is a voter.
+
+        The cluster then counts the node as down when it checks other changes for quorum safety. The
+        announcement is withdrawn if the block raises `ConfigError`.
+
+        `risk` is the error message to use if the outage could cost the quorum. `region_risk`
+        returns the corresponding message for the regions of sharded spaces.
+        """
         snapshot = self._snapshot
         is_reserved = node.node_id in snapshot.voters and (snapshot.leader or not self._force)
         if is_reserved:
@@ -355,7 +362,10 @@ class MemberChanges:
                 *_, self._snapshot = self._poller.poll_for(RETRY_S)
 
     def _clerk(self, excluding: int = 0) -> Clerk:
-        """Create a client for the responding nodes, without `excluding` if there are others."""
+        """Create a client that connects to the nodes that are responding.
+
+        The node with the ID `excluding` is left out, unless it is the only one.
+        """
         responding = self._snapshot.statuses.keys()
         node_ids = responding - {excluding} or responding
         endpoints = [self._snapshot.nodes[node_id].client for node_id in node_ids]
@@ -483,8 +493,9 @@ class MemberChanges:
             for near, far in [(other, node)] if is_same else [(other, node), (node, other)]:
                 if is_loopback(near.host) and not is_local(far.host):
                     raise ConfigError(
-                        f"a node on {far.host} could not reach {near.name} at {near.client}: give"
-                        " every node a network address first, with `kvorum member move`"
+                        f"a node on {far.host} cannot reach {near.name} at the loopback address"
+                        f" {near.client}: give every node a network address first, with"
+                        " `kvorum member move`"
                     )
         others = [other for other in members if other.node_id not in {node.node_id, replacing}]
         check_ports(self._cluster.config.with_nodes([*others, node]))

@@ -105,7 +105,7 @@ class Child:
         return self._spawn(now)
 
     def stop(self, now: float) -> str:
-        """Send SIGTERM. The node stays stopped until it is started again."""
+        """Send SIGTERM to the node without restarting it, and return a message for the user."""
         self._start_again = False
         if not self._process:
             self.state = ChildState.STOPPED
@@ -117,7 +117,7 @@ class Child:
         return f"stopping {self.name}"
 
     def restart(self, now: float) -> str:
-        """Stop the node and start it again as soon as it has exited."""
+        """Stop the node, and start it again once it has exited. Return a message for the user."""
         if not self._process:
             return self.start(now)
         self.stop(now)
@@ -167,10 +167,10 @@ class Child:
         return f"{self.name} resumed"
 
     def turn(self, now: float) -> str:
-        """Check on the process; the supervisor calls this in each iteration of its loop.
+        """Check on the process, and return a message about what happened, or "" if nothing did.
 
         This reaps a process that has exited, kills one that takes too long to stop, and restarts a
-        crashed one after its delay.
+        crashed one after its delay. The supervisor calls it in each iteration of its loop.
         """
         if self._process and (code := self._process.poll()) is not None:
             self._close_input()

@@ -106,7 +106,10 @@ def recovery_target(data: Path) -> Iterator[None]:
 
 
 def check_recovery_target(data: Path) -> None:
-    """Raise `ConfigError` unless `data` is missing, empty or left by an unfinished recovery."""
+    """Check that `kvorum recover` may write to the directory `data`, or raise `ConfigError`.
+
+    The directory must not exist, be empty, or be left over from an unfinished recovery.
+    """
     is_reusable = data.is_dir() and ((data / RECOVERY_MARKER).exists() or not any(data.iterdir()))
     if data.exists() and not is_reusable:
         raise ConfigError(f"{data} already exists: choose another directory with --into")

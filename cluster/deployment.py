@@ -1,7 +1,7 @@
 """Writes the files that deploy a cluster on several hosts, for `kvorum init`.
 
-config.yaml and the keys at the top of the directory are the originals. The files in hosts/ and
-monitoring/ are derived from them and from the templates in deploy/, and can be written again.
+In the output directory, config.yaml and the key files are the source of truth. The files in hosts/
+and monitoring/ are generated from them and from the templates in deploy/, and can be regenerated.
 """
 
 import json
@@ -72,7 +72,7 @@ _LABEL = re.compile(r"[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?")
 
 
 class Certificates(Protocol):
-    """Issues TLS certificates. gateways/etcd/certificates.py implements this."""
+    """An interface for creating a certificate authority and the nodes' TLS certificates."""
 
     def new_authority(self, cluster: str) -> str: ...
 
@@ -159,8 +159,8 @@ def write_hosts(directory: Path, config: Config, program: str) -> None:
         target = directory / HOSTS / node.host
         if not _write_secret(target / KEY_FILE, key) and (target / KEY_FILE).read_text() != key:
             raise ConfigError(
-                f"{target / KEY_FILE} differs from {directory / KEY_FILE}: delete it if the key was"
-                " rotated"
+                f"{target / KEY_FILE} differs from {directory / KEY_FILE}: if the key was rotated,"
+                f" delete {target / KEY_FILE}"
             )
         _write(target / CONFIG, text)
         for name in ("kvorum@.service", "kvorum-backup.service", "kvorum-backup.timer"):
@@ -172,7 +172,10 @@ def write_hosts(directory: Path, config: Config, program: str) -> None:
 
 
 def previous_program(directory: Path) -> str:
-    """Return the path of `kvorum` in the units that were written last, or else the default."""
+    """Return the path of the `kvorum` executable in the newest generated systemd unit.
+
+    If `directory` has no units, return the default path.
+    """
     units = sorted(directory.glob(f"{HOSTS}/*/kvorum.service"), key=os.path.getmtime)
     match = re.search(r"(?m)^ExecStart=(\S+)", units[-1].read_text()) if units else None
     return match[1] if match else PROGRAM
@@ -229,9 +232,11 @@ def _new_node(node_id: int, host: str) -> NodeAddress:
 def _edit(
     text: str, nodes: Sequence[NodeAddress], removed: Sequence[NodeAddress], *, etcd: bool
 ) -> str:
-    """Replace the nodes in the text of a config, and add the sections that they need.
+    """Return the text of a config file with its node list replaced by `nodes`.
 
-    A removed node remains as a comment, so that its ID is never reused.
+    A removed node remains as a comment, so that its ID is never reused. If they are missing, this
+    also adds a `host` section when the nodes use host names, and an `etcd` section when `etcd` is
+    True.
     """
     lines = [f"  - {_entry(node)}\n" for node in nodes]
     lines += [match[0] for match in _REMOVED.finditer(text)]

@@ -36,9 +36,10 @@ class Selector(NamedTuple):
     etcd_port: int | None = None
 
     def load(self, recorded: Mapping[str, str] | None = None) -> Config:
-        """Load the config file, and override its settings with variables and these options.
+        """Load the config file, overridden by environment variables and command-line options.
 
-        `recorded` has the variables of the last `kvorum up`. The environment overrides them.
+        `recorded` holds the environment variables saved by the last `kvorum up`. The current
+        environment takes precedence over them.
         """
         return load(
             self.config,

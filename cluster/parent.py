@@ -1,4 +1,8 @@
-"""Runs in a supervised node, to make it exit with its supervisor and obey partition commands."""
+"""A node's link to the supervisor process that started it.
+
+It makes the node exit when the supervisor does, and lets the supervisor simulate a network
+partition.
+"""
 
 import ctypes
 import os

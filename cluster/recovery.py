@@ -166,10 +166,11 @@ def _replay(state: StateStore, saved: RecoveredState) -> StateMachine:
 
 
 def _recovery_write(machine: StateMachine, node: int, plan: RegionPlan) -> SessionWrite:
-    """Build the first write of a cluster that is recovered from a single node.
+    """Build the first write of a cluster that is recovered from a single surviving node.
 
-    The write makes that node a voter. It also advances the revision beyond those of lost writes
-    and of earlier recoveries, and starts the recovery of the node's regions.
+    The write makes that node a voter and starts the recovery of its regions. It also raises the
+    revision above any that the old cluster can have reached, so that clients never see the revision
+    go backwards.
     """
     revision = fresh_revision(machine.revision)
     operations = [encode(RaiseRevision(revision))]

@@ -63,7 +63,11 @@ def recovery_obstacle(regions: RegionMap, region: RegionInfo, node: int, *, is_e
 
 
 def describe_fencing(regions: RegionMap, region: RegionInfo) -> str:
-    """Return what to do about the nodes that may still be serving a region, or "" if none may."""
+    """Return a warning that tells the operator to stop a region's unresponsive nodes.
+
+    Such a node may only be partitioned, and could accept writes that the recovery then loses.
+    Return "" if all of the region's nodes respond.
+    """
     silent = sorted({peer.node for peer in region.peers} - regions.reporting)
     if not silent:
         return ""

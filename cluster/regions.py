@@ -222,9 +222,9 @@ def client_address(members: MembersSnapshot, node: int) -> str:
 
 
 def with_all_statuses(clerk: Clerk, members: MembersSnapshot) -> MembersSnapshot:
-    """Return a copy of `members` after fetching the statuses that regular polling has missed.
+    """Return a copy of `members` with the statuses of nodes that have not been polled yet.
 
-    Polling goes by node name, so it skips members for which only an ID and an address are known.
+    Those nodes are contacted at the client addresses in the cluster's member list.
     """
     unknown = {
         member.client: node
@@ -238,10 +238,10 @@ def with_all_statuses(clerk: Clerk, members: MembersSnapshot) -> MembersSnapshot
 
 
 def _has_regions_now(clerk: Clerk, members: MembersSnapshot) -> bool:
-    """Ask the connected node whether the cluster still has any regions.
+    """Ask the connected node whether the cluster still has any sharded regions.
 
-    This explains an empty list of regions: either the user lacks the permission to see them (True),
-    or the last sharded keyspace has just been dropped (False).
+    Call this when listing the regions returned none. True means that the user lacks permission to
+    see them, and False that there really are none.
     """
     statuses = clerk.admin.statuses(clerk.target.endpoints).values()
     return all(status.regions if status else members.has_regions for status in statuses)

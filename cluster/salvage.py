@@ -66,7 +66,7 @@ def intact_peers(directory: NodeDirectory, catalog: RegionCatalog) -> set[int]:
 def plan_regions(catalog: RegionCatalog, node: int, intact: Container[int]) -> RegionPlan:
     """Decide which regions can be kept when the cluster is rebuilt from `node` alone.
 
-    `intact` holds the IDs of the undamaged region replicas on that node.
+    `intact` holds the replica IDs of the undamaged replicas on that node.
     """
     plan = RegionPlan([], [], [], [], [])
     # The copy will be a new store. Any server ID that no peer is bound to can stand in for it.

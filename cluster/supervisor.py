@@ -308,7 +308,7 @@ class Supervisor:
         return is_local_cluster and is_first_start(self._config.data_directory)
 
     def _permit_bootstrap(self) -> None:
-        """Bootstrap a local cluster the first time that its data directory is used."""
+        """Allow the nodes to form a new cluster, if all are local and this is their first start."""
         for status in self._statuses() if self._may_bootstrap() else ():
             if status.role == MemberStage.WAITING:
                 self._poller.permit_bootstrap(status.name)

@@ -22,7 +22,7 @@ class AliasedChoice(click.Choice[str]):
         self._aliases = aliases
 
     def convert(self, value: str, param: click.Parameter | None, ctx: click.Context | None) -> str:
-        """Resolve an alias, and check the choice."""
+        """Replace an alias with the choice that it stands for, and reject an unknown choice."""
         return super().convert(self._aliases.get(value.lower(), value), param, ctx)
 
 

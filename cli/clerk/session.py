@@ -49,7 +49,7 @@ CONNECTION_PARAMETERS = (*ConnectionOptions._fields, "config", "data", "timeout"
 
 
 class Operation(NamedTuple):
-    """A command's request, paired with the function that formats the response for printing."""
+    """The request that a CLI command sends, and the function that formats the response."""
 
     request: Request[Any]
     render: Callable[[Any, int], Result]

@@ -76,8 +76,9 @@ def export_keys(
 ) -> None:
     """Export keys and values as JSON Lines.
 
-    All keys are read at one revision. In a sharded space, that holds only within each shard key. A
-    key with a TTL is exported with its remaining seconds. Leases are not exported.
+    All keys are read at one revision. In a sharded space, that is guaranteed only among keys with
+    the same shard key (the prefix through the space's separator). A key with a TTL is exported with
+    its remaining seconds. Leases are not exported.
     """
     from ..progress import KeyCounter  # noqa: PLC0415 - slower to import than most commands run
 

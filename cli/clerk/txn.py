@@ -131,7 +131,10 @@ def _read_transaction(
     if not (is_interactive or (is_stdin and session.is_nested)):  # a REPL's next command follows
         for number, line in lines:
             if line.strip():
-                raise ValueError(f"line {number}: a transaction has only three sections")
+                raise ValueError(
+                    f"line {number}: a transaction has only three sections, separated by empty"
+                    " lines: compares, requests on success, and requests on failure"
+                )
     return compares, then, otherwise
 
 

@@ -129,8 +129,8 @@ def _starting_revision(
         if after is None:
             return None
         raise ValueError(
-            "keys with different shard keys have no common revision: resume with --cursor, or"
-            " watch a single shard key"
+            "the range spans shards, which count revisions separately: resume with --cursor, or"
+            " watch only keys with the same shard key (key prefix)"
         ) from None
     return current if after is None and cursor is None else after
 

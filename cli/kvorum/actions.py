@@ -1,4 +1,7 @@
-"""Runs supervisor actions for `kvorum node` and `kvorum fault`, and displays their progress."""
+"""Stops, kills, pauses and restarts nodes for `kvorum node` and `kvorum fault`.
+
+It also displays the progress of nodes that are catching up with the leader.
+"""
 
 from collections.abc import Callable
 

@@ -97,9 +97,9 @@ def delete_user(admin: Admin, name: str) -> None:
 @user.command("list", examples=["kvorum user list"])
 @with_admin
 def list_users(admin: Admin) -> None:
-    """List users with their roles and login key fingerprints.
+    """List users with their roles and the fingerprints of their credentials.
 
-    Fingerprints are listed oldest first. A password also has a fingerprint.
+    The KEYS column has a fingerprint for each login key or password, oldest first.
     """
     users = admin.users()
     rows = [(name, ",".join(roles) or "-", ",".join(keys) or "-") for name, roles, keys in users]
@@ -110,7 +110,7 @@ def list_users(admin: Admin) -> None:
 @click.argument("name", metavar="USER")
 @with_admin
 def passwd(admin: Admin, name: str) -> None:
-    """Set a user's password and revoke their login keys.
+    """Set a user's password, and revoke the keys with which they log in without one.
 
     The password is read from KVORUM_NEW_PASSWORD, piped input or a prompt.
     """

@@ -303,7 +303,8 @@ def _repeat(back_up: Callable[[], None], interval_s: float) -> None:
 def _exit_on_sigterm(code: ExitCode) -> Iterator[None]:
     """Make SIGTERM end the process at once, even if it is PID 1 in a container.
 
-    An exception would be lost if the signal arrived during a finalizer.
+    The handler calls `os._exit` instead of raising an exception, because Python would ignore the
+    exception if the signal arrived during a `__del__` method.
     """
 
     def stop(*_: object) -> None:
@@ -320,7 +321,7 @@ def _exit_on_sigterm(code: ExitCode) -> Iterator[None]:
 
 @contextmanager
 def _before_sigterm(clean_up: Callable[[], None]) -> Iterator[None]:
-    """Call `clean_up` before the handler of `_exit_on_sigterm`."""
+    """Within the block, make SIGTERM call `clean_up` first and then the existing handler."""
     stop = signal.getsignal(signal.SIGTERM)
     assert callable(stop)
 

@@ -177,8 +177,8 @@ def wipe(selector: Selector, *, yes: bool) -> None:
     cluster = ClusterHandle.select(selector)
     if deployment.is_deployment(cluster.data) and not cluster.local_nodes:
         raise ConfigError(
-            f"{cluster.data} holds the keys of a deployed cluster, not its data: run this command"
-            " on each host"
+            f"{cluster.data} holds the deployment files that `kvorum init` wrote: to wipe"
+            " the data, run this command on each host"
         )
     operations.check_stopped(cluster)
     files = operations.cluster_files(cluster)

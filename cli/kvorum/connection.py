@@ -30,7 +30,11 @@ def effective(connection: ConnectionOptions) -> ConnectionOptions:
 
 
 def client_target(selector: Selector, connection: ConnectionOptions) -> Target:
-    """Return a client's endpoints and login. The default is the admin login from cluster.key."""
+    """Return the endpoints and credentials with which a command connects to the cluster.
+
+    If the user gave no endpoints, this defaults to the local cluster that `selector` identifies,
+    and to the administrator's credentials from its cluster.key file.
+    """
 
     def local_target() -> Target:
         cluster = select_existing(selector)

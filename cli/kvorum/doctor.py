@@ -71,7 +71,10 @@ def doctor(
 
 
 def _format(findings: list[Finding]) -> str:
-    """Lay out a table in which equal findings share a row, followed by the numbered fixes."""
+    """Format the findings as a table, followed by a numbered list of suggested fixes.
+
+    Findings that differ only in their subject, such as the node, share a row.
+    """
     subjects: dict[Finding, list[str]] = {}
     for finding in findings:
         subjects.setdefault(finding._replace(subject=""), []).append(finding.subject)

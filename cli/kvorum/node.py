@@ -51,7 +51,8 @@ def run(selector: Selector, name: str, supervisor_pid: int | None) -> None:
     """Run one node in the foreground.
 
     Use this under systemd or in a container. The node logs to standard error and stops on SIGTERM.
-    An empty node waits until it can join its cluster, or until you run `kvorum bootstrap`.
+    A node without data waits until it can join its cluster, or until you create the cluster with
+    `kvorum bootstrap`.
     """
     notifier = Notifier.from_environment()
     if supervisor_pid:

@@ -58,9 +58,12 @@ timeout_option = click.option(
 
 
 class Regions(NamedTuple):
-    """The cluster connections that a `kvorum region` subcommand receives.
+    """The connections to the cluster that the `kvorum region` subcommands use.
 
-    They are a client, a reader for the nodes' status, and a reader for the regions' status.
+    Attributes:
+        clerk: The client that sends requests.
+        status: Reads the status of the nodes.
+        reader: Reads the status of the regions.
     """
 
     clerk: Clerk
@@ -78,9 +81,9 @@ class Regions(NamedTuple):
         return regions
 
     def read_to_change(self) -> RegionMap:
-        """Read the regions on behalf of a command that is about to change one, as by a split.
+        """Fetch the current regions, before a command splits or otherwise changes one.
 
-        Such changes need a leader, so this raises `OperationError` if the cluster has none.
+        Raises `OperationError` if the cluster has no leader, because the change would need one.
         """
         regions = self.read()
         if not regions.members.leader:
@@ -143,7 +146,8 @@ def list_regions(cluster: Regions, *, show_all: bool) -> None:
 def split(cluster: Regions, space: str, key: bytes, timeout: float) -> None:
     """Split a sharded space so that a region starts at KEY.
 
-    Keys with the same shard key stay together, so the split is made at the shard key of KEY.
+    Keys with the same shard key (the prefix through the space's separator) always stay in one
+    region, so the split is made at that prefix of KEY.
     """
     regions = cluster.read_to_change()
     _check_splittable(cluster.clerk, space)
@@ -173,14 +177,14 @@ def move(cluster: Regions, region_id: int, source: str, target: str, timeout: fl
     region alone for ten minutes.
     """
     regions = cluster.read_to_change()
-    info = _serving_region(regions, region_id, "every member has a peer of it")
+    info = _serving_region(regions, region_id, "every member has a replica of it")
     old, new = _node_id(regions, source), _node_id(regions, target)
     staying = {peer.node for peer in info.peers if peer.state == "voter"}
     nodes = {peer.node for peer in info.peers}
     if old == new or {old, new} <= staying:
-        raise ConfigError(f"{target} already has a peer of region {region_id}")
+        raise ConfigError(f"{target} already has a replica of region {region_id}")
     if not nodes & {old, new}:
-        raise ConfigError(f"{source} has no peer of region {region_id}: {_where(regions, info)}")
+        raise ConfigError(f"{source} has no replica of region {region_id}: {_where(regions, info)}")
     _check_has_quorum(info)
     _check_can_host(regions, new)
     with spinner(f"Moving region {region_id} to {target}"):
@@ -203,7 +207,7 @@ def transfer(cluster: Regions, region_id: int, name: str, timeout: float) -> Non
     info = _serving_region(regions, region_id, "use `kvorum member transfer`")
     node = _node_id(regions, name)
     if all(peer.node != node for peer in info.peers):
-        raise ConfigError(f"{name} has no peer of region {region_id}: {_where(regions, info)}")
+        raise ConfigError(f"{name} has no replica of region {region_id}: {_where(regions, info)}")
     _check_has_quorum(info)
     _check_can_host(regions, node)
     with spinner(f"Transferring region {region_id} to {name}"):
@@ -300,7 +304,9 @@ def _serving_region(regions: RegionMap, region_id: int, system_hint: str) -> Reg
     if info is None:
         raise ConfigError(f"there is no region {region_id}: see `kvorum region list`")
     if not info.is_serving:
-        raise ConfigError(f"region {region_id} is {info.state}: see `kvorum region list`")
+        raise ConfigError(
+            f"region {region_id} is not serving (it is {info.state}): see `kvorum region list`"
+        )
     return info
 
 

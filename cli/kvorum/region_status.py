@@ -18,7 +18,10 @@ def summary(regions: RegionMap) -> Text:
 
 
 def summary_from_counters(reports: Iterable[NodeReport]) -> Text | None:
-    """Like `summary`, but from the nodes' metrics, which need no login. None without regions."""
+    """Render the number of regions, and how many are unavailable, from the nodes' metrics.
+
+    Metrics can be read without logging in. Returns None if they report no regions.
+    """
     latest = max(
         (each for each in reports if each.counters),
         key=lambda each: (each.status.term, each.status.role == "leader"),

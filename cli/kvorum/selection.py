@@ -103,7 +103,7 @@ def select_to_start(selector: Selector) -> ClusterHandle:
 
 
 def warn_if_config_ignored(cluster: ClusterHandle) -> None:
-    """Warn if ./config.yaml or a KVORUM_* variable exists, but was not recognized."""
+    """Warn about misspelled KVORUM_* variables, and a ./config.yaml that is not Kvorum's."""
     for warning in variable_warnings(os.environ):
         warn(warning)
     if cluster.selector.config is None and CONFIG_FILE.exists():

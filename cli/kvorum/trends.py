@@ -28,7 +28,10 @@ Sample = Mapping[str, float]
 
 
 class Trends:
-    """Each node's recent metrics, for sparklines. A node that does not respond leaves a gap."""
+    """Each node's recent metrics, for sparklines.
+
+    A node's sparkline has a gap wherever the node did not respond.
+    """
 
     def __init__(self) -> None:
         self._points: dict[str, deque[Sample]] = defaultdict(lambda: deque(maxlen=POINTS_MAX))

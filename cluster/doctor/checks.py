@@ -1,4 +1,8 @@
-"""Evaluates a survey, and says how to fix each problem. docs/doctor.md lists the thresholds."""
+"""The checks of `kvorum doctor`, which find problems in a cluster and say how to fix them.
+
+They evaluate a `Survey`, the facts collected from the nodes and this host. docs/doctor.md lists the
+thresholds.
+"""
 
 import math
 import shlex
@@ -54,7 +58,7 @@ class Finding(NamedTuple):
 
 
 def diagnose(survey: Survey, backup_age_s_max: float) -> list[Finding]:
-    """Run all checks on a survey."""
+    """Run all `kvorum doctor` checks on the facts that were collected about a cluster."""
     return [
         *(_node(survey, node) for node in survey.nodes),
         _leader(survey),
@@ -206,7 +210,10 @@ def _fsync(survey: Survey) -> Iterator[Finding]:
 
 
 def _percentile_ms(counters: Mapping[str, int], share: float) -> float:
-    """Return the middle of the histogram bucket that holds a percentile of the log syncs."""
+    """Estimate a percentile of the log's fsync latency. `share` is 0.5 for the median.
+
+    The estimate is the midpoint of the histogram bucket that contains the percentile.
+    """
     remaining = share * counters["syncs"]
     for bucket in range(64):
         remaining -= counters.get(f"syncs_ns_{bucket}", 0)
@@ -290,7 +297,10 @@ def _versions(survey: Survey) -> Finding:
 
 
 def _latest(survey: Survey, counter: str) -> int | None:
-    """Return a counter of the replicated state, from the most up-to-date node."""
+    """Return the named metric, as reported by the node with the highest applied index.
+
+    Returns None if no node reports it.
+    """
     reports = [node.report for node in survey.nodes if node.report and counter in node.counters]
     latest = max(reports, key=lambda report: report.status.applied_index, default=None)
     return latest.counters[counter] if latest else None

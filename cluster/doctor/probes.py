@@ -108,7 +108,11 @@ def heartbeat_times_ms(leader: Target, followers: Collection[int]) -> dict[int, 
 
 
 def _round_trips_ms(trace: Iterable[TraceRow], overdue_us: int) -> dict[int, list[float]]:
-    """Match heartbeats with their replies. A node with only overdue heartbeats gets no times."""
+    """Return the round-trip times of the heartbeats in a message trace, by node ID.
+
+    A node that never replied maps to an empty list if a heartbeat was sent to it before the time
+    `overdue_us`. Otherwise it is omitted, because its reply may still arrive.
+    """
     sent: dict[tuple[int, int], int] = {}
     times: dict[int, list[float]] = {}
     for at_us, direction, server, tag, *_, number in trace:

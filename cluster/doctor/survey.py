@@ -44,7 +44,7 @@ class NodeFacts:
 
 @dataclass
 class Survey:
-    """What is known about a cluster."""
+    """The facts that `kvorum doctor` has collected about a cluster and its nodes."""
 
     nodes: list[NodeFacts]
     config: Config | None = None  # None for a remote cluster
@@ -119,7 +119,10 @@ def _poll(nodes: list[NodeFacts], encryption: Encryption) -> None:
 
 
 def _complete(survey: Survey, encryption: Encryption) -> Survey:
-    """Add the members that only the cluster knows of, and measure the leader's heartbeats."""
+    """Complete the survey from the membership that its nodes report.
+
+    Add the members that it lacks, drop removed ones, and time the leader's heartbeats.
+    """
     nodes, discovered = survey.nodes, []
     for member in latest_members(node.report for node in nodes if node.report)[1]:
         matches = [node for node in nodes if node.id == member.node] or [
@@ -145,7 +148,11 @@ def _complete(survey: Survey, encryption: Encryption) -> Survey:
 
 
 def _inspect_locally(node: NodeFacts, config: Config, directory: Path) -> None:
-    """Find out what a node on this host would report, if it were serving."""
+    """Fill in the settings, disk space and file limit of a local node that reported no metrics.
+
+    They are read from the config and the operating system. If the node did not respond at all, this
+    also records which of its ports are in use.
+    """
     assert node.address is not None
     counters = dict(reported_settings(config, node.address))
     with suppress(OSError):

@@ -50,7 +50,7 @@ def test_bootstrap_is_explicit_and_happens_once(make_cluster, tmp_path, capsys):
     assert "already exists (node" in capsys.readouterr().err
     cluster.stop()
     assert bootstrap(cluster) == 2
-    assert "holds its data" in capsys.readouterr().err
+    assert "holds data of that cluster" in capsys.readouterr().err
 
 
 def test_a_single_node_needs_the_cluster_secret_to_bootstrap(make_cluster, tmp_path, capsys):

@@ -88,7 +88,7 @@ def test_regions_survive_changes_of_the_members(sharded):
     assert "moved" in sharded.run("region", "move", region, "node1", "node4")
     assert "moved" not in sharded.run("region", "move", region, "node1", "node4")
     sharded.run("region", "transfer", region, "node4")
-    assert "node1 has no peer" in sharded.run("region", "transfer", region, "node1", code=2)
+    assert "node1 has no replica" in sharded.run("region", "transfer", region, "node1", code=2)
 
     for name in ("node2", "node3"):  # together, they are a majority of both regions
         sharded.run("member", "rebuild", name)

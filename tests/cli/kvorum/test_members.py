@@ -124,7 +124,7 @@ def test_impossible_changes_are_rejected(sandbox, capsys):
     assert sandbox.up() == 0
 
     assert sandbox.run("member", "move", "node1", "203.0.113.9:7101", "--force") == 2
-    assert "could not reach" in capsys.readouterr().err
+    assert "at the loopback address" in capsys.readouterr().err
     assert sandbox.run("member", "add", "photos") == 2
     assert "is not empty" in capsys.readouterr().err
 
