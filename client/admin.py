@@ -459,17 +459,24 @@ class Admin:
 
         Args:
             region: The ID of the region. If it was created by a split while `node` was down, `node`
-                has only the region from before the split, so pass that region's ID. This is refused
-                if any region that resulted from the split still has a running replica with data.
+                has only the region from before the split, so pass that region's ID. All regions
+                that resulted from the split are then discarded.
             node: The node whose replica provides the keys.
             empty: Create the new region on `node` without any keys. Use this if no replica is left.
             timeout: How long to wait until the new region serves requests, in seconds.
+
+        Raises:
+            NotApplied: `node` has no data for the region, or a region that would be discarded still
+                has a running replica with data.
         """
         deadline = time.monotonic() + timeout
         command = RecoverRegion(region, self._node_id(node), int(empty))
         reports = (self._peer_reports({command.node})).values()
         if not (empty or any(each.region == region and each.applied_index for each in reports)):
-            raise NotApplied(f"node {node} has no running replica with the keys of region {region}")
+            raise NotApplied(
+                f"node {node} has no running replica of region {region}, or its replica has no data"
+                " yet: choose another node from `kvorum region list`"
+            )
         if survives_in_descendants(self.regions(include_sealed=True), region):
             raise NotApplied(
                 f"region {region} cannot be recovered: it has been replaced by regions that are"
@@ -659,7 +666,7 @@ class Admin:
         self._update_user(name, lambda _: None)
 
     def set_password(self, name: str, password: str) -> None:
-        """Set a user's password, and revoke all of the user's login keys.
+        """Set a user's password, and revoke the user's old password and login key files.
 
         Raises:
             LookupError: The user does not exist.

@@ -1335,7 +1335,7 @@ class AsyncPipeline(hints.AttributeHints):
         return call
 
     async def wait(self) -> None:
-        """Wait for all requests, and raise the first error since the last `wait`."""
+        """Wait for this pipeline's requests, and raise the first error since the last `wait`."""
         while self._calls:
             await self._wait_for_oldest()
         error, self._error = self._error, None

@@ -1314,7 +1314,7 @@ class Pipeline(hints.AttributeHints):
         return call
 
     def wait(self) -> None:
-        """Wait for all requests, and raise the first error since the last `wait`."""
+        """Wait for this pipeline's requests, and raise the first error since the last `wait`."""
         while self._calls:
             self._wait_for_oldest()
         error, self._error = self._error, None

@@ -232,7 +232,7 @@ def check_identity(cluster: ClusterHandle) -> None:
             if response.status.cluster_id != cluster_id:
                 raise ConfigError(
                     f"{cluster.config.node(name).client} belongs to a different cluster than the"
-                    f" one in {cluster.data}: select that cluster with --data, or stop it"
+                    f" one in {cluster.data}: stop the other cluster, or select it with --data"
                 )
 
 

@@ -108,7 +108,8 @@ class Validator:
 
         Raises:
             UnknownOperation: A write has an unknown opcode.
-            CodecError: An operation is malformed, or the request has too many expensive operations.
+            CodecError: An operation is malformed, or the request combines operations that
+                must be sent separately, such as range scans.
         """
         self.changes_members = False
         is_plain = self._is_plain_get if self._reads else self._is_plain_put

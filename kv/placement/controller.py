@@ -319,10 +319,10 @@ class _Decision:
             yield SetRegionLeader(region, generation, node)
 
     def _blocks_move(self, record: RegionRecord, failed: RegionPeer, occupied: set[int]) -> bool:
-        """Return whether the replica `failed` must be removed without a replacement.
+        """Return whether `failed` holds up a move, and so must be removed without a replacement.
 
-        This avoids a deadlock: every usable node already hosts a replica of the region, and one of
-        those replicas is being moved away, but that move may be waiting for `failed` to catch up.
+        A move finishes only once the new replica has caught up, which `failed` may never do. It
+        cannot be replaced either if all usable nodes are `occupied` by replicas of this region.
         """
         is_leaving = any(peer.is_leaving and peer.node in self._stores for peer in record.peers)
         is_down = failed.store not in self._free_bytes or self._is_gone(failed)

@@ -97,7 +97,7 @@ class _LocalPeer:
 
 
 class Replicas:
-    """Starts, splits and deletes one store's peers (region replicas) to match the catalog.
+    """Starts, splits and deletes this node's region replicas to match the desired placement.
 
     Args:
         server_id: The store's server ID in the system region.
@@ -107,8 +107,8 @@ class Replicas:
         on_stopped: Called with the ID of each region that is removed from `regions`.
 
     Attributes:
-        meters: The measurements of each running region.
-        is_report_due: Whether a change should be reported to the controller immediately.
+        meters: The size and load of each running region.
+        is_report_due: Whether a replica's state has changed, so that a report is due at once.
         created: The number of peers that have been created since the node started.
         deleted: The number of peers that have been deleted since then.
     """

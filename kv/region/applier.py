@@ -150,7 +150,7 @@ class LeaseGrace:
         return now_ms - (self._unblocked_at_ms or 0) if self._was_blocked else 0
 
     def update(self, now_ms: int, *, is_blocked: bool) -> None:
-        """Update the grace period that keeps leases from expiring because of a write stall.
+        """Start a grace period for leases when a write stall ends, and end it once it has passed.
 
         `is_blocked` says whether writes are stalled now.
         """

@@ -1,8 +1,8 @@
 """Raises the cluster's feature level once all members run a version that supports it.
 
 The feature level determines which commands the log may contain. A node that supports a higher level
-than the cluster's keeps reporting that to the leader, which logs the lowest level of all members.
-The level never falls, so a node cannot be downgraded afterwards.
+than the cluster's keeps reporting that to the leader, which records the lowest level of all members
+in the Raft log. The level never falls, so a node cannot be downgraded afterwards.
 """
 
 from ...messages.peer import NOBODY, SupportedLevel

@@ -278,12 +278,11 @@ class CatalogEditor:
         """Replace a region that has lost its quorum with a new one, and return the new ID.
 
         The new region has one replica, on `node`. It gets the keys of that node's old replica, or
-        no keys if `is_empty` is set. If the region was split but `node` missed the split, the split
-        is undone.
+        no keys if `is_empty` is set. If the region was split but `node` missed the split, the
+        regions that resulted from it are discarded, along with their writes.
 
-        Set `is_copy` if the node runs on a copy of its data made by `kvorum recover`. The old
-        replica is then accepted although it is registered under the ID of the original data
-        directory.
+        The old replica must normally be in the node's current data directory. `is_copy` skips
+        that check, for a directory that `kvorum recover` has copied.
 
         The new region's revision jumps ahead, so that the revisions of lost writes are never
         reused. `skip` makes it jump that much further.

@@ -34,7 +34,10 @@ class Keyspace(Protocol):
         """Return the key's value, or None if the key does not exist."""
 
     def record(self, key: bytes, before: Position = LATEST, *, value: bool = True) -> Record | None:
-        """Return the key's metadata and, if `value` is set, its value. None means it is missing."""
+        """Return the key's metadata and, if `value` is set, its value, or None if it is missing.
+
+        To read a past state, pass as `before` the position of the first change to ignore.
+        """
 
     def size(self, key: bytes) -> int:
         """Return the length of the key's latest value, or 0 if the key does not exist."""

@@ -223,7 +223,7 @@ class CatalogInvariants(SystemInvariants):
 
     @property
     def has_space(self) -> bool:
-        """Whether the sharded space exists, and is not being dropped."""
+        """Whether the simulation's sharded keyspace exists, and is not being dropped."""
         space = self.catalog.regions.spaces.get(SPACE)
         return space is not None and not space.is_dropping
 

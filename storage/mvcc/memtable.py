@@ -142,7 +142,7 @@ class Memtable:
         self.versions[self.index_of(version[POSITION])] = (*version[:IS_OVERWRITTEN], True)
 
     def index_of(self, position: Position) -> int:
-        """Return the list index of the first key version at or after a position in the history."""
+        """Return the index in `self.versions` of the first change at or after `position`."""
         return bisect_left(self.versions, position, key=_POSITION)
 
     def at(self, position: Position) -> Version | None:

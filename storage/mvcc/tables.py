@@ -127,7 +127,10 @@ class Tables:
         return key, created, modified, number, body[_HEAD_BYTES:] or length, expiry, at, depth
 
     def version(self, position: Position) -> Version:
-        """Return the key version at `position` in the history. Raise CorruptRecord if missing."""
+        """Return the change at `position`, which encodes a revision and an index within it.
+
+        Raises CorruptRecord if that change is not on disk.
+        """
         body = self._versions.get(position, verify_absence=False)
         if body is None:
             raise CorruptRecord(

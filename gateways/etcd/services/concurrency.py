@@ -96,7 +96,10 @@ class Candidates:
         return own.header
 
     async def leave(self, key: bytes, create_revision: int) -> pb.ResponseHeader:
-        """Delete a client's key, which removes it from a lock's or election's queue."""
+        """Delete a client's key, which removes it from a lock's or election's queue.
+
+        The key is left alone if it was not created at `create_revision`.
+        """
         delete = pb.RequestOp(request_delete_range=pb.DeleteRangeRequest(key=key))
         return (await self.if_created_at(key, create_revision, delete)).header
 

@@ -82,7 +82,7 @@ class Scheduler:
         self._windows = deque[defaultdict[Share, Usage]](maxlen=WINDOWS)
 
     def usage(self, share: "Share") -> Usage:
-        """Return the usage statistics of `share`'s connection in the current time window."""
+        """Return a connection's concurrent calls and processing time in the current window."""
         if not self._windows:
             self._start_window()
         return self._windows[-1][share]
