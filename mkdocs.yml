@@ -36,7 +36,9 @@ theme:
       toggle: {icon: material/weather-sunny, name: Switch to light mode}
 
 plugins:
-  - search
+  - search:
+      # Also split at punctuation, so that `readyz` finds /readyz, and `tick_ms` finds raft.tick_ms.
+      separator: '[\s\-,:=/()\[\]{}"]+|\.(?!\d)'
   - mkdocstrings:
       handlers:
         python:
@@ -110,6 +112,7 @@ nav:
           - clerk: commands/clerk.md
           - scripting.md
       - Configuration: configuration.md
+      - settings.md
       - Metrics: metrics.md
       - logs.md
       - data-directory.md

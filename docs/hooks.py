@@ -21,6 +21,7 @@ from kvorum.cli.kvorum.main import root as kvorum
 
 ROOT = Path(__file__).resolve().parent.parent
 ROOT_PAGES = ("CHANGELOG.md", "CONTRIBUTING.md", "SECURITY.md")
+SETTINGS_PAGE = "settings.md"  # config.yaml as a page, because the search indexes only pages
 API_SOURCES = ("__init__.py", "config.py", "client", "cluster", "kv", "messages", "recipes")
 RELATIVE_LINK = re.compile(r"(?<=\]\()([\w.@/-]+)(#[\w-]*)?(?=\))")
 
@@ -42,12 +43,15 @@ def on_config(config: MkDocsConfig) -> None:
 
 
 def on_files(files: Files, config: MkDocsConfig) -> None:
-    """Add the pages in the repository root, the command reference and the linked source files."""
+    """Add the pages in the repository root, the generated references and the linked files."""
     for name in ROOT_PAGES:
         files.append(File.generated(config, name, abs_src_path=str(ROOT / name)))
     for name, command in {"kvorum": kvorum, "clerk": clerk}.items():
         content = "\n\n".join(_help_sections(click.Context(command, info_name=name)))
         files.append(File.generated(config, f"commands/{name}.md", content=content))
+    settings = (ROOT / "config.yaml").read_text(encoding="utf-8")
+    content = f"# All settings\n\n```yaml\n{settings}```"
+    files.append(File.generated(config, SETTINGS_PAGE, content=content))
     linked = {
         _repository_path(page, target)
         for page in files.documentation_pages()
@@ -75,6 +79,8 @@ def _repository_path(page: File, target: str) -> str:
 
 
 def _site_path(path: str) -> str:
+    if path == "config.yaml":
+        return SETTINGS_PAGE
     if path.startswith("docs/") or path in ROOT_PAGES:
         return path.removeprefix("docs/")
     return f"source/{path}.txt"
