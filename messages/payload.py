@@ -13,7 +13,7 @@ from typing import Any, NamedTuple
 import msgpack
 
 from .client import VALUE_BYTES_LIMIT, Operation
-from .codec import ENTRY_BYTES_MAX, CodecError
+from .codec import ENTRY_BYTES_MAX, INTEGER_MAX, CodecError
 from .packing import pack
 
 PAYLOAD_BYTES_MAX = 512 * 1024
@@ -119,6 +119,13 @@ def with_voters(data: bytes, voters: Voters) -> bytes:
     """
     *fields, _ = msgpack.unpackb(data, use_list=False)
     return pack((*fields, voters))
+
+
+def without_requests(data: bytes) -> bytes:
+    """Return an encoded payload with the same settings that executes nothing and ends no lease."""
+    payload = decode_payload(data, INTEGER_MAX)
+    empty = Payload(payload.feature_level, 0, 0, (), payload.value_bytes_max)
+    return encode_payload(empty._replace(lease_grace_ms=INTEGER_MAX, quotas=payload.quotas))
 
 
 def decode_payload(data: bytes, supported_level: int) -> Payload:

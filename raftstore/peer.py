@@ -39,14 +39,12 @@ from ..messages.local import (
     TransferLeadership,
     WriteLog,
 )
-from ..messages.payload import Voters, with_voters
+from ..messages.payload import Voters, with_voters, without_requests
 from ..messages.peer import (
     NOBODY,
     SYSTEM_REGION,
     AppendEntries,
-    AppendEntriesReply,
     Heartbeat,
-    HeartbeatReply,
     PeerAddress,
     PeerMessage,
     ServerMessage,
@@ -152,6 +150,7 @@ class Peer:
         self._transfer_at = self._transfer_delay = 0
         self._delayed_sends = DelayedSends()
         self._health_check: HealthCheck | None = None
+        self._member_command_index = 0  # of the last membership command that this server appended
         self._output = PeerTurn([], [], [])
 
     @property
@@ -247,8 +246,6 @@ class Peer:
         else:
             assert not isinstance(message, PeerAddress | StoreHeartbeat), "these are for the store"
             core.step(self.raft, message)
-            if self._health_check is not None:
-                self._health_check.on_message(message)
 
     def on_local(self, message: ToRaft) -> None:
         """Handle a message from another thread of this node. Proposals go to `propose` instead."""
@@ -268,17 +265,22 @@ class Peer:
         elif changes_members:
             self._health_check = HealthCheck(self.raft, self.senders, message)
         else:
-            self._append(number, message.payload)
+            self._report(number, core.propose(self.raft, (message.payload,)))
 
     def _finish_health_check(self, check: "HealthCheck") -> None:
-        if (voters := check.result()) is not None:
-            self._health_check = None
-            for _, number, payload, _, changes_members in check.proposals:
-                self._append(number, with_voters(payload, voters) if changes_members else payload)
+        if (voters := check.result()) is None:
+            return
+        self._health_check = None
+        for _, number, payload, _, changes_members in check.proposals:
+            if isinstance(voters, Refusal):
+                self._report(number, voters)
+            else:
+                data = with_voters(payload, voters) if changes_members else payload
+                self._report(number, core.propose(self.raft, (data,)))
+        self._member_command_index = self.raft.log.last_index
 
-    def _append(self, number: int, payload: bytes) -> None:
+    def _report(self, number: int, outcome: ProposedAt | Refusal) -> None:
         region, respond = self.region, self._output.to_server.append
-        outcome = core.propose(self.raft, (payload,))
         if isinstance(outcome, ProposedAt):
             respond(Proposed(region, number, outcome.term, outcome.first_index))
         else:
@@ -321,11 +323,18 @@ class Peer:
     def _may_change_members(self) -> bool:
         """Return whether this server may propose membership changes.
 
-        The server must be the leader and must have applied all entries of earlier terms. Otherwise
-        it could act on an outdated member list, and remove a node that an operator has added back.
+        The server must be the leader, and must have applied all entries of earlier terms and its
+        own membership commands. Otherwise it could act on an outdated member list, and remove a
+        node that an operator has added back.
         """
         raft = self.raft
-        return raft.role is LEADER and raft.log.term_at(raft.last_applied) == raft.current_term
+        # Another leader may have truncated the log below the command since it was appended.
+        command_index = min(self._member_command_index, raft.log.last_index)
+        return (
+            raft.role is LEADER
+            and raft.log.term_at(raft.last_applied) == raft.current_term
+            and raft.last_applied >= command_index
+        )
 
     def _on_ready(self, ready: Ready) -> None:
         soft_state, messages, write, chunks_received, chunks_to_send, committed, reads = ready
@@ -509,9 +518,10 @@ class SenderFilter:
 class HealthCheck:
     """Finds out which voters are healthy, for the quorum check of a membership change.
 
-    A voter is healthy if it responds after the check has started, and has all entries that were
-    committed by then. Earlier responses prove nothing: the voter may have crashed since. The check
-    normally ends with the next heartbeat, and takes at most an election timeout.
+    The leader appends an entry without requests, and a voter is healthy once it has synced that
+    entry. A heartbeat reply would not do, because a voter with a full or hung disk still sends it.
+    The check normally ends with the next heartbeat. It waits an election timeout for a silent
+    voter, and `disk_stall_ticks_max` for one that responds.
 
     Attributes:
         proposals: The proposals that wait for the result, in order.
@@ -522,32 +532,26 @@ class HealthCheck:
         self._raft = raft
         self._senders = senders
         self._started_at = raft.clock
-        self._commit_index = raft.commit_index
-        self._responded: set[int] = set()
+        self._probe = core.propose(raft, (without_requests(proposal.payload),))
 
-    def on_message(self, message: PeerMessage) -> None:
-        """Record that the sender has responded, if `message` is an append or heartbeat reply.
-
-        Other messages do not count, because they do not prove that the sender can hear the leader.
-        """
-        is_response = isinstance(message, AppendEntriesReply | HeartbeatReply)
-        if is_response and self._raft.clock > self._started_at:
-            self._responded.add(message.source)
-
-    def result(self) -> Voters | None:
+    def result(self) -> Voters | Refusal | None:
         """Return a `(server ID, is healthy)` pair per voter, or None while the check is running.
 
-        The result is empty if this server is no longer the leader.
+        Return a `Refusal` if this server cannot append entries.
         """
-        raft = self._raft
+        raft, config, probe = self._raft, self._raft.config, self._probe
+        if isinstance(probe, Refusal):
+            return probe
         if raft.role is not LEADER:
-            return ()  # Raft refuses the proposals
-        elapsed, voters = raft.clock - self._started_at, []
+            return Refusal.NOT_LEADER
+        timeout = max(config.election_ticks_max, config.disk_stall_ticks_max)
+        is_over, voters = raft.clock - self._started_at >= timeout, []
+        if raft.last_applied < probe.first_index and not is_over:
+            return None  # or the probe could make the proposals exceed `unapplied_bytes_max`
         for server in raft.membership.voters:
-            silent = self._senders.silent_ticks(server)
-            is_current = raft.progress[server].match_index >= self._commit_index
-            is_healthy = server == raft.server_id or (server in self._responded and is_current)
-            if not is_healthy and max(silent, elapsed) < raft.config.election_ticks_max:
+            silent = 0 if server == raft.server_id else self._senders.silent_ticks(server)
+            is_healthy = raft.progress[server].match_index >= probe.first_index
+            if not (is_healthy or is_over or silent >= config.election_ticks_max):
                 return None
             voters.append((server, is_healthy))
         return tuple(voters)

@@ -4,6 +4,7 @@ from random import Random
 
 import pytest
 
+from kvorum.messages.codec import INTEGER_MAX
 from kvorum.messages.errors import ErrorCode
 from kvorum.messages.local import (
     Applied,
@@ -43,7 +44,6 @@ from kvorum.messages.peer import (
     InstallSnapshot,
     InstallSnapshotReply,
     Membership,
-    PreVote,
     PreVoteReply,
     RequestVoteReply,
     Snapshot,
@@ -113,43 +113,86 @@ def test_a_proposal_is_appended_written_and_committed(leader):
 
 
 MEMBER_CHANGE = Propose(
-    SYSTEM_REGION, 7, encode_payload(Payload(1, 0, 0, ())), changes_members=True
+    SYSTEM_REGION, 7, encode_payload(Payload(1, 50, 0, ())), changes_members=True
 )
 
 
-def test_a_membership_change_records_the_voters_that_respond_after_it_was_proposed():
-    """Server 3 can only send after the proposal, and server 4 lacks a committed entry."""
-    peer = new_peer((1, 2, 3, 4))
+def idle_leader(voters):
+    """Return a leader whose followers have its whole log, which it has applied."""
+    peer = new_peer(voters)
     while peer.raft.role is Role.FOLLOWER:
         peer.tick()
     settle(peer)
     for reply in PreVoteReply, RequestVoteReply:
-        for server in 2, 3:
+        for server in voters[1:]:
             peer.on_remote(reply(0, server, 1, peer.raft.current_term, vote_granted=True))
         settle(peer)
-    for server in 2, 3:
-        peer.raft.progress[server].match_index = peer.raft.commit_index = 1
-        peer.on_remote(HeartbeatReply(0, server, 1, 1, 0))
+    acknowledge(peer, *voters[1:])
+    settle(peer)
+    peer.on_local(Applied(SYSTEM_REGION, 1))
+    return peer
+
+
+def acknowledge(leader, *servers: int):
+    for server in servers:
+        leader.on_remote(
+            AppendEntriesReply(0, server, 1, 1, True, leader.raft.log.last_index, 0, 0)
+        )
+
+
+@pytest.mark.parametrize("leader_writes", [True, False])
+def test_a_membership_change_records_the_voters_that_can_write_to_their_logs(leader_writes):
+    """Server 4 responds to heartbeats, but its disk is hung or full. Server 5 has crashed."""
+    peer = idle_leader((1, 2, 3, 4, 5))
+    raft = peer.raft
 
     peer.propose(MEMBER_CHANGE, HAS_SPACE)
     peer.propose(Propose(SYSTEM_REGION, 8, b"later"), HAS_SPACE)
-    entries: list[Entry] = []
-    while not entries:
+    while raft.log.between(raft.log.last_index, raft.log.last_index)[0].payload != b"later":
+        assert raft.clock < 1_000
         peer.tick()
-        for server in 2, 4:
-            peer.on_remote(HeartbeatReply(0, server, 1, 1, 0))
-        peer.on_remote(PreVote(0, 3, 1, 2, 1, 1))
-        peer.raft.progress[3].recent_active = True  # so that the leader does not step down
-        entries = [entry for write in peer.turn().to_writer for entry in write.entries]
+        acknowledge(peer, 2, 3)
+        peer.on_remote(HeartbeatReply(0, 4, 1, 1, 0))
+        peer.on_local(Applied(SYSTEM_REGION, raft.applying_index))
+        if leader_writes:
+            settle(peer)
+        else:
+            peer.turn()
 
-    change, later = entries
-    assert decode_payload(change.payload, 1).voters == (
-        (1, True),
-        (2, True),
-        (3, False),
-        (4, False),
-    )
-    assert later.payload == b"later"
+    probe, change, _ = raft.log.between(2, 4)
+    assert decode_payload(probe.payload, 1) == Payload(1, 0, 0, (), lease_grace_ms=INTEGER_MAX)
+    health = leader_writes, True, True, False, False
+    assert decode_payload(change.payload, 1).voters == tuple(enumerate(health, 1))
+
+
+def test_a_leader_removes_no_server_until_it_has_applied_the_latest_membership_command():
+    """The command may cancel the removal of server 2, and remove server 1 instead."""
+    peer = idle_leader((1, 2))
+
+    def run(ticks):
+        for _ in range(ticks):
+            peer.tick()
+            settle(peer)
+            acknowledge(peer, 2)
+
+    peer.propose(MEMBER_CHANGE, HAS_SPACE)
+    run(3)
+    peer.on_local(Applied(SYSTEM_REGION, 2))  # the health check's entry
+    run(3)
+    peer.on_local(DesiredMembers(SYSTEM_REGION, (), (2,)))
+    run(REMOVE_TICKS)
+    assert peer.raft.membership.voters == (1, 2)
+
+    peer.on_local(Applied(SYSTEM_REGION, peer.raft.commit_index))
+    run(REMOVE_TICKS)
+    assert peer.raft.membership.voters == (1,)
+
+
+def test_a_deposed_leader_refuses_a_membership_change_that_waits_for_the_health_check():
+    peer = idle_leader((1, 2, 3))
+    peer.propose(MEMBER_CHANGE, HAS_SPACE)
+    peer.on_remote(AppendEntries(0, 2, 1, 2, 1, 1, 1, ()))
+    assert ProposalRefused(SYSTEM_REGION, 7, ErrorCode.NOT_LEADER) in peer.turn().to_server
 
 
 def test_a_follower_refuses_a_membership_change(follower):
