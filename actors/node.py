@@ -346,6 +346,7 @@ class Node:
             self._key.cluster,
             self._server,
             digest_of_secret(operator_secret(self._key.secret)),
+            {node.node_id: node.name for node in config.nodes},
         )
         quotas = config.quotas
         limits = Limits(

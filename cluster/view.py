@@ -101,7 +101,7 @@ class ClusterView(NamedTuple):
             if member.kind == "removed":
                 continue
             if member.node not in configured:
-                name = member.name or _placeholder_name(member.node)
+                name = _name_of(member)
                 where = f" at {member.client}" if member.client else ""
                 yield f"{name}{where} is a member but is not configured: add it to the config file"
             elif member.client not in {"", configured[member.node].client}:
@@ -181,9 +181,9 @@ class StatusReader:
             addresses = tuple(filter(None, map(member_address, members)))
             nodes = KnownMembers("", addresses).nodes(self._configured)
             ids = {node.node_id for node in nodes}
-            # The member list has an initial member's client address, but not its name.
+            # The member list has an initial member's client address, but not its peer address.
             nodes += tuple(
-                _client_address(_placeholder_name(member.node), member.node, member.client)
+                _client_address(_name_of(member), member.node, member.client)
                 for member in members
                 if member.node not in ids and member.client.rpartition(":")[2].isdecimal()
             )
@@ -239,6 +239,10 @@ def check_identity(cluster: ClusterHandle) -> None:
 def _client_address(name: str, node_id: int, endpoint: str) -> NodeAddress:
     host, _, port = endpoint.rpartition(":")
     return NodeAddress(name, node_id, host, int(port), 0)
+
+
+def _name_of(member: ListedMember) -> str:
+    return member.name or _placeholder_name(member.node)
 
 
 def _placeholder_name(node_id: int) -> str:

@@ -280,9 +280,9 @@ class ListedMember(NamedTuple):
 
     node: int
     kind: str  # "voter", "joining" (a learner that will be promoted), "learner" or "removed"
-    name: str  # empty for removed nodes, and for initial members that only config.yaml names
+    name: str  # empty for removed nodes, and if unknown
     client: str  # host:port for clients; empty if unknown
-    peer: str  # host:port for other nodes; empty if the name is
+    peer: str  # host:port for other nodes; empty for members that only config.yaml describes
 
 
 class MemberList(NamedTuple):

@@ -72,6 +72,7 @@ class NodeInfo(NamedTuple):
     cluster_id: str = ""
     server_id: int = 0  # its Raft ID in the system region; a new incarnation has a new one
     operator_digest: bytes = b""  # of the operator's secret, which derives from cluster.key
+    names: Mapping[int, str] = {}  # the configured name of each node
 
 
 class Admin:
@@ -347,6 +348,7 @@ class Admin:
             else:
                 kind = "joining" if desired.votes else "learner"
             name, client, peer, _ = desired or INITIAL_MEMBER
+            name = name or (self._info.names.get(node, "") if node in in_raft else "")
             client = _valid_endpoint(client) or self._endpoints.get(node, "")
             listed.append(ListedMember(node, kind, name, client, peer))
         return tuple(listed)

@@ -89,7 +89,7 @@ def test_one_endpoint_is_enough_to_see_the_whole_cluster(make_cluster, capsys):
     assert {row["id"]: (row["name"], row["role"], row["note"]) for row in rows} == {
         leader: (f"node{leader}", "leader", ""),
         first: (f"node{first}", "voter", ""),
-        second: (f"node {second}", "voter", "not responding"),
+        second: (f"node{second}", "voter", "not responding"),
     }
     assert launcher.main(["status", *remote]) == 0
     output = capsys.readouterr().out
