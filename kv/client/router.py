@@ -10,6 +10,8 @@ from ...messages.client import (
     Busy,
     ClientReply,
     ErrorResponse,
+    ListedMember,
+    MemberList,
     Operation,
     Sealed,
     Welcome,
@@ -39,6 +41,7 @@ is for requests to a specific node.
 NODE_CALLS_RANGE = 2**20
 
 _WRITE_REPLIES = WriteResponse, Sealed
+_CLUSTER_REPLIES = Welcome, MemberList
 _OWN_TOKENS = frozenset({FollowedCall, *ROUTED_TOKENS})
 
 
@@ -78,6 +81,7 @@ class Router:
         self._next_id_range = 0
         self._active: dict[int, Session] = {}  # by region: those with calls or timers
         self._retired: set[int] = set()
+        self._members: tuple[ListedMember, ...] = ()
         self.shards = ShardRouter(self, self._completed)
         if self._initial_endpoints:
             self.session(SYSTEM_REGION)
@@ -228,8 +232,8 @@ class Router:
             if id_range == NODE_CALLS_RANGE:
                 self._node_calls.on_reply(request_id, reply)
             elif id_range in self._id_ranges:
-                if isinstance(reply, Welcome):
-                    self._on_welcome(reply)
+                if isinstance(reply, _CLUSTER_REPLIES):
+                    self._on_cluster_reply(reply)
                 self._id_ranges[id_range].on_reply(endpoint, reply, now)
 
     def on_unreachable(self, endpoint: str, now: float) -> None:
@@ -391,6 +395,16 @@ class Router:
         # A response for an expired session still shows that the server is up.
         if 0 in self._id_ranges:
             self._id_ranges[0].on_reply(endpoint, reply, now)
+
+    def _on_cluster_reply(self, reply: Welcome | MemberList) -> None:
+        if isinstance(reply, Welcome):
+            self._on_welcome(reply)
+        elif reply.members and reply.members != self._members:
+            # Only busy sessions ask for the members. The others would be left with no running
+            # server once all the nodes that they know have been replaced.
+            self._members = reply.members
+            for session in self._id_ranges.values():
+                session.learn(reply.members)
 
     def _on_welcome(self, reply: Welcome) -> None:
         limits = SizeLimits(reply.key_bytes_max, reply.value_bytes_max)

@@ -20,6 +20,7 @@ from ...messages.client import (
     ClientRequest,
     ErrorResponse,
     Hello,
+    ListedMember,
     LoginResponse,
     MemberList,
     MembersRequest,
@@ -706,6 +707,11 @@ class Session:
         if handler := self._HANDLERS.get(type(reply)):
             handler(self, endpoint, reply)
 
+    def learn(self, members: Iterable[ListedMember]) -> None:
+        """Update the known servers from a list of the cluster's members."""
+        current = (member for member in members if member.kind != "removed")
+        self._selector.learn(member.client for member in current if member.client)
+
     def on_unreachable(self, endpoint: str, now: float) -> None:
         self._now = now
         self._selector.avoid(endpoint, now + AVOID_UNREACHABLE_S)
@@ -900,8 +906,7 @@ class Session:
             self._writes.extend(self._now)
 
     def _on_members(self, _: str, reply: MemberList) -> None:
-        members = [member for member in reply.members if member.kind != "removed"]
-        self._selector.learn(member.client for member in members if member.client)
+        self.learn(reply.members)
 
     def _on_error(self, endpoint: str, reply: ErrorResponse) -> None:
         """Handle an error response by following a redirect, logging in or backing off.

@@ -215,6 +215,18 @@ def test_a_busy_client_learns_the_current_members():
     assert MembersRequest in map(type, later)
 
 
+def test_the_members_that_one_region_reports_are_used_for_all_regions():
+    """The sessions of idle regions, including the system region, do not ask for themselves."""
+    client = Harness(("a",))
+    idle = client.router.session(8)
+    client.router.read(LINEARIZABLE, ReadCall("k", encode(Get(Key(b"k"))), 60.0), region=7)
+    (request,) = (each for _, each in client.turn() if isinstance(each, MembersRequest))
+
+    client.receive("a", MemberList(request.request_id, (ListedMember(4, "voter", "", "d", ""),)))
+
+    assert idle.endpoints == client.router.endpoints == ("a", "d")
+
+
 def test_a_redirect_loop_is_slowed_down():
     client = Harness(("a", "b"))
     endpoint, request = client.send_read()
