@@ -62,6 +62,7 @@ def diagnose(survey: Survey, backup_age_s_max: float) -> list[Finding]:
     return [
         *(_node(survey, node) for node in survey.nodes),
         _leader(survey),
+        *_regions(survey),
         *_peers(survey),
         *_fsync(survey),
         *_free_space(survey),
@@ -120,6 +121,27 @@ def _leader(survey: Survey) -> Finding:
         "no node that responded is the leader",
         "Start a majority of the nodes, and let them reach each other's peer ports.",
     )
+
+
+def _regions(survey: Survey) -> Iterator[Finding]:
+    if not any(node.counters.get("regions") for node in survey.nodes):
+        return
+    finding = partial(Finding, "regions", CLUSTER)
+    counters = survey.leader.counters if survey.leader else {}
+    total = counters.get("regions", 0)
+    if "regions_without_leader" not in counters:
+        yield finding(SKIPPED, "needs a leader that has had reports from the nodes")
+    elif count := counters["regions_without_leader"]:
+        fix = (
+            "Start the nodes that `kvorum region list` shows as down. If their data is permanently"
+            " lost, run `kvorum region recover`."
+        )
+        yield finding(FAILED, f"{count:,} of {total:,} without a leader", fix)
+    elif count := counters["regions_short_of_replicas"]:
+        fix = "Start the nodes that are down, and follow the repair in `kvorum region list`."
+        yield finding(WARNING, f"{count:,} of {total:,} short of replicas", fix)
+    else:
+        yield finding(OK, f"{total:,} of {total:,} with a leader and all replicas")
 
 
 def _election_timeout_ms(survey: Survey) -> int:

@@ -11,6 +11,7 @@ import pytest
 from kvorum import Clerk, op
 from kvorum.cli.kvorum import main as launcher
 from kvorum.cluster.doctor import checks, probes
+from kvorum.cluster.doctor.survey import NodeFacts, Survey
 from tests.cluster.harness.cluster import DEADLINE_S, SLOW_ELECTIONS, pause
 
 
@@ -112,6 +113,22 @@ def test_a_running_node_reports_its_limit_version_and_backup(make_cluster, docto
     assert failures(results) == {("descriptors", "node1")}
     assert (results["version", "cluster"], results["backup", "cluster"]) == ("warning", "warning")
     assert doctor(*remote, "--backup-age", "2d12h")["backup", "cluster"] == "ok"
+
+
+@pytest.mark.parametrize(
+    ("counters", "expected"),
+    [
+        ({}, []),
+        ({"regions": 3}, ["skipped"]),
+        ({"regions": 3, "regions_without_leader": 0, "regions_short_of_replicas": 0}, ["ok"]),
+        ({"regions": 3, "regions_without_leader": 0, "regions_short_of_replicas": 1}, ["warning"]),
+        ({"regions": 3, "regions_without_leader": 1, "regions_short_of_replicas": 1}, ["failed"]),
+    ],
+)
+def test_regions_are_checked_if_there_are_any(counters, expected):
+    leader = NodeFacts("node1", "", counters=counters)
+    findings = checks.diagnose(Survey([leader], leader=leader), 60)
+    assert [each.result for each in findings if each.check == "regions"] == expected
 
 
 def test_open_access_fails_on_the_network(make_cluster, doctor, monkeypatch):
