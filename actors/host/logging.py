@@ -6,6 +6,8 @@ import time
 from collections.abc import Callable, Mapping
 from datetime import UTC, datetime
 
+from ...messages.peer import SYSTEM_REGION
+
 LEVELS = {"debug": 0, "info": 1, "warning": 2, "error": 3}
 
 GROWTH_PERIOD_S = 60.0
@@ -40,6 +42,8 @@ class EventLog:
             self._observer(name, fields)
         if LEVELS[level] < self._level:
             return
+        if fields.get("region") == SYSTEM_REGION:
+            del fields["region"]  # a cluster without sharded spaces never mentions regions
         if self._style == "json":
             head = {"time": stamp(), "level": level, "node": self._node, "event": name}
             line = json.dumps(head | fields, default=str)

@@ -50,6 +50,13 @@ def test_none_field_is_null_in_json_and_omitted_in_text(capsys):
     assert (facts["event"], facts["leader"], facts["term"]) == ("became", None, 1)
 
 
+def test_the_system_region_is_not_named(capsys):
+    for region in (0, 7):
+        EventLog("node1", "info", "human").event("state_verified", region=region)
+    system, other = capsys.readouterr().err.splitlines()
+    assert system.endswith("state verified") and other.endswith("state verified region=7")
+
+
 def test_logs_are_merged_by_time_with_tracebacks_kept_in_place(tmp_path):
     a, b = tmp_path / "a.log", tmp_path / "b.log"
     a.write_text("2026-01-01T10:00:00.001Z error   a failed\n    trace\n")
