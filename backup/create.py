@@ -16,6 +16,7 @@ from ..client import (
     Page,
     PermissionDenied,
     Request,
+    Unavailable,
     op,
 )
 from .file import (
@@ -176,6 +177,8 @@ class Backup:
                 latest, page = space.call(op.with_revision(request))
             except Compacted as error:
                 raise BackupError(_compacted_region_message(name)) from error
+            except Unavailable as error:
+                raise BackupError(_unavailable_region_message(name, error)) from error
             if not getattr(command, "revision", 0):  # the first page of a region
                 starts.append(page.scope[0] if isinstance(page, op.ScopedPage) else b"")
                 highest, previous = max(highest, page.revision), latest
@@ -238,6 +241,14 @@ def _compacted_region_message(space: bytes) -> str:
     return (
         f"a region of space {name} discarded its history while it was being read: use --fast, lower"
         f" regions.region_bytes_max in the config, or exclude the space with --without {name}"
+    )
+
+
+def _unavailable_region_message(space: bytes, error: Unavailable) -> str:
+    name = space.decode(errors="replace")
+    return (
+        f"cannot read space {name}: {error.message}. See `kvorum status`, or back up the other"
+        f" spaces with --without {name}"
     )
 
 

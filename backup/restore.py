@@ -35,6 +35,7 @@ NOT_EMPTY = (
     "the cluster is not empty: restore into a new cluster, or use --force to merge the backup into"
     " it, overwriting keys that exist in both"
 )
+_REGION_HINT = ". To restore only a region that has lost its keys, use --region ID instead"
 
 
 class Restore:
@@ -43,7 +44,7 @@ class Restore:
     The first pass writes one block (batch of keys) per revision, so the cluster's revision shows
     where to resume. Keys with a TTL, users, roles and sharded spaces would break that count, so
     they are written afterwards. A `force` restore cannot resume, and defers only the sharded
-    spaces.
+    spaces and enabling authentication.
 
     Attributes:
         block_count: The number of blocks to write in the first pass.
@@ -74,6 +75,7 @@ class Restore:
             for space in backup.summary.spaces
             if space.sharding
         }
+        self._not_empty = NOT_EMPTY + (_REGION_HINT if self._sharded else "")
         is_deferred = self._has_users or backup.summary.expiring or self._sharded
         self._has_second_pass = bool(is_deferred) and not force
         self.block_count = backup.block_count
@@ -115,6 +117,8 @@ class Restore:
         if not self._force:
             # While this restore was interrupted, another one may have finished and served clients.
             self._raise_revision(is_finished=True)
+        elif enable := self._enable_auth():
+            self._clerk.space("").txn(then=enable)
 
     def _raise_revision(self, *, is_finished: bool) -> int:
         """Raise the revision above any that clients saw before the restore, and return it.
@@ -160,7 +164,7 @@ class Restore:
                 )
             must_match = sharding and not self._force
             if must_match and not (name in saved and self._sharded[name].find_restored_blocks()):
-                raise BackupError(NOT_EMPTY)
+                raise BackupError(self._not_empty)
 
     def _unsharded_blocks(self) -> Iterator[BackupBlock]:
         return (block for block in self._backup.blocks() if block.space not in self._sharded)
@@ -174,14 +178,15 @@ class Restore:
         # Each block is written in one transaction, so the revision counts the restored blocks.
         for block in self._unsharded_blocks():
             items = tuple(entry for entry in block.items if self._force or not _ttl(entry))
+            if block.space == USERS:
+                items = _without_auth_setting(items)
             if (items or block.options) and (self._force or block.space != USERS):
                 yield block._replace(items=items)
 
     def _second_pass_blocks(self) -> Iterator[BackupBlock]:
         for block in self._unsharded_blocks():
             if block.space == USERS:
-                items = tuple(entry for entry in block.items if entry[0] != AUTH_ENABLED)
-                yield block._replace(items=items)
+                yield block._replace(items=_without_auth_setting(block.items))
             elif items := tuple(filter(_ttl, block.items)):
                 yield block._replace(items=items)
 
@@ -217,7 +222,7 @@ class Restore:
             self._base, self._is_finished = 0, False
             return 0
         if self._is_finished or not self._base:
-            raise BackupError(NOT_EMPTY)
+            raise BackupError(self._not_empty)
         done = page.revision - self._base
         with suppress(NoSuchSpace):
             if 0 < done <= self.block_count:
@@ -226,7 +231,7 @@ class Restore:
                     return done
             elif done > 0 and self._has_second_pass and self._matches_backup():
                 return self.block_count
-        raise BackupError(NOT_EMPTY)
+        raise BackupError(self._not_empty)
 
     def _matches_backup(self) -> bool:
         """Return whether the cluster's contents match the backup, except for expired keys.
@@ -258,6 +263,10 @@ class Restore:
 
 def _ttl(entry: Entry) -> float | None:
     return entry[2] / 1000 or None
+
+
+def _without_auth_setting(entries: Iterable[Entry]) -> tuple[Entry, ...]:
+    return tuple(entry for entry in entries if entry[0] != AUTH_ENABLED)
 
 
 def _create_keys(block: BackupBlock) -> Request[Any]:

@@ -122,6 +122,33 @@ class ShardedRestore:
                 raise BackupError(OTHER_WRITER)
 
 
+def restore_region(clerk: Clerk, backup: BackupReader, region: int, on_progress: OnProgress) -> int:
+    """Create the backup's keys that are missing from a region's range, and return their number.
+
+    No existing key is changed, so clients may keep writing.
+
+    Raises:
+        BackupError: The region does not exist, or its space is not in the backup.
+    """
+    regions = clerk.admin.regions(include_sealed=True)  # it may split before a retry
+    info = next((each for each in regions if each.id == region), None)
+    if info is None:
+        raise BackupError(f"no sharded space has a region {region}: see `kvorum region list`")
+    names = {space.name.decode(errors="replace"): space.name for space in backup.summary.spaces}
+    if info.space not in names:
+        raise BackupError(f"region {region} is in space {info.space}, which is not in the backup")
+    name, created = names[info.space], 0
+    for block in backup.blocks():
+        requests = [
+            op.create(key, value, ttl=ttl_ms / 1000 or None, timeout=WRITE_TIMEOUT_S)
+            for key, value, ttl_ms in (block.items if block.space == name else ())
+            if info.start <= key and (not info.end or key < info.end)
+        ]
+        created += sum(map(bool, clerk.space(name).batch(requests)))
+        on_progress(len(block.items))
+    return created
+
+
 def _write_key(entry: Entry, *, force: bool) -> Request[Any]:
     """Build the request that restores one key. With `force`, it overwrites an existing key.
 

@@ -55,7 +55,7 @@ def recovery_obstacle(regions: RegionMap, region: RegionInfo, node: int, *, is_e
     if not (left or is_empty):
         return (
             f"no running node has the keys of region {region.id}: add --empty to replace it with an"
-            " empty region, and then restore the keys from a backup"
+            " empty region, and then restore the keys with `kvorum backup restore --region`"
         )
     if node not in regions.reporting:
         return f"{regions.name(node)} is not responding: choose a node that is running"

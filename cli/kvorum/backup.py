@@ -17,6 +17,7 @@ from ...backup.create import Backup
 from ...backup.directory import BackupDirectory
 from ...backup.file import BackupError, BackupHeader, BackupReader, BackupSummary, SpaceSummary
 from ...backup.restore import Restore
+from ...backup.sharded import restore_region
 from ...client import Target
 from ...client.clerk import Clerk
 from ...client.errors import KvorumError
@@ -149,20 +150,45 @@ def run(
             _repeat(back_up_again, every)
 
 
-@backup.command(examples=["kvorum backup restore monday.kvorum --data /srv/new"])
+@backup.command(
+    examples=[
+        "kvorum backup restore monday.kvorum --data /srv/new",
+        "kvorum backup restore monday.kvorum --region 12   # after `region recover --empty`",
+    ]
+)
 @click.argument("file", type=FILE)
 @click.option("--force", is_flag=True, help="Restore into a non-empty cluster, overwriting keys.")
+@click.option(
+    "--region",
+    type=click.IntRange(min=1),
+    metavar="ID",
+    help="Only add the keys that are missing from this region of a sharded space.",
+)
 @cluster_options
 @connection_options
-def restore(selector: Selector, connection: ConnectionOptions, file: Path, *, force: bool) -> None:
+def restore(
+    selector: Selector,
+    connection: ConnectionOptions,
+    file: Path,
+    region: int | None,
+    *,
+    force: bool,
+) -> None:
     """Restore FILE into a running, empty cluster.
 
     An interrupted restore resumes if you run it again. FILE can be - for standard input.
     """
+    if region and force:
+        raise ConfigError("--region never overwrites keys, so it cannot be combined with --force")
     started, target = time.monotonic(), client_target(selector, connection)
     with _open_backup(file) as reader, Clerk(target) as clerk:
         for _ in reader.blocks():
             pass  # verify first, so that a corrupt backup changes nothing
+        if region:
+            with KeyCounter(reader.summary.keys) as bar:
+                keys = restore_region(clerk, reader, region, bar.advance)
+            report(f"restored {keys:,} missing keys of region {region}", done=True, keys=keys)
+            return
         job = Restore(clerk, reader, force=force)
         if (reader.header.created_at_us or 0) > time.time() * 1e6:
             warn(
@@ -232,6 +258,8 @@ def _write(job: Backup, output: AbstractContextManager[BinaryIO], path: Path) ->
         try:
             with output as file:
                 return job.write(file, bar.advance)
+        except KvorumError:  # some are OSErrors too, but the file is not at fault
+            raise
         except OSError as error:  # includes a closed pipe, which other commands ignore
             raise OperationError(f"cannot write {path}: {error.strerror}") from None
 

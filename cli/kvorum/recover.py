@@ -96,9 +96,9 @@ def _describe_regions(cluster: ClusterHandle, name: str, plan: RegionPlan) -> It
     if plan.lost:
         yield (
             "A lost region is unavailable until you replace it with `kvorum region recover ID NODE"
-            " --empty`. Then restore its keys from a backup. If one of its nodes has survived, keep"
-            " that node's data: recover it --into another directory, and copy the keys from there"
-            " with `clerk export` and `clerk import`."
+            " --empty`. Then run `kvorum backup restore FILE --region ID` for the new region. If"
+            " one of its nodes has survived, keep that node's data: recover it --into another"
+            " directory, and copy the keys from there with `clerk export` and `clerk import`."
         )
 
 

@@ -5,7 +5,7 @@ import json
 
 import pytest
 
-from kvorum import Clerk, op
+from kvorum import Clerk, PermissionDenied, Unavailable, op
 from kvorum.backup.create import BLOCK_KEYS, Backup
 from kvorum.backup.file import BackupError, BackupReader
 from kvorum.backup.restore import Restore
@@ -130,3 +130,58 @@ def test_an_interrupted_restore_resumes_unless_another_client_wrote(make_cluster
         restored.create_space(space.name)
         assert run("restore", new, tmp_path, "--force") == 1
         assert "in the backup but not in the cluster" in capsys.readouterr().err
+
+
+def test_restoring_a_region_adds_only_its_missing_keys(make_cluster, tmp_path, capsys):
+    with ShardedSpace(make_cluster(1)) as space:
+        cluster, clerk, keys = space.cluster, space.clerk, [shard(n) + b"key" for n in range(5)]
+        clerk.batch(op.put(key, "old", ttl=600) for key in keys)
+        clerk.space("").put(keys[1], "unsharded")
+        space.split(shard(1), shard(4))
+        assert run("create", cluster, tmp_path) == 0
+        clerk.delete_prefix("")
+        clerk.put(keys[2], "new")
+        assert run("restore", cluster, tmp_path) == 1
+        assert "--region" in capsys.readouterr().err
+        assert run("restore", cluster, tmp_path, "--region", "99") == 1
+
+        assert run("restore", cluster, tmp_path, "--region", str(space.region_of(keys[1]).id)) == 0
+
+        assert "restored 2 missing keys" in capsys.readouterr().out
+        assert contents(clerk) == [(keys[1], b"old"), (keys[2], b"new"), (keys[3], b"old")]
+        assert [ttl > 0 for ttl in ttls(clerk)] == [True, False, True]
+
+
+def test_a_forced_restore_enables_authentication_last(make_cluster, tmp_path):
+    old, new = make_cluster(1), make_cluster(1)
+    with ShardedSpace(old) as space:
+        space.clerk.put("a/1", "old")
+        space.clerk.admin.enable_auth()
+    assert run("create", old, tmp_path) == 0
+
+    with Clerk(new.endpoints(), timeout=DEADLINE_S) as anonymous:
+        with (tmp_path / "backup").open("rb") as file:
+            Restore(anonymous, BackupReader(file), force=True).run(int)
+        with pytest.raises(PermissionDenied):
+            anonymous.get("a")
+
+
+@pytest.mark.parametrize(
+    ("step", "expected"), [("_entries", "no leader"), ("_sharded_entries", "--without orders")]
+)
+def test_an_outage_is_not_blamed_on_the_file(
+    make_cluster, tmp_path, capsys, monkeypatch, step, expected
+):
+    read = getattr(Backup, step)
+
+    def fail(_request):
+        raise Unavailable("no leader")
+
+    def read_during_outage(job, clerk, name):
+        monkeypatch.setattr(Clerk, "call", staticmethod(fail))
+        return read(job, clerk, name)
+
+    monkeypatch.setattr(Backup, step, read_during_outage)
+    with ShardedSpace(make_cluster(1)) as space:
+        assert run("create", space.cluster, tmp_path) == 1
+    assert expected in capsys.readouterr().err
