@@ -72,8 +72,13 @@ class Router:
         self._random = random
         self._now = now
         self._completed: list[Completion] = []
+        self.shards = ShardRouter(self, self._completed)
         self._shared = SharedState(
-            Authenticator(credentials), self._completed, observer or Observer(), watch_lost_s
+            Authenticator(credentials),
+            self._completed,
+            observer or Observer(),
+            watch_lost_s,
+            self.shards.on_unknown_region,
         )
         self._has_unsent_follow_ups = False
         self._sessions: dict[int, Session] = {}  # by region
@@ -82,7 +87,6 @@ class Router:
         self._active: dict[int, Session] = {}  # by region: those with calls or timers
         self._retired: set[int] = set()
         self._members: tuple[ListedMember, ...] = ()
-        self.shards = ShardRouter(self, self._completed)
         if self._initial_endpoints:
             self.session(SYSTEM_REGION)
         self._node_calls = NodeCalls(NODE_CALLS_RANGE << ID_BITS, self._completed)
@@ -201,6 +205,11 @@ class Router:
             call.token = None
         elif call.token is not None:
             self.session(region).cancel(call)
+
+    def abandon(self, region: int) -> None:
+        """End the pending calls to a region that does not exist."""
+        if region in self._sessions:
+            self._sessions[region].fail_all(ErrorCode.REGION_GONE)
 
     def retire(self, region: int) -> None:
         """Discard the session with a split or dropped region, once it has no pending calls."""

@@ -28,6 +28,7 @@ class Route:
     region: int
     keys: KeyRange
     is_closed: bool = False
+    is_suspect: bool = False  # its region has refused a call as not its own
     writes: int = 0  # in flight
     held: list["RoutedCall"] = field(default_factory=list)
 
@@ -41,9 +42,9 @@ class Routes:
     Attributes:
         sharding: The space's sharding settings, or None if it is not known to be sharded.
         all: The routes, in key order. They cover every key exactly once.
-        unconfirmed_errors: Calls that are invalid under the cached `sharding`, each with its error.
-            They fail only after the regions have been fetched again, in case the space was
-            recreated with other settings.
+        unconfirmed_errors: Calls that are invalid under the cached `sharding` or routes, each with
+            its error. They fail only after the regions have been fetched again, in case the space
+            was recreated or restored.
         list_at: The earliest time at which to fetch the list of the space's regions again.
         is_listing: Whether that list is being fetched.
         has_failed: Whether the last attempt to fetch it failed.
@@ -108,8 +109,12 @@ class Routes:
         replaced, routes = [], []
         for route in self.all:
             successors = [each for each in current if contains(route.keys, each.keys)]
+            # A restored cluster reuses region IDs, so a successor's ID need not be higher.
+            record = records.get(route.region)
+            is_gone = record is None or (record.start, record.end) != route.keys
+            route.is_closed |= is_gone and route.is_suspect
             is_ready = route.is_closed and not route.writes
-            if is_ready and all(each.region > route.region for each in successors):
+            if is_ready and (is_gone or all(each.region > route.region for each in successors)):
                 replaced.append(route)
                 routes += successors
             else:

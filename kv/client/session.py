@@ -206,6 +206,7 @@ class SharedState(NamedTuple):
     completed: list[Completion]  # sessions append, the router drains
     observer: Observer
     watch_lost_s: float
+    on_unknown_region: Callable[[int, float], None]  # takes the region and the time
 
 
 class FlowControl:
@@ -969,6 +970,8 @@ class Session:
         The region is sealed (closed to writes for a split or a deletion), no longer exists, or is
         not on that node. Returns False if `reply` is some other error.
         """
+        if reply.code == ErrorCode.REGION_NOT_FOUND and not reply.leader:
+            self._shared.on_unknown_region(self._region, self._now)
         if reply.code == ErrorCode.REGION_GONE:
             self._completed += self._reads.fail_all(ErrorCode.REGION_GONE)
             self._completed += self._watches.fail_all(ErrorCode.REGION_GONE)

@@ -54,6 +54,7 @@ LINEARIZABLE_LIST_S = 1.0
 """The timeout of a linearizable catalog read. After it, the client falls back to a stale read."""
 
 _REROUTED = {ErrorCode.SHARDED, ErrorCode.REGION_SEALED, ErrorCode.REGION_GONE}
+_MISROUTED = {ErrorCode.WRONG_REGION, ErrorCode.CROSS_SHARD}
 _TRANSIENT = {ErrorCode.UNAVAILABLE, ErrorCode.OVERLOADED, ErrorCode.QUEUE_FULL}
 _KEYED_OPCODES = RANGE_OPCODES | SINGLE_KEY_OPCODES
 _SPACE = itemgetter(-1)
@@ -96,6 +97,7 @@ class RoutedCall:
     scope: KeyRange | None = None  # for a scan or watch: the part of its range that was sent
     compacted: Failed | None = None  # the result if no ancestor has the history either
     whole_range: KeyRange | None = None  # for one region's part of a call: the range of that call
+    was_misrouted: bool = False
 
 
 @dataclass(slots=True, eq=False)
@@ -114,6 +116,7 @@ class _Listing:
     space: bytes
     is_stale: bool  # regions keep serving while the system region has no quorum
     records: dict[int, RegionRecord] = field(default_factory=dict)
+    unknown_region: int = 0  # one that a node has not heard of
 
 
 ROUTED_TOKENS = RoutedCall, _FanOut, _Listing
@@ -132,6 +135,9 @@ class Sessions(Protocol):
 
     def cancel(self, call: ReadCall, region: int, /) -> None:
         """Cancel a long poll."""
+
+    def abandon(self, region: int, /) -> None:
+        """End the pending calls to a region that does not exist."""
 
     def retire(self, region: int, /) -> None:
         """Discard the client's session with a region, once that session has no pending calls."""
@@ -203,6 +209,17 @@ class ShardRouter:
             token.outcomes.append(outcome)
             if len(token.outcomes) == token.parts:
                 self._finish(token.call, _combine(token.call.operation, token.outcomes))
+
+    def on_unknown_region(self, region: int, now: float) -> None:
+        """Check whether a region exists, because a node knows of no store that hosts it.
+
+        Either that node is lagging, or the cluster was restored from a backup with other regions.
+        """
+        for space, routes in self._spaces.items():
+            is_used = any(route.region == region for route in routes.all)
+            if is_used and not routes.is_listing and now >= routes.list_at:
+                routes.is_listing = True
+                self._list(_Listing(space, is_stale=False, unknown_region=region), now)
 
     def turn(self, now: float) -> None:
         """Refresh the key-to-region maps that calls are waiting for, and time out overdue calls."""
@@ -321,6 +338,8 @@ class ShardRouter:
             self._read(call, parent)
         elif outcome.code is ErrorCode.SHARDED and _uses_other_spaces(call):
             self._finish(call, Failed(ErrorCode.CROSS_SHARD))
+        elif outcome.code in _MISROUTED and route.region and not call.was_misrouted:
+            self._on_misrouted(call, route, outcome)
         elif outcome.code not in _REROUTED:
             self._finish(call, outcome)
         elif call.compacted is not None:
@@ -331,6 +350,15 @@ class ShardRouter:
                 self._dispatch(call)
             else:
                 self._finish(call, outcome)
+
+    def _on_misrouted(self, call: RoutedCall, route: Route, outcome: Failed | Unknown) -> None:
+        """Retry once with fresh routes. After a restore, the region's ID may be another's."""
+        call.was_misrouted = route.is_suspect = True
+        if isinstance(outcome, Failed):
+            self.stalled[call.space] = self._spaces[call.space]
+            self.stalled[call.space].unconfirmed_errors.append((call, outcome.code))
+        else:
+            self._finish(call, outcome)
 
     def _finish(self, call: RoutedCall, outcome: Outcome) -> None:
         if call.token is not None:
@@ -359,7 +387,11 @@ class ShardRouter:
             return
         if listing.is_stale and max(listing.records, default=0) < routes.newest_region:
             return  # the node's catalog is older than this client's routes
-        space: ShardedSpace | None = decode_space(spaces[0]) if spaces else None
+        if listing.unknown_region and listing.unknown_region not in listing.records:
+            self._sessions.abandon(listing.unknown_region)
+        self._update(routes, decode_space(spaces[0]) if spaces else None, listing)
+
+    def _update(self, routes: Routes, space: ShardedSpace | None, listing: _Listing) -> None:
         replaced = routes.update(space, listing.records)
         for route in replaced:
             self._sessions.retire(route.region)

@@ -185,3 +185,23 @@ def test_an_outage_is_not_blamed_on_the_file(
     with ShardedSpace(make_cluster(1)) as space:
         assert run("create", space.cluster, tmp_path) == 1
     assert expected in capsys.readouterr().err
+
+
+def test_a_running_client_finds_the_regions_of_a_restored_cluster(make_cluster, tmp_path):
+    """The restore gives some of the old region IDs to other ranges, and leaves others unused."""
+    cluster, keys = make_cluster(1), [shard(number) + b"key" for number in range(4)]
+    with ShardedSpace(cluster) as space, ShardedSpace(cluster, "dropped") as other:
+        space.split(shard(1), shard(2))
+        other.clerk.drop_space("dropped")
+        space.split(shard(3))
+        space.clerk.batch(op.put(key, key) for key in keys)
+        assert run("create", cluster, tmp_path) == 0
+        cluster.kill()
+        cluster.remove_data()
+        cluster.start()
+        cluster.leader()
+        assert run("restore", cluster, tmp_path) == 0
+
+        assert space.clerk.get(keys[3]) == keys[3]
+        assert contents(space.clerk) == [(key, key) for key in keys]
+        assert all(space.clerk.delete(key) for key in keys)
