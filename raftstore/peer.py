@@ -301,10 +301,15 @@ class Peer:
 
         The leader proposes the next membership change that is needed to add the server.
         """
-        node, desired = node_of(server), self._desired
-        if self._may_change_members and node not in desired.removed:
+        raft, node, desired = self.raft, node_of(server), self._desired
+        if not self._may_change_members or node in desired.removed:
+            return
+        # A small lag does not show that a learner's disk works, because the log may be short or
+        # idle. As a voter, a server that cannot write could block every commit.
+        latest_change = max(raft.memberships[-1][0], self._last_member_command)
+        if server not in raft.progress or raft.progress[server].match_index >= latest_change:
             is_added, votes = node in dict(desired.endpoints), node not in desired.learners
-            admit_server(self.raft, server, self.senders.silent(), is_added=is_added, votes=votes)
+            admit_server(raft, server, self.senders.silent(), is_added=is_added, votes=votes)
 
     def turn(self) -> PeerTurn:
         """Return the messages to send. Call this after handling all pending ticks and messages."""
@@ -328,13 +333,16 @@ class Peer:
         node that an operator has added back.
         """
         raft = self.raft
-        # Another leader may have truncated the log below the command since it was appended.
-        command_index = min(self._member_command_index, raft.log.last_index)
         return (
             raft.role is LEADER
             and raft.log.term_at(raft.last_applied) == raft.current_term
-            and raft.last_applied >= command_index
+            and raft.last_applied >= self._last_member_command
         )
+
+    @property
+    def _last_member_command(self) -> int:
+        # Another leader may have truncated the log below the command since it was appended.
+        return min(self._member_command_index, self.raft.log.last_index)
 
     def _on_ready(self, ready: Ready) -> None:
         soft_state, messages, write, chunks_received, chunks_to_send, committed, reads = ready

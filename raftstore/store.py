@@ -50,7 +50,7 @@ from .peer import Peer
 from .trace import MessageTrace, RaftCounters
 
 JOIN_TICKS = 20
-"""The interval between join requests from a node that is not a voter yet."""
+"""The interval between join requests from a node that is not a voter yet, and has free space."""
 
 ANNOUNCE_TICKS = 50
 """The interval at which a node that was added, or changed its address, announces its address."""
@@ -161,7 +161,7 @@ class Store:
                 del self._traces[region]
         self._ticks += 1
         if self._ticks % JOIN_TICKS == 0:
-            self._requests_join = not self.system.is_voter
+            self._requests_join = self._space.has_space and not self.system.is_voter
         if self._ticks % ANNOUNCE_TICKS == 0:
             self._endpoints = self._addresses.endpoints()
             self._to_peers += self._addresses.announcements()

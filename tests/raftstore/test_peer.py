@@ -234,6 +234,23 @@ def test_a_leader_admits_only_added_nodes(leader):
     assert leader.raft.membership == Membership((1,), learners=(2,))
 
 
+def test_a_learner_is_not_promoted_until_it_has_synced_the_entry_that_added_it():
+    """The log is so short that a learner whose disk is full or hung is within the allowed lag."""
+    leader = idle_leader((1, 2))
+    leader.on_local(DesiredMembers(SYSTEM_REGION, ((3, "three:3"),), ()))
+    leader.on_join_request(3)
+    settle(leader)
+    acknowledge(leader, 2)
+
+    leader.on_remote(AppendEntriesReply(0, 3, 1, 1, True, 0, 0, 0))
+    leader.on_join_request(3)
+    assert leader.raft.membership.learners == (3,)
+
+    acknowledge(leader, 3)
+    leader.on_join_request(3)
+    assert leader.raft.membership.voters == (1, 2, 3)
+
+
 def test_a_follower_refuses_proposals(follower):
     follower.propose(Propose(SYSTEM_REGION, 7, b"batch"), HAS_SPACE)
 

@@ -219,6 +219,13 @@ def test_a_node_requests_to_join_until_it_votes():
     assert (joining.knows_members, learner.knows_members) == (False, True)
 
 
+def test_a_node_does_not_request_to_join_while_its_disk_is_full():
+    learner = new_store((2, 3))
+    for has_space in False, True:
+        learner.on_local([DiskSpace(has_space)])
+        assert advance(learner, JOIN_TICKS).requests_join is has_space
+
+
 def test_a_join_request_concerns_only_the_system_region(leader):
     leader.on_local([Applied(region, 1) for region in REGIONS])
     leader.on_local([DesiredMembers(SYSTEM_REGION, ((2, "two:2"),), ())])
