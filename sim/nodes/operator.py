@@ -15,8 +15,8 @@ from .node import endpoints
 LEARNER_CHANCE = 0.3
 """The chance that a node is added as a learner and promoted later."""
 
-CHECKED_REMOVALS_MAX = 10
-"""The removal of a node with an even number is forced only after this many attempts.
+CHECKED_ATTEMPTS_MAX = 10
+"""A node's removal or promotion is forced after this many attempts. Odd nodes are removed by force.
 
 With a tiny log, each attempt can put a slow voter another snapshot behind, so the quorum check
 would rightly refuse them all.
@@ -42,7 +42,7 @@ class Operator:
         self._timeline = cluster.timeline
         self._system = cluster.env.invariants
         self._submit = submit
-        self._removal_attempts = Counter[int]()
+        self._attempts = Counter[tuple[type, int]]()
         self._timeline.after(self.reconcile_ticks * TICK, self._reconcile)
 
     def remove(self, number: int) -> None:
@@ -86,17 +86,22 @@ class Operator:
         if has_server_id and server_of(number, member_state) in self._system.membership.removed:
             self._replace(number)
         elif is_desired and is_leaving:
-            self._removal_attempts[number] += 1
-            force = number % 2 or self._removal_attempts[number] > CHECKED_REMOVALS_MAX
-            self._submit(RemoveMember(number, force=int(force)))
+            self._submit(
+                RemoveMember(number, force=number % 2 or self._force(RemoveMember, number))
+            )
         elif is_leaving and self._has_left(number):  # it was wiped before it was removed
             self._roster.set_leaving(number, is_leaving=False)
         elif not (is_desired or is_leaving):
             self._cluster.upgrade_now(number)  # the others may have upgraded without it
             command = SetLearner if self._timeline.random.random() < LEARNER_CHANCE else SetMember
-            self._submit(command(*member_fields(number)))
+            self._submit(command(*member_fields(number), force=self._force(command, number)))
         elif (address := desired.get(number)) and not address.votes:
-            self._submit(SetMember(*member_fields(number)))
+            self._submit(SetMember(*member_fields(number), force=self._force(SetMember, number)))
+
+    def _force(self, command: type, number: int) -> int:
+        """Count an attempt to run `command` on a node, and return the command's `force` flag."""
+        self._attempts[command, number] += 1
+        return int(self._attempts[command, number] > CHECKED_ATTEMPTS_MAX)
 
     def _has_left(self, number: int) -> bool:
         servers = self._system.membership.servers()
