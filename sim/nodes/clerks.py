@@ -334,6 +334,7 @@ class Workload:
         self._timeline = env.timeline
         self._random = env.timeline.random
         self._calls_left = env.plan.calls_max
+        self._has_session_quota = env.plan.quotas.sessions_per_user > 0  # outlasts the faults
         self._is_stopped = False
 
     def start(self) -> None:
@@ -359,10 +360,10 @@ class Workload:
     def renew_sessions(self) -> None:
         """Restart the clients, so that they open new sessions in case the old ones have expired.
 
-        This is needed only if the simulation has shortened the session timeout. Clients assume the
-        production timeout, so they would not notice the expiry.
+        This is needed only if the simulation has shortened the session timeout, or has a quota that
+        evicts sessions. Clients assume the production timeout, so they would not notice either.
         """
-        if self._env.plan.session_idle_ms < SESSION_IDLE_MS:
+        if self._env.plan.session_idle_ms < SESSION_IDLE_MS or self._has_session_quota:
             for clerk in self.clerks:
                 clerk.restart(gracefully=True)
 
