@@ -300,15 +300,15 @@ class Admin:
     def set_outage(
         self, node: int, *, active: bool, force: bool = False, timeout: float | None = None
     ) -> None:
-        """Announce that a voter is about to be stopped or wiped, or withdraw the announcement.
+        """Announce that a node is about to be stopped or wiped, or withdraw the announcement.
 
-        With `active=True`, the cluster counts the voter as down for 30 seconds when it checks
+        With `active=True`, the cluster counts the node as down for 30 seconds when it checks
         whether a membership change or another outage would break the quorum. `active=False` ends
         this early. `force` skips the checks below.
 
         Raises:
-            MembershipRejected: The other healthy voters are not a quorum, or an outage is already
-                announced for a node that shares a region with this one.
+            MembershipRejected: The other healthy voters are not a quorum, in the cluster or in one
+                of the node's regions.
         """
         self._call(op.set_outage(node, active=active, force=force, timeout=timeout))
 

@@ -179,6 +179,7 @@ class MembershipRejected(NotApplied):
     """A membership change is unsafe, or conflicts with another one. `code` says which.
 
     If the quorum is at risk, `limit` is the number of healthy voters that the change would leave.
+    If the quorum of a region in a sharded space is at risk, `limit` is the region's ID.
     """
 
 
@@ -251,6 +252,7 @@ EXCEPTIONS: dict[ErrorCode, type[NotApplied]] = {
     ErrorCode.MEMBER_BUSY: MembershipRejected,
     ErrorCode.LAST_VOTER: MembershipRejected,
     ErrorCode.MEMBER_EXISTS: MembershipRejected,
+    ErrorCode.REGION_AT_RISK: MembershipRejected,
 }
 """Maps error codes to exceptions. A code that is not listed raises the base class, NotApplied."""
 

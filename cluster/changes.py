@@ -38,15 +38,15 @@ REMOVAL_TIMEOUT_S = 60.0
 RETRY_S = 0.5
 
 _PROMOTION_RISK = (
-    "only {healthy} of {total} voters are healthy, so the cluster would lose its quorum if {name}"
+    "only {limit} of {total} voters are healthy, so the cluster would lose its quorum if {name}"
     " became a voter and then failed: start or remove the other voters first, or use --force"
 )
 _REMOVAL_RISK = (
-    "without {name}, only {healthy} of {others} voters are healthy, which is not a quorum: start"
+    "without {name}, only {limit} of {others} voters are healthy, which is not a quorum: start"
     " the other voters first, or use --force to remove it once they are back"
 )
 _MOVE_RISK = (
-    "while {name} restarts, only {healthy} of {total} voters are healthy, which is not a quorum:"
+    "while {name} restarts, only {limit} of {total} voters are healthy, which is not a quorum:"
     " start or add other voters first, or use --force to accept the downtime"
 )
 _REBUILD_RISK = (
@@ -56,11 +56,16 @@ _REBUILD_RISK = (
 _REJECTIONS: dict[ErrorCode | None, str] = {
     ErrorCode.LAST_VOTER: "{name} is the last voter and cannot be removed",
     ErrorCode.MEMBER_EXISTS: "another node was just added with the same ID: add {name} again",
+    ErrorCode.REGION_AT_RISK: (
+        "region {limit} would have no quorum without {name} (see `kvorum region list`): start the"
+        " nodes of its other peers and wait for their repair, or use --force"
+    ),
     ErrorCode.MEMBER_BUSY: (
         "another membership change is in progress, and together they could cost the quorum: wait"
         " for it to finish, or for 30 seconds if it was interrupted"
     ),
 }
+_TRANSIENT = {ErrorCode.QUORUM_AT_RISK, ErrorCode.REGION_AT_RISK, ErrorCode.MEMBER_BUSY}
 
 
 class ChangeResult(NamedTuple):
@@ -216,7 +221,8 @@ class MemberChanges:
                 f" voters first. If {name} cannot start, run `kvorum recover` on another node or"
                 " restore a backup"
             )
-        with self._outage(node, _REBUILD_RISK, safety.region_rebuild_risk):
+        self._check_regions(safety.region_rebuild_risk, node)
+        with self._outage(node):
             if directory.exists() and not was_interrupted:
                 self._move_aside(name, old_data)
             elif not old_data.exists():
@@ -230,6 +236,8 @@ class MemberChanges:
         unrepaired = partial(_unrepaired, node.node_id)
         if result.done and (obstacle := self._wait_for_regions(name, unrepaired)):
             result = ChangeResult(f"{result.message}, but {obstacle}", node, done=False)
+        if result.done:
+            self._release(node)
         return result._replace(message=result.message + note)
 
     def move(self, name: str, address: str) -> ChangeResult:
@@ -242,10 +250,8 @@ class MemberChanges:
         node = _with_address(before, address)
         self._check_address(node)
         self._check_ports_free(node, before)
-        with self._outage(node, _MOVE_RISK, safety.region_stop_risk):
-            self._register(
-                node, voter=self._snapshot.kind(node.node_id) != "learner", risk=_MOVE_RISK
-            )
+        self._check_regions(safety.region_stop_risk, node)
+        self._register(node, voter=self._snapshot.kind(node.node_id) != "learner", risk=_MOVE_RISK)
 
         def has_moved(snapshot: MembersSnapshot) -> bool:
             is_active = bool(snapshot.leader) and node.node_id in snapshot.active
@@ -310,25 +316,18 @@ class MemberChanges:
         self._submit(build(*fields, new=is_new, force=self._force), node.node_id, node.name, risk)
 
     @contextmanager
-    def _outage(
-        self, node: NodeAddress, risk: str, region_risk: Callable[[RegionMap, int, str], str]
-    ) -> Iterator[None]:
-        """Tell the cluster that the `with` block is about to take `node` down, if it is a voter.
+    def _outage(self, node: NodeAddress) -> Iterator[None]:
+        """Tell the cluster that the `with` block is about to wipe `node`.
 
-        The cluster then counts the node as down when it checks other changes for quorum safety. The
-        announcement is withdrawn if the block raises `ConfigError`.
-
-        `risk` is the error message to use if the outage could cost the quorum. `region_risk`
-        returns the corresponding message for the regions of sharded spaces.
+        The cluster rejects this if it could cost a quorum. Otherwise it counts the node as down
+        when it checks other changes. That ends early if the block raises `ConfigError`.
         """
         snapshot = self._snapshot
-        is_reserved = node.node_id in snapshot.voters and (snapshot.leader or not self._force)
+        is_reserved = snapshot.leader or (node.node_id in snapshot.voters and not self._force)
         if is_reserved:
             request = op.set_outage(node.node_id, active=True, force=self._force)
-            self._submit(request, node.node_id, node.name, risk)
+            self._submit(request, node.node_id, node.name, _REBUILD_RISK)
         try:
-            # Checked after the reservation, so that no other command takes down a peer meanwhile.
-            self._check_regions(region_risk, node)
             yield
         except ConfigError:
             if is_reserved:
@@ -350,12 +349,11 @@ class MemberChanges:
                 try:
                     clerk.call(request)
                 except MembershipRejected as error:
-                    is_retryable = error.code in {ErrorCode.QUORUM_AT_RISK, ErrorCode.MEMBER_BUSY}
-                    if not is_retryable or time.monotonic() >= deadline:
+                    if error.code not in _TRANSIENT or time.monotonic() >= deadline:
                         voters = self._snapshot.voters
                         counts = {"total": len(voters), "others": len(voters - {node_id})}
                         text = _REJECTIONS.get(error.code, risk)
-                        message = text.format(name=name, healthy=error.limit, **counts)
+                        message = text.format(name=name, limit=error.limit, **counts)
                         raise ConfigError(message) from None
                 else:
                     return
@@ -399,6 +397,8 @@ class MemberChanges:
         return ChangeResult(message, node, done=False)
 
     def _check_regions(self, risk: Callable[[RegionMap, int, str], str], node: NodeAddress) -> None:
+        """Refuse early, to name all regions at risk. The cluster's own check names only one."""
+
         def check(snapshot: MembersSnapshot) -> str:
             return risk(self._regions.read(snapshot), node.node_id, node.name)
 

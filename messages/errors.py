@@ -86,6 +86,10 @@ class ErrorCode(IntEnum):
     MEMBER_BUSY = 41, "another membership change is in progress; retry when it has finished"
     LAST_VOTER = 42, "the last voter cannot be removed; add another voter first"
     MEMBER_EXISTS = 43, "another member already has this ID or name"
+    REGION_AT_RISK = (
+        44,
+        "a region needs this node for its quorum; repair or move its peers, or force the change",
+    )
 
     # Detected by the client; these never appear on the wire.
     UNAVAILABLE = 64, "no leader responded before the timeout; the cluster may have no quorum"

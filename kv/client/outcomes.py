@@ -37,6 +37,7 @@ REJECTED = {
     ErrorCode.MEMBER_BUSY,
     ErrorCode.LAST_VOTER,
     ErrorCode.MEMBER_EXISTS,
+    ErrorCode.REGION_AT_RISK,
     ErrorCode.BAD_REQUEST,
 }
 """The codes with which a server can reject one operation."""

@@ -58,9 +58,9 @@ class RemoveMember(NamedTuple):
 
 
 class SetOutage(NamedTuple):
-    """Announce that a voter is about to be restarted or wiped, or withdraw the announcement.
+    """Announce that a node is about to be restarted or wiped, or withdraw the announcement.
 
-    For a limited time, the voter then counts as down when the cluster checks whether a membership
+    For a limited time, the node then counts as down when the cluster checks whether a membership
     change would lose the quorum.
     """
 

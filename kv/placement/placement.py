@@ -12,6 +12,7 @@ from ...messages.codec import CodecError
 from ...messages.errors import ErrorCode
 from ...messages.hello import node_of
 from ...messages.local import ReadIndexRequest, ReadIndexResponse
+from ...messages.payload import RegionVoters
 from ...messages.peer import SYSTEM_REGION, StoreReport
 from ...messages.regions import PeerReport, RegionCatalog, StoreStatus, decode_status, encode_status
 from ..commands import encode
@@ -80,6 +81,7 @@ class Placement:
         self._read_index: int | None = None  # the index that the pending check has returned
         self._confirmed_ms: int | None = None
         self._now_ms, self._ticked_s = 0, 0.0
+        host.system.region_voters = self._region_voters
 
     @property
     def catalog(self) -> RegionCatalog:
@@ -255,6 +257,11 @@ class Placement:
             each._replace(stores=stores) if type(each) is PlaceRegion else each for each in commands
         ]
         self._system.propose_internal([encode(command) for command in commands])
+
+    def _region_voters(self) -> RegionVoters:
+        # A new leader has no reports yet, so it considers every peer unhealthy for a moment.
+        controller = self._controller or Controller(self._setup.settings)
+        return ClusterReports(controller, self._cluster(), self._now_ms).voters()
 
     def _cluster(self) -> Cluster:
         system, host = self._system, self._host

@@ -497,6 +497,7 @@ class Region:
         compact = self._compaction.revision if disk.has_space else machine.revision
         number = self.proposals.on_proposed(batch)
         renewed = self.renewals.for_entry(number, self._clock.unlogged_ms, self._lease_grace.ms)
+        changes_members = self.proposals.take_member_changes(batch)
         payload = Payload(
             self._agreed_level(),
             self._clock.take(number),
@@ -508,11 +509,11 @@ class Region:
             quotas=limits.quotas,
             renewed=renewed,
             operations=self._internal.queued,
+            region_voters=self._host.system.region_voters() if changes_members else (),
         )
         if self._internal.queued:
             self._internal = _InternalOperations(proposal=number)
         fits_reserve = not disk.has_space and all(map(disk.accepts, requests))
-        changes_members = self.proposals.take_member_changes(batch)
         proposal = Propose(self.id, number, encode_payload(payload), fits_reserve, changes_members)
         self._host.outbox.to_raft.append(proposal)
 

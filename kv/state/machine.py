@@ -38,6 +38,7 @@ from ...messages.meta import (
 from ...messages.payload import (
     NO_QUOTAS,
     Quotas,
+    RegionVoters,
     SessionOpen,
     SessionWrite,
     UnsupportedFeatureLevel,
@@ -108,6 +109,7 @@ class LeaderSettings(NamedTuple):
     value_bytes_max: int = VALUE_BYTES_LIMIT
     quotas: Quotas = NO_QUOTAS
     voters: Voters = ()
+    region_voters: RegionVoters = ()
 
 
 @dataclass(slots=True)
@@ -408,7 +410,9 @@ class StateMachine:
                 for each in payload.requests
             ]
         self.feature_level = max(self.feature_level, payload.feature_level)
-        self.settings = LeaderSettings(payload.value_bytes_max, payload.quotas, payload.voters)
+        self.settings = LeaderSettings(
+            payload.value_bytes_max, payload.quotas, payload.voters, payload.region_voters
+        )
         yield from self.advance_clock(payload.elapsed_ms, payload.lease_grace_ms, payload.renewed)
         if payload.compact:
             self.compact(payload.compact, keep_events=False)

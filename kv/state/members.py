@@ -9,12 +9,12 @@ changes are part of the replicated state, so every replica reaches the same deci
 from ...messages.errors import ErrorCode
 from ...messages.hello import node_of
 from ...messages.meta import MemberAddress
-from ...messages.payload import Voters
+from ...messages.payload import RegionVoters, Voters
 from ..commands.command import Rejected
 from .system import Catalog
 
 OUTAGE_MS = 30_000
-"""How long a voter counts as down after its move or rebuild was accepted.
+"""How long a node counts as down after its move or rebuild was accepted.
 
 By then the leader's health check shows whether the node is down. The timeout also releases the
 reservation of an interrupted command.
@@ -29,21 +29,25 @@ class MemberEditor:
         voters: The voters and their health, as the leader recorded them in the log entry. They
             cannot be derived from earlier entries, because a node that replays the log does not
             know the initial members.
+        region_voters: The same for the regions of sharded spaces.
         now_ms: The time on the replicated clock, which advances only through log entries.
 
     Attributes:
         catalog: The cluster's metadata with the changes so far.
     """
 
-    def __init__(self, catalog: Catalog, voters: Voters, now_ms: int) -> None:
+    def __init__(
+        self, catalog: Catalog, voters: Voters, region_voters: RegionVoters, now_ms: int
+    ) -> None:
         self._now_ms = now_ms
+        self._region_voters = region_voters
         self._servers = {node_of(server): server for server, _ in voters}
         self._responding = {node_of(server) for server, is_healthy in voters if is_healthy}
         # A rebuilt node votes under a new server ID, which ends its outage.
         outages = {
             server: until_ms
             for server, until_ms in catalog.outages.items()
-            if until_ms > now_ms and server in self._servers.values()
+            if until_ms > now_ms and server == self._outage_key(node_of(server))
         }
         self.catalog = catalog._replace(outages=outages)
 
@@ -51,18 +55,18 @@ class MemberEditor:
         """Add a node to the member list, or change its addresses or its voter or learner role.
 
         With `is_new`, a node ID or name that another member has is rejected. `force` skips the
-        check that the change leaves a quorum of healthy voters.
+        check that the change leaves a quorum of healthy voters, in the cluster and in every region.
         """
         before = self.catalog.members.get(node)
         # The address of an initial member is only in config.yaml, so any address may be a new one.
         is_move = member.peer and member.peer != (before and before.peer)
         if is_new and self._is_taken(node, member):
             raise Rejected(ErrorCode.MEMBER_EXISTS)
-        if node not in self._servers:
-            if member.votes and not (before and before.votes) and not force:
-                self._check_promotion()
-        elif is_move and node not in self._leaving and len(self._servers) > 1:
-            self.reserve_outage(node, force=force)
+        is_promotion = node not in self._servers and member.votes and not (before and before.votes)
+        if is_promotion and not force:
+            self._check_promotion()
+        if is_move and node not in self._leaving and self._servers.keys() != {node}:
+            self.reserve_outage(node, force=force, keeps_data=True)
         self.catalog = self.catalog.with_member(node, member)
 
     def remove_member(self, node: int, *, force: bool) -> None:
@@ -73,26 +77,38 @@ class MemberEditor:
             self._check_quorum(len(self._healthy) - 1, self._voters - 1)
         self.catalog = self.catalog.with_member(node, None)
 
-    def reserve_outage(self, node: int, *, force: bool) -> None:
-        """Record that a voter is about to be restarted or wiped, so that it counts as down.
+    def reserve_outage(self, node: int, *, force: bool, keeps_data: bool = False) -> None:
+        """Record that a node is about to be restarted or wiped, so that it counts as down.
 
         For the next `OUTAGE_MS`, the quorum checks of other membership changes do not rely on this
-        voter. Unless `force` is set, the call is rejected if the outage itself would endanger a
-        quorum.
+        node. Unless `force` is set, the call is rejected if the outage itself would endanger a
+        quorum. With `keeps_data`, a voter that is already down endangers no region.
         """
-        if node not in self._servers:
+        is_voter = node in self._servers
+        regions = [each for each in self._region_voters if node in dict(each[1])]
+        if not (is_voter or regions):
             return
-        if not force:
+        if is_voter and not force:
             self._check_quorum(len(self._healthy - {node}), self._voters)
-            self._check_regions(node)
-        outages = {**self.catalog.outages, self._servers[node]: self._now_ms + OUTAGE_MS}
+        if not (force or (keeps_data and node in self._down)):
+            for region, voters in regions:
+                self._check_region(region, voters, node)
+        outages = {**self.catalog.outages, self._outage_key(node): self._now_ms + OUTAGE_MS}
         self.catalog = self.catalog._replace(outages=outages)
 
     def release_outage(self, node: int) -> None:
-        """Stop counting a voter as down, before the period set by `reserve_outage` has ended."""
+        """Stop counting a node as down, before the period set by `reserve_outage` has ended."""
         outages = dict(self.catalog.outages)
-        outages.pop(self._servers.get(node, 0), None)
+        outages.pop(self._outage_key(node), None)
         self.catalog = self.catalog._replace(outages=outages)
+
+    def _outage_key(self, node: int) -> int:
+        """Return a voter's server ID, or a learner's node ID: the entry lists no learners."""
+        return self._servers.get(node, node)
+
+    @property
+    def _down(self) -> set[int]:
+        return self._servers.keys() - self._responding
 
     @property
     def _leaving(self) -> set[int]:
@@ -134,14 +150,11 @@ class MemberEditor:
             is_busy = self._reserved & self._responding
             raise Rejected(ErrorCode.MEMBER_BUSY if is_busy else ErrorCode.QUORUM_AT_RISK, healthy)
 
-    def _check_regions(self, node: int) -> None:
-        """Reject a planned outage of `node` if it shares a region with another node that has one.
-
-        The health of a region's replicas is not known here, so only one of them may be taken down
-        at a time.
-        """
-        others = self._reserved - {node}
-        for record in self.catalog.regions.regions.values() if others else ():
-            nodes = {peer.node for peer in record.peers}
-            if node in nodes and nodes & others:
-                raise Rejected(ErrorCode.MEMBER_BUSY)
+    def _check_region(self, region: int, voters: Voters, node: int) -> None:
+        """Reject an outage of `node` unless the region's other healthy voters are a quorum."""
+        # The nodes' reports can be a few seconds older than the leader's check of its own voters.
+        healthy = {other for other, is_healthy in voters if is_healthy} - self._down - {node}
+        if 2 * len(healthy) <= len(voters):
+            raise Rejected(ErrorCode.REGION_AT_RISK, region)
+        if 2 * len(healthy - self._reserved) <= len(voters):
+            raise Rejected(ErrorCode.MEMBER_BUSY)

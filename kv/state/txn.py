@@ -670,7 +670,8 @@ class AdminWriter:
 
     @contextmanager
     def edit_members(self) -> Iterator[MemberEditor]:
-        editor = MemberEditor(self._txn.catalog, self._machine.settings.voters, self._txn.now_ms)
+        *_, voters, region_voters = self._machine.settings
+        editor = MemberEditor(self._txn.catalog, voters, region_voters, self._txn.now_ms)
         yield editor
         self._txn.update_catalog(editor.catalog)
 

@@ -12,7 +12,7 @@ from typing import Any
 
 import pytest
 
-from kvorum import Clerk, Unavailable, op
+from kvorum import Clerk, MembershipRejected, Unavailable, op
 from kvorum.cli.kvorum import region as region_command
 from kvorum.cluster import members
 from kvorum.messages.client import LINEARIZABLE, STALE, ErrorResponse, ReadRequest, WriteRequest
@@ -101,6 +101,20 @@ def test_regions_survive_changes_of_the_members(sharded):
     ] * 2
     assert sharded.read("orders") == VALUES
     assert "damaged" not in sharded.run("logs", "--lines", "10000")
+
+
+@pytest.mark.parametrize("sharded", [5], indirect=True)
+def test_the_cluster_rejects_an_outage_that_a_region_would_not_survive(sharded):
+    sharded.fill("orders", replicas=3)
+    region = int(sharded.place("orders", "node1", "node2", "node5"))
+    sharded.run("node", "stop", "node5")
+    with sharded.clerk() as clerk:
+        new_address = op.set_member(2, "node2", "127.0.0.1:1", "127.0.0.1:2")
+        for request in op.set_outage(2, active=True), new_address:
+            with pytest.raises(MembershipRejected) as error:
+                clerk.call(request)
+            assert (error.value.code, error.value.limit) == (ErrorCode.REGION_AT_RISK, region)
+        clerk.admin.set_outage(3, active=True)  # it hosts no peer
 
 
 def test_regions_without_a_quorum_are_reported_and_recovered(sharded, monkeypatch):

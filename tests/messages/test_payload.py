@@ -18,10 +18,10 @@ FEATURE_LEVEL = 3
 PUT = (1, b"k", b"v")
 
 GOLDEN = [
-    (Payload(FEATURE_LEVEL, 0, 0, ()), "9c030000 90 ce01000000 c2 c2 00 93000000 90 90 90"),
+    (Payload(FEATURE_LEVEL, 0, 0, ()), "9d030000 90 ce01000000 c2 c2 00 93000000 90 90 90 90"),
     (
         Payload(FEATURE_LEVEL, 60_000, 300, (SessionOpen(INTEGER_MAX, 9),)),
-        "9c03cdea60cd012c 91 9401cf7fffffffffffffff09c0 ce01000000 c2 c2 00 93000000 90 90 90",
+        "9d03cdea60cd012c 91 9401cf7fffffffffffffff09c0 ce01000000 c2 c2 00 93000000 90 90 90 90",
     ),
     (
         Payload(
@@ -36,8 +36,12 @@ GOLDEN = [
             renewed=(8,),
             operations=((43,),),
             voters=((1, True),),
+            region_voters=((7, ((1, False),)),),
         ),
-        "9c030500919602070201929301c4016bc401769100c40175 09c3c204 93010203 9108 91912b 919201c3",
+        (
+            "9d030500919602070201929301c4016bc401769100c40175 09c3c204 93010203 9108 91912b"
+            " 919201c3 919207919201c2"
+        ),
     ),
 ]
 
@@ -46,6 +50,11 @@ GOLDEN = [
 def test_the_log_format_is_stable(payload, data):
     assert encode_payload(payload) == bytes.fromhex(data)
     assert repr(decode_payload(bytes.fromhex(data), FEATURE_LEVEL)) == repr(payload)
+
+
+def test_an_entry_that_was_written_without_region_voters_can_still_be_read():
+    data = bytes.fromhex("9c030000 90 ce01000000 c2 c2 00 93000000 90 90 919201c3")
+    assert decode_payload(data, FEATURE_LEVEL) == Payload(3, 0, 0, (), voters=((1, True),))
 
 
 def test_a_higher_feature_level_is_detected_before_the_rest_is_parsed():

@@ -11,9 +11,9 @@ from kvorum.messages.errors import ErrorCode
 from kvorum.messages.hello import NODE_IDS
 from kvorum.messages.payload import Payload, SessionOpen, SessionWrite, encode_payload
 from kvorum.messages.peer import COMMAND, Entry
-from kvorum.messages.regions import RegionCatalog, RegionPeer, RegionRecord, RegionState
 
 OK, RISK, BUSY = ErrorCode.OK, ErrorCode.QUORUM_AT_RISK, ErrorCode.MEMBER_BUSY
+REGION = ErrorCode.REGION_AT_RISK
 
 
 def add(node, *, new=False, force=False):
@@ -27,12 +27,13 @@ def rebuild(node, *, force=False):
     return set_outage(node, active=True, force=force)
 
 
-def run(machine, health, *requests: Request[bool], elapsed_ms=0, servers=range(1, 10)):
+def run(machine, health, *requests: Request[bool], elapsed_ms=0, servers=range(1, 10), region=()):
     """Apply the requests and return their codes. `health` has a + or a - for each voter."""
     voters = tuple((server, sign == "+") for server, sign in zip(servers, health, strict=False))
     session = 1_000 + machine.applied_index
     write = SessionWrite(session, 1, 1, tuple(encode(request.command) for request in requests))
     payload = Payload(1, elapsed_ms, 0, (SessionOpen(session, INTEGER_MAX), write), voters=voters)
+    payload = payload._replace(region_voters=((7, region),))
     _, response = machine.apply(
         machine.applied_index + 1, Entry(1, COMMAND, encode_payload(payload))
     )
@@ -78,11 +79,26 @@ def test_a_reservation_ends_when_the_rebuilt_node_votes(machine):
     assert run(machine, "+++", rebuild(3), servers=(1, 2 + NODE_IDS, 3)) == [OK]
 
 
-def test_two_peers_of_a_region_cannot_be_reserved_together(machine):
-    peers = tuple(RegionPeer(node + NODE_IDS, node) for node in (1, 2, 3))
-    record = RegionRecord(1, b"space", b"", b"", RegionState.ACTIVE, peers=peers)
-    machine.catalog = machine.catalog._replace(regions=RegionCatalog(regions={1: record}))
-    assert run(machine, "+++++", rebuild(2), rebuild(3), rebuild(4)) == [OK, BUSY, OK]
+@pytest.mark.parametrize(
+    ("health", "peers", "requests", "codes"),
+    [
+        ("+++++", "1+ 2+ 3+", [rebuild(2), rebuild(3), rebuild(4)], [OK, BUSY, OK]),
+        ("+++++", "1+ 2+ 3-", [rebuild(2), move(2), rebuild(4), move(3)], [REGION, REGION, OK, OK]),
+        ("++-++", "1+ 2+ 3+", [rebuild(2), rebuild(2, force=True)], [REGION, OK]),
+        ("+++++", "0- 1+ 2+", [rebuild(2), rebuild(3), remove_member(2)], [REGION, OK, OK]),
+        ("+--++", "1+ 2- 3-", [rebuild(2), move(2)], [REGION, OK]),
+        ("+++++", "1+", [rebuild(1), move(1), move(1, force=True)], [REGION, REGION, OK]),
+        ("+++-+++", "0- 1+ 2+ 3+ 4+", [rebuild(1)], [REGION]),
+        ("+++++++", "1+ 2+ 3+ 4+ 5+", [rebuild(1), rebuild(2), rebuild(3)], [OK, OK, BUSY]),
+        # Nodes 8 and 9 are learners in the cluster, but vote in the region.
+        ("+++", "1+ 8+ 9-", [rebuild(1), rebuild(8), rebuild(9)], [REGION, REGION, OK]),
+        ("+++", "1+ 8+ 9+", [set_learner(8, "", "", "host8:3"), rebuild(9)], [OK, BUSY]),
+        ("+++", "1+ 8+ 9+", [rebuild(8), set_outage(8, active=False), rebuild(1)], [OK, OK, OK]),
+    ],
+)
+def test_an_outage_must_leave_each_region_a_quorum(machine, health, peers, requests, codes):
+    region = tuple((int(node), sign == "+") for node, sign in peers.split())
+    assert run(machine, health, *requests, region=region) == codes
 
 
 def test_a_new_member_does_not_overwrite_one_that_was_added_at_the_same_time(machine):
