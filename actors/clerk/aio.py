@@ -298,7 +298,7 @@ class Batcher:
     def __init__(self, loop: AbstractEventLoop) -> None:
         self.scheduled: dict[AsyncRunner, None] = {}
         self._loop = loop
-        self._woken_runners = 0  # how many runners have delivered results since the last batch
+        self._woken: list[AsyncRunner] = []  # they delivered results to tasks that have yet to run
         self._is_batch_queued = False
         self._due: dict[AsyncRunner, float] = {}
         self._timer: TimerHandle | None = None
@@ -306,7 +306,7 @@ class Batcher:
 
     def schedule(self, runner: AsyncRunner) -> None:
         self.scheduled[runner] = None
-        if not self._woken_runners:  # otherwise a batch follows the tasks that were just woken
+        if not self._woken:  # otherwise a batch follows the tasks that were just woken
             self._queue_batch()
 
     def schedule_after_tasks(self, runner: AsyncRunner) -> None:
@@ -314,10 +314,9 @@ class Batcher:
 
         Any new requests from those tasks can then be sent in one batch.
         """
-        self.scheduled[runner] = None
-        if not self._woken_runners:
+        if not self._woken:
             self._loop.call_soon(self._after_tasks)
-        self._woken_runners += 1
+        self._woken.append(runner)
 
     def _queue_batch(self) -> None:
         if not self._is_batch_queued:
@@ -325,8 +324,10 @@ class Batcher:
             self._loop.call_soon(self._run_batch)
 
     def _after_tasks(self) -> None:
-        woken, self._woken_runners = self._woken_runners, 0
-        if woken == 1:
+        woken, self._woken = self._woken, []
+        for runner in woken:  # not earlier: a batch that is already queued precedes their tasks
+            self.scheduled[runner] = None
+        if len(woken) == 1:
             self._run_batch()
         else:  # the tasks of the later runners are queued behind this callback
             self._queue_batch()

@@ -166,7 +166,7 @@ class ReadQueue:
         Request IDs count up from `first_id`. A resent read gets a new ID, so that a late response
         to the earlier attempt is ignored. Long polls count as lost if unanswered at time `lost_at`.
         """
-        requests = self._waiting_read_requests(first_id, lost_at)
+        requests = self._waiting_read_requests(first_id, lost_at) if WAIT in self._unsent else []
         for consistency, unsent in self._unsent.items():
             # Renewals must not wait for reads that a long command has blocked.
             window = self._calls_max if consistency == RENEW else calls_max
@@ -328,7 +328,7 @@ class ReadQueue:
     def _waiting_read_requests(self, first_id: int, lost_at: float) -> list[ReadRequest]:
         """Build long-poll requests. Watches of the same range and revision share one request."""
         requests: list[ReadRequest] = []
-        for call in self._unsent.pop(WAIT, ()):
+        for call in self._unsent.pop(WAIT):
             if call.token is None:
                 continue
             operation = call.operation

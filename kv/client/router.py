@@ -367,7 +367,8 @@ class Router:
         if self.shards.stalled:
             due = min(due, self.shards.due(now))
         for session in self._active.values():
-            due = min(due, session.due(now))
+            if (session_due := session.due(now)) < due:  # faster than `min`
+                due = session_due
         return due
 
     def close(self) -> list[Completion]:

@@ -724,11 +724,8 @@ class Session:
         """Fail the requests whose deadline has passed, and return the messages to send."""
         self._now = now
         watches = self._watches
-        if now >= self._writes.due:
-            self._completed += self._writes.expire(now, self._writer.flow_control.code)
-        for queue in (self._reads, watches):
-            if now >= queue.due:
-                self._completed += queue.expire(now, self._read_flow_control.code)
+        if now >= self._writes.due or now >= self._reads.due or now >= watches.due:
+            self._expire(now)
         if now >= watches.lost_at:
             watches.resend_lost(now)
         if watches.early_results:
@@ -760,6 +757,12 @@ class Session:
             if now < resume_at < due:
                 due = resume_at
         return due
+
+    def _expire(self, now: float) -> None:
+        if now >= self._writes.due:
+            self._completed += self._writes.expire(now, self._writer.flow_control.code)
+        for queue in (self._reads, self._watches):
+            self._completed += queue.expire(now, self._read_flow_control.code)
 
     def _cancellations(self) -> list[Outgoing]:
         cancelled = self._watches.take_cancelled()
@@ -805,11 +808,11 @@ class Session:
         return [hello]
 
     def _read_requests(self) -> list[ReadRequest]:
-        requests: list[ReadRequest] = []
-        window, lost_at = self._read_flow_control.window, self._now + self._shared.watch_lost_s
-        for queue, calls_max in ((self._reads, window), (self._watches, CALLS_MAX)):
-            if queue.pending:
-                requests += queue.requests(self._request_id + 1 + len(requests), calls_max, lost_at)
+        first_id = self._request_id + 1
+        requests = self._reads.requests(first_id, self._read_flow_control.window)
+        if self._watches.pending:
+            lost_at = self._now + self._shared.watch_lost_s
+            requests += self._watches.requests(first_id + len(requests), CALLS_MAX, lost_at)
         self._request_id += len(requests)
         return requests
 

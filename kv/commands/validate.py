@@ -1,5 +1,6 @@
 """Checks operations before a client sends them and before a server executes or logs them."""
 
+from functools import lru_cache
 from typing import Any, NamedTuple
 
 from ...messages.client import KEY_BYTES_LIMIT, VALUE_BYTES_LIMIT, Operation
@@ -63,6 +64,36 @@ class _Rule(NamedTuple):
     is_optional: bool = False
 
 
+_Rules = dict[int, tuple[_Rule, ...]]
+"""The rules for the fields of each opcode."""
+
+
+@lru_cache
+def _field_rules(limits: SizeLimits, *, reads: bool) -> tuple[_Rules, _Rules]:
+    """Return the rules for the operations of a request, and for those inside a transaction."""
+    rules: dict[Any, _Rule] = {
+        Key: _Rule(bytes, 1, limits.key_bytes_max),
+        Value: _Rule(bytes, 0, limits.value_bytes_max),
+        Bound: _Rule(bytes, 0, limits.key_bytes_max + 1),
+        Name: _Rule(bytes, 0, NAME_BYTES_MAX),
+        SpaceName: _Rule(bytes, 0, NAME_BYTES_MAX, is_optional=True),
+        int: _Rule(int, 0, INTEGER_MAX),
+        Signed: _Rule(int, -INTEGER_MAX, INTEGER_MAX),
+        LeaseIds: _Rule(tuple, 0, LIST_LENGTH_MAX),
+        tuple[Compare, ...]: _Rule(tuple, 0, LIST_LENGTH_MAX),
+        tuple[Command, ...]: _Rule(tuple, 0, LIST_LENGTH_MAX),
+    }
+    top_level: _Rules = {}
+    nested: _Rules = {}
+    for opcode, spec in COMMANDS.items():
+        fields = tuple(rules[hint] for hint in spec.command.__annotations__.values())
+        if (spec.kind is not Kind.WRITE) is reads:
+            top_level[opcode] = fields
+        if spec.kind is not Kind.WATCH:
+            nested[opcode] = fields
+    return top_level, nested
+
+
 class Validator:
     """Checks the shape and the size of the operations in a request.
 
@@ -75,30 +106,11 @@ class Validator:
     """
 
     def __init__(self, limits: SizeLimits, *, reads: bool = False) -> None:
-        rules: dict[Any, _Rule] = {
-            Key: _Rule(bytes, 1, limits.key_bytes_max),
-            Value: _Rule(bytes, 0, limits.value_bytes_max),
-            Bound: _Rule(bytes, 0, limits.key_bytes_max + 1),
-            Name: _Rule(bytes, 0, NAME_BYTES_MAX),
-            SpaceName: _Rule(bytes, 0, NAME_BYTES_MAX, is_optional=True),
-            int: _Rule(int, 0, INTEGER_MAX),
-            Signed: _Rule(int, -INTEGER_MAX, INTEGER_MAX),
-            LeaseIds: _Rule(tuple, 0, LIST_LENGTH_MAX),
-            tuple[Compare, ...]: _Rule(tuple, 0, LIST_LENGTH_MAX),
-            tuple[Command, ...]: _Rule(tuple, 0, LIST_LENGTH_MAX),
-        }
         self.changes_members = False
         self._reads = reads
         self._key_bytes_max, self._value_bytes_max = limits
         self._txn_bytes_max = request_bytes_max(limits.value_bytes_max) - REQUEST_HEADER_BYTES
-        self._top_level: dict[int, tuple[_Rule, ...]] = {}
-        self._nested: dict[int, tuple[_Rule, ...]] = {}
-        for opcode, spec in COMMANDS.items():
-            fields = tuple(rules[hint] for hint in spec.command.__annotations__.values())
-            if (spec.kind is not Kind.WRITE) is reads:
-                self._top_level[opcode] = fields
-            if spec.kind is not Kind.WATCH:
-                self._nested[opcode] = fields
+        self._top_level, self._nested = _field_rules(limits, reads=reads)
 
     def first_too_large(self, operations: tuple[Operation, ...]) -> int | None:
         """Validate a request, and return the index of its first oversized operation, or None.
@@ -150,9 +162,7 @@ class Validator:
                 )
         return None
 
-    def _fits(
-        self, operation: Operation, allowed: dict[int, tuple[_Rule, ...]], index: int, depth: int
-    ) -> bool:
+    def _fits(self, operation: Operation, allowed: _Rules, index: int, depth: int) -> bool:
         fields: list[Any]
         opcode, *fields = operation
         rules = allowed.get(opcode)

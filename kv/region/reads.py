@@ -145,18 +145,18 @@ class Reads:
 
     def submit(self, client: bytes, request: ReadRequest) -> None:
         """Queue a validated request, or refuse it if the queue is full."""
-        account = self._host.account_of(client)
-        self.contention.on_request(account, is_watch=request.consistency == WAIT)
-        if request.consistency == WAIT:
+        consistency, read = request.consistency, tuple.__new__(WaitingRead, (client, request))
+        self.contention.on_request(self._host.account_of(client), is_watch=consistency == WAIT)
+        if consistency == WAIT:
             self._submit_watch(client, request)
-        elif request.consistency == STALE and self._region.is_joining:
+        elif consistency == STALE and self._region.is_joining:
             self._refuse(client, request.request_id, ErrorCode.NOT_LEADER)
-        elif not self._queue.has_capacity(client, is_renewal=request.consistency == RENEW):
+        elif not self._queue.has_capacity(client, is_renewal=consistency == RENEW):
             self._refuse(client, request.request_id, ErrorCode.OVERLOADED)
-        elif request.consistency == STALE or self._region.machine.is_sealed:
-            self._queue.add_with_index(WaitingRead(client, request), self._startup_index)
+        elif consistency == STALE or self._region.machine.is_sealed:
+            self._queue.add_with_index(read, self._startup_index)
         else:
-            self._queue.add(WaitingRead(client, request), lease=request.consistency == LEASE)
+            self._queue.add(read, lease=consistency == LEASE)
 
     def on_read_index(self, message: ReadIndexResponse) -> None:
         """Handle Raft's response for one batch of reads."""
@@ -425,7 +425,7 @@ class Reads:
     def _respond(self, client: bytes, request_id: int, values: tuple[Any, ...], size: int) -> None:
         replies, revision = self._host.outbox.replies, self._region.machine.revision
         if size < LARGE_BYTES:
-            replies.append((client, ReadResponse(request_id, revision, 0, values)))
+            replies.append((client, tuple.__new__(ReadResponse, (request_id, revision, 0, values))))
             return
         if not self._host.response_budget.has_capacity(client, size):
             self._refuse(client, request_id, ErrorCode.OVERLOADED)
