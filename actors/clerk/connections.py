@@ -289,6 +289,8 @@ class Connections:
             endpoints = [request.endpoint] if isinstance(request, NodeRequest) else self._tried()
             code, diagnosis = self._diagnose(endpoints, needs_leader=not is_direct)
             outcome = outcome._replace(code=code)
+            if outcome.region:
+                diagnosis += f", for region {outcome.region} (see `kvorum region list`)"
         elif isinstance(request, NodeRequest):
             diagnosis = f"tried {request.endpoint}"
         elif outcome.code in _LISTS_ADDRESSES:

@@ -60,16 +60,19 @@ class Failed(NamedTuple):
     Attributes:
         code: Why the operation failed.
         limit: A number for the error message, such as the size limit that was exceeded, or 0.
+        region: The region of a sharded space that did not respond in time, or 0.
     """
 
     code: ErrorCode
     limit: int = 0
+    region: int = 0
 
 
 class Unknown(NamedTuple):
     """The write's outcome is unknown: it may have been applied, or may be applied later."""
 
     code: ErrorCode
+    region: int = 0  # as in `Failed`
 
 
 Outcome = Ok | Failed | Unknown

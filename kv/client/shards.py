@@ -341,7 +341,7 @@ class ShardRouter:
         elif outcome.code in _MISROUTED and route.region and not call.was_misrouted:
             self._on_misrouted(call, route, outcome)
         elif outcome.code not in _REROUTED:
-            self._finish(call, outcome)
+            self._finish(call, _with_region(outcome, call.region))
         elif call.compacted is not None:
             self._finish(call, call.compacted)
         else:
@@ -440,6 +440,11 @@ def _write_for(call: RoutedCall, route: Route) -> Operation:
 
 def _is_sort(command: Any) -> bool:  # noqa: ANN401 - any command for a range
     return isinstance(command, Scan) and bool(command.options & SORT_BITS)
+
+
+def _with_region(outcome: Failed | Unknown, region: int) -> Outcome:
+    """Name the region in a timeout, because the rest of the cluster may be healthy."""
+    return outcome._replace(region=region) if outcome.code is ErrorCode.UNAVAILABLE else outcome
 
 
 def _needs_common_revision(command: Scan | Count | Changes | DeleteRange) -> bool:

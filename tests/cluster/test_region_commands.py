@@ -130,6 +130,8 @@ def test_regions_without_a_quorum_are_reported_and_recovered(sharded, monkeypatc
 
     sharded.run("node", "stop", "node3", "--force")
     until(lambda: sharded.regions("pair")[0]["leader"] is None, COMMAND_S)
+    with sharded.clerk() as clerk, pytest.raises(Unavailable, match=f"for region {single} "):
+        clerk.space("single").get("a/1", timeout=2)
     status = json.loads(sharded.run("status", "--json", code=1))
     assert status["regions"]["leaderless"] == [int(pair), int(single)]
     assert "member remove" in sharded.run("region", "recover", pair, "node1", "--yes", code=2)
