@@ -236,7 +236,7 @@ class MemberChanges:
         unrepaired = partial(_unrepaired, node.node_id)
         if result.done and (obstacle := self._wait_for_regions(name, unrepaired)):
             result = ChangeResult(f"{result.message}, but {obstacle}", node, done=False)
-        if result.done:
+        if result.done and kind == "learner":  # a voter's reservation ends when it votes again
             self._release(node)
         return result._replace(message=result.message + note)
 
@@ -323,7 +323,9 @@ class MemberChanges:
         when it checks other changes. That ends early if the block raises `ConfigError`.
         """
         snapshot = self._snapshot
-        is_reserved = snapshot.leader or (node.node_id in snapshot.voters and not self._force)
+        has_regions = any(status.regions for status in snapshot.statuses.values())
+        may_vote = node.node_id in snapshot.voters or has_regions
+        is_reserved = may_vote and (snapshot.leader or not self._force)
         if is_reserved:
             request = op.set_outage(node.node_id, active=True, force=self._force)
             self._submit(request, node.node_id, node.name, _REBUILD_RISK)
