@@ -92,7 +92,7 @@ def test_a_new_clerk_finds_the_regions_while_the_system_region_has_no_quorum():
         clerk.create_space("sharded", sharded=True, replicas=1)
         clerk.space("sharded").put("k", "v")
         (region,) = clerk.admin.regions()
-        for name in set(cluster.names) - {f"node{region.leader}"}:
+        for name in set(cluster.names) - {f"node{region.peers[0].node}"}:
             cluster.kill(name)
 
         with cluster.clerk(60) as other:
