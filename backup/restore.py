@@ -49,6 +49,7 @@ class Restore:
     Attributes:
         block_count: The number of blocks to write in the first pass.
         blocks_done: How many of those blocks an earlier attempt has written.
+        is_finished: Whether an earlier attempt has restored the whole backup.
     """
 
     def __init__(self, clerk: Clerk, backup: BackupReader, *, force: bool = False) -> None:
@@ -68,7 +69,7 @@ class Restore:
         record = clerk.call(op.backup_record())
         is_repeated = record.restore_fingerprint == backup.fingerprint and not force
         self._base = record.restore_revision if is_repeated else 0  # 0 until the restore has begun
-        self._is_finished = bool(self._base and record.is_restore_finished)
+        self.is_finished = bool(self._base and record.is_restore_finished)
         self._has_users = any(space.name == USERS for space in backup.summary.spaces)
         self._sharded = {
             space.name: ShardedRestore(clerk, backup, space)
@@ -97,7 +98,7 @@ class Restore:
         Raises:
             BackupError: Another client wrote to the cluster during the restore.
         """
-        if self._is_finished:  # repeating it would recreate users that have since been deleted
+        if self.is_finished:  # repeating it would recreate users that have since been deleted
             return
         self._base = self._base or self._raise_revision(is_finished=False)
         blocks = islice(self._numbered_blocks(), self.blocks_done, None)
@@ -213,15 +214,15 @@ class Restore:
     def _count_restored_blocks(self) -> int:
         page = self._clerk.call(op.page(limit=1))
         if page.revision == self._base:
-            return self.block_count if self._is_finished else 0
+            return self.block_count if self.is_finished else 0
         # A new cluster may have users, since authentication is enabled before the restore.
         is_empty = not page.items and all(row[0] == USERS for row in self._clerk.call(LIST_SPACES))
-        if self._is_finished and self._matches_backup():
+        if self.is_finished and self._matches_backup():
             return self.block_count
         if is_empty:
-            self._base, self._is_finished = 0, False
+            self._base, self.is_finished = 0, False
             return 0
-        if self._is_finished or not self._base:
+        if self.is_finished or not self._base:
             raise BackupError(self._not_empty)
         done = page.revision - self._base
         with suppress(NoSuchSpace):
@@ -257,7 +258,7 @@ class Restore:
                     return False
                 permanent += not item.deadline_ms
         expected = sum(len(block.items) for block in self._numbered_blocks())
-        is_changed = self._is_finished and self._clerk.revision > self._base + summary.expiring
+        is_changed = self.is_finished and self._clerk.revision > self._base + summary.expiring
         return not is_changed and permanent == expected
 
 

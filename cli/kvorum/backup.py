@@ -195,9 +195,11 @@ def restore(
                 f"the backup is dated {reader.header.created_at}, which is in the future. If this"
                 " machine's clock is wrong, restart the clients that used an earlier restore"
             )
-        if job.blocks_done:
+        if job.is_finished:
+            warn("this backup has already been restored, so nothing is written")
+        elif job.blocks_done:
             warn(f"resuming: {job.blocks_done:,} of {job.block_count:,} blocks already restored")
-        if job.sharded_blocks_done:
+        if job.sharded_blocks_done and not job.is_finished:
             warn(f"resuming: {job.sharded_blocks_done:,} blocks of sharded spaces already restored")
         with KeyCounter(reader.summary.keys) as bar:
             job.run(bar.advance)

@@ -146,8 +146,11 @@ class LiveScreen:
 
 def overview(view: ClusterView) -> RenderableType:
     """Render the headline, the table of nodes, and warnings about nodes that need attention."""
-    statuses = [node.response.status for node in view.nodes if node.response]
-    waiting = dict.fromkeys(status.reason for status in statuses if status.reason)
+    names_by_reason: dict[str, list[str]] = {}
+    for node in view.nodes:
+        if node.response and node.response.status.reason:
+            names_by_reason.setdefault(node.response.status.reason, []).append(node.address.name)
+    waiting = [f"{', '.join(names)}: {reason}" for reason, names in names_by_reason.items()]
     failures = [
         f"{node.address.name} refused to start: {node.startup_error}"
         for node in view.nodes
