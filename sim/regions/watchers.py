@@ -3,7 +3,7 @@
 from functools import partial
 
 from ...kv.client.op import Event
-from ...kv.client.outcomes import Ok, Outcome
+from ...kv.client.outcomes import Failed, Ok, Outcome
 from ...kv.client.reads import ReadCall
 from ...kv.client.sharded_watch import ShardedWatchLoop, decode_cursor, encode_cursor
 from ...kv.client.watch import Position, WatchLoop, WatchRequest
@@ -103,10 +103,10 @@ class ShardWatcher:
                 self._check(loop.events.popleft())
         elif outcome.code is ErrorCode.COMPACTED:
             command = request.command
-            assert isinstance(command, Changes)
+            assert isinstance(command, Changes) and isinstance(outcome, Failed)
             is_lost = self._invariants.has_lost_history(command[:2], command.after)
             assert is_lost, f"watch: {command} failed, but its history exists"
-            if not loop.on_compacted(request, outcome[-1]):
+            if not loop.on_compacted(request, outcome.limit):
                 self._timeline.stats["watches ended by compaction"] += 1
                 self._start_watch()
         else:
