@@ -156,6 +156,19 @@ def test_a_move_replaces_a_voter_and_installs_the_preferred_leader(idle, source,
     assert idle.raft(leader).membership == Membership(voters, removed=(source,))
 
 
+def test_a_follower_that_missed_a_move_accepts_the_new_peer_as_its_leader_at_once(cluster):
+    """Otherwise it is served only while an old peer leads, which may be too briefly to catch up."""
+    (follower, *_) = {1, 2, 3} - set(cluster.leaders())
+    raft = cluster.raft(follower)
+    heartbeat = Heartbeat(REGION, D, raft.server_id, raft.current_term + 1, 0, 0)
+    cluster.stores[follower].on_remote([heartbeat])
+    assert raft.leader_id != D
+
+    cluster.tell(DesiredPeers(REGION, (A, B, C, D), (), 4), nodes=[follower])
+    cluster.stores[follower].on_remote([heartbeat])
+    assert raft.leader_id == D
+
+
 def test_a_region_is_not_suspended_before_the_catalog_says_that_it_is_settled():
     cluster = Stores()
     cluster.tell(StartPeer(REGION, A, Snapshot(1, 1, Membership((A,))), campaigns=True), nodes=[1])
