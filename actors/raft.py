@@ -188,7 +188,7 @@ class RaftActor(Actor):
         self._store.on_local(local_codec.decode(frames[-1]))
 
     def _on_peers(self, frames: list[bytes]) -> None:
-        messages, joining = self._transport.receive(frames)
+        messages, joining = self._transport.receive(frames, self._store.is_member)
         self._store.on_remote(messages)
         if joining:
             self._store.on_join_request(joining)

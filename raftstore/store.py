@@ -118,6 +118,11 @@ class Store:
         voters, outgoing, learners, *_ = self.system.raft.membership
         return {node_of(server): server for server in (*outgoing, *voters, *learners)}
 
+    def is_member(self, server: int) -> bool:
+        """Return whether a server is a voter or a learner of the system region."""
+        membership = self.system.raft.membership
+        return server in membership.voters or server in membership.servers()
+
     @property
     def knows_members(self) -> bool:
         """Whether this node knows the cluster's members.

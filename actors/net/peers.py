@@ -139,13 +139,17 @@ class PeerTransport:
         """
         self._seeds.update(endpoints)
 
-    def receive(self, frames: list[bytes]) -> tuple[list[PeerMessage], int]:
+    def receive(
+        self, frames: list[bytes], is_member: Callable[[int], bool] = lambda _: False
+    ) -> tuple[list[PeerMessage], int]:
         """Decode and authenticate a message from another node, dropping it if it is invalid.
 
         A startup handshake is answered immediately.
 
         Args:
             frames: The sender's authenticated identity, followed by the payload.
+            is_member: Returns whether a server is a member of the system region. Only members may
+                send messages to the other regions.
 
         Returns:
             The Raft messages in the payload, and the ID of a server that asks to join the cluster
@@ -157,12 +161,15 @@ class PeerTransport:
             envelope = unpack_envelope(frames[-1])
             hello = unpack_hello(envelope)
             self._check_envelope(frames, envelope, hello)
-            if hello is None:
-                return self._unpack(envelope), NOBODY
-            return [], self._on_hello(hello)
+            if hello is not None:
+                return [], self._on_hello(hello)
+            messages = self._unpack(envelope)
         except CodecError as error:
             self.refused[str(error)] += 1
             return [], NOBODY
+        if not is_member(envelope.source):
+            messages = self._drop_region_messages(messages)
+        return messages, NOBODY
 
     def send(
         self, messages: Iterable[PeerMessage], servers: Callable[[], Mapping[int, int]] = dict
@@ -248,6 +255,14 @@ class PeerTransport:
             self.foreign |= {node_of(envelope.source)} & self._connections.keys()
             raise CodecError("peer was bootstrapped as a separate cluster")
         return unpack_messages(envelope)
+
+    def _drop_region_messages(self, messages: list[PeerMessage]) -> list[PeerMessage]:
+        # A peer's ID does not contain its node's incarnation, so its region cannot tell it from an
+        # impostor with the same node ID. The system region checks its senders itself.
+        kept = [message for message in messages if message.group == SYSTEM_REGION]
+        if len(kept) < len(messages):
+            self.refused["region message is from a non-member"] += 1
+        return kept
 
     def _note_member(self, envelope: Envelope) -> None:
         """Learn the ID and address of a member that is missing from this node's config file."""

@@ -75,7 +75,7 @@ class Stores:
         hosts = [node for node, store in self.stores.items() if REGION in store.peers]
         return [node for node in hosts if node not in self.down and self.raft(node).role is LEADER]
 
-    def tell(self, *messages: ToRaft, nodes=NODES):
+    def deliver(self, *messages: ToRaft, nodes=NODES):
         for node in nodes:
             self.stores[node].on_local(messages)
 
@@ -117,7 +117,7 @@ def cluster():
     cluster = Stores()
     for peer in (A, B, C):
         start = StartPeer(REGION, peer, INITIAL, campaigns=peer == A)
-        cluster.tell(start, DesiredPeers(REGION, (A, B, C), (), 1), nodes=[node_of(peer)])
+        cluster.deliver(start, DesiredPeers(REGION, (A, B, C), (), 1), nodes=[node_of(peer)])
         cluster.run(1)
     assert cluster.leaders() == [1]
     cluster.run(TIMEOUT)
@@ -133,8 +133,8 @@ def idle(cluster):
 
 def move_to_node_4(cluster, source, leader):
     voters = tuple(peer for peer in (A, B, C, D) if peer != source)
-    cluster.tell(StartPeer(REGION, D, EMPTY, campaigns=False), nodes=[4])
-    cluster.tell(DesiredPeers(REGION, voters, (source,), leader))
+    cluster.deliver(StartPeer(REGION, D, EMPTY, campaigns=False), nodes=[4])
+    cluster.deliver(DesiredPeers(REGION, voters, (source,), leader))
     cluster.run(10 * TIMEOUT)
 
 
@@ -164,19 +164,21 @@ def test_a_follower_that_missed_a_move_accepts_the_new_peer_as_its_leader_at_onc
     cluster.stores[follower].on_remote([heartbeat])
     assert raft.leader_id != D
 
-    cluster.tell(DesiredPeers(REGION, (A, B, C, D), (), 4), nodes=[follower])
+    cluster.deliver(DesiredPeers(REGION, (A, B, C, D), (), 4), nodes=[follower])
     cluster.stores[follower].on_remote([heartbeat])
     assert raft.leader_id == D
 
 
 def test_a_region_is_not_suspended_before_the_catalog_says_that_it_is_settled():
     cluster = Stores()
-    cluster.tell(StartPeer(REGION, A, Snapshot(1, 1, Membership((A,))), campaigns=True), nodes=[1])
-    cluster.tell(Propose(9, 1, b"for a region that has been stopped"), nodes=[1])
+    cluster.deliver(
+        StartPeer(REGION, A, Snapshot(1, 1, Membership((A,))), campaigns=True), nodes=[1]
+    )
+    cluster.deliver(Propose(9, 1, b"for a region that has been stopped"), nodes=[1])
     cluster.run(2 * IDLE_TICKS)
     clock = cluster.raft(1).clock
 
-    cluster.tell(DesiredPeers(REGION, (A, B), (), 1), nodes=[1])
+    cluster.deliver(DesiredPeers(REGION, (A, B), (), 1), nodes=[1])
     cluster.run(2 * IDLE_TICKS)
 
     assert cluster.raft(1).clock == clock + 2 * IDLE_TICKS, "B has not been promoted yet"
@@ -195,14 +197,14 @@ def test_a_new_peer_does_not_abandon_its_election_to_campaign_again():
 def test_an_outdated_catalog_cannot_undo_a_move(cluster):
     move_to_node_4(cluster, C, 1)
 
-    cluster.tell(DesiredPeers(REGION, (A, B, C), (), 1))
+    cluster.deliver(DesiredPeers(REGION, (A, B, C), (), 1))
     cluster.run(10 * TIMEOUT)
 
     assert cluster.raft(1).membership == Membership((A, B, D), removed=(C,))
 
 
 def test_a_peer_that_leaves_before_it_has_joined_can_never_join(cluster):
-    cluster.tell(DesiredPeers(REGION, (A, B, C), (D,), 1))
+    cluster.deliver(DesiredPeers(REGION, (A, B, C), (D,), 1))
     cluster.run(TIMEOUT)
 
     assert cluster.raft(1).membership == Membership((A, B, C), removed=(D,))
@@ -212,7 +214,7 @@ def test_a_voter_is_not_removed_if_the_others_would_have_no_quorum(cluster):
     cluster.down.add(2)
     cluster.run(2 * TIMEOUT)
 
-    cluster.tell(DesiredPeers(REGION, (A, B), (C,), 1))
+    cluster.deliver(DesiredPeers(REGION, (A, B), (C,), 1))
     cluster.run(2 * TIMEOUT)
 
     assert cluster.raft(1).membership.voters == (A, B, C)
@@ -234,7 +236,7 @@ def test_leadership_is_not_transferred_to_a_preferred_leader_that_is_down(cluste
     cluster.down.add(2)
     cluster.run(2 * TIMEOUT)
 
-    cluster.tell(DesiredPeers(REGION, (A, B, C), (), 2))
+    cluster.deliver(DesiredPeers(REGION, (A, B, C), (), 2))
     cluster.run(2 * CONFIG.heartbeat_ticks)
 
     assert cluster.leaders() == [1] and not cluster.raft(1).transferee
@@ -256,7 +258,7 @@ def test_the_heartbeats_of_all_regions_leave_at_the_same_tick(cluster):
 def test_a_survivor_that_is_told_to_recover_commits_alone(cluster):
     cluster.down |= {1, 3}
 
-    cluster.tell(DesiredPeers(REGION, (B,), (), 2, is_recovering=True), nodes=[2])
+    cluster.deliver(DesiredPeers(REGION, (B,), (), 2, is_recovering=True), nodes=[2])
     cluster.run(2 * TIMEOUT)
 
     raft = cluster.raft(2)
@@ -266,8 +268,8 @@ def test_a_survivor_that_is_told_to_recover_commits_alone(cluster):
 
 def test_the_source_of_a_move_recovers_with_every_entry_if_the_target_dies_at_the_handover():
     cluster, alone = Stores(), Snapshot(1, 1, Membership((A,)))
-    cluster.tell(StartPeer(REGION, A, alone, campaigns=True), nodes=[1])
-    cluster.tell(StartPeer(REGION, B, EMPTY, campaigns=False), nodes=[2])
+    cluster.deliver(StartPeer(REGION, A, alone, campaigns=True), nodes=[1])
+    cluster.deliver(StartPeer(REGION, B, EMPTY, campaigns=False), nodes=[2])
     cluster.run(TIMEOUT)
     raft = cluster.raft(1)
     core.propose_membership(raft, [core.Change(core.Action.ADD_LEARNER, B)])
@@ -279,9 +281,17 @@ def test_the_source_of_a_move_recovers_with_every_entry_if_the_target_dies_at_th
     cluster.run(3 * TIMEOUT)
     assert raft.membership.outgoing and not cluster.leaders()
 
-    cluster.tell(DesiredPeers(REGION, (A,), (), 1, is_recovering=True), nodes=[1])
+    cluster.deliver(DesiredPeers(REGION, (A,), (), 1, is_recovering=True), nodes=[1])
     cluster.run(SLOWDOWN_MAX * 2 * TIMEOUT)
     assert cluster.leaders() == [1] and raft.commit_index == raft.log.last_index > committed
+
+
+def test_the_members_are_the_system_regions_voters_and_learners():
+    members = Membership((1, 2), learners=(3,), removed=(4,))
+    saved = PersistentState(HardState(1, 0, 1), Snapshot(1, 1, members), (), 1)
+    store = Store([core.start(SYSTEM_REGION, 1, CONFIG, Random(1), saved)], 10, int)
+
+    assert [server for server in range(1, 6) if store.is_member(server)] == [1, 2, 3]
 
 
 def test_a_removed_store_is_told_so_at_the_address_that_it_announces():
@@ -311,7 +321,7 @@ def test_a_store_without_a_system_leader_sends_heartbeats_to_all_members():
 
 
 def test_an_idle_region_sends_nothing_and_keeps_its_leader_but_not_its_lease(idle):
-    idle.tell(LogStatusRequest(REGION))
+    idle.deliver(LogStatusRequest(REGION))
     idle.stores[1].on_remote([HeartbeatReply(REGION, B, A, idle.raft(1).current_term, 1)])
     idle.run(10 * TIMEOUT)
 
@@ -322,7 +332,7 @@ def test_an_idle_region_sends_nothing_and_keeps_its_leader_but_not_its_lease(idl
 def test_a_write_resumes_an_idle_region(idle):
     index = idle.raft(1).commit_index
 
-    idle.tell(Propose(REGION, 1, b"x"), nodes=[1])
+    idle.deliver(Propose(REGION, 1, b"x"), nodes=[1])
     idle.run(TIMEOUT)
 
     assert [idle.raft(node).commit_index for node in (1, 2, 3)] == [index + 1] * 3
@@ -371,7 +381,7 @@ def test_a_region_without_a_quorum_campaigns_less_often_and_still_recovers(idle)
 
 def test_a_follower_that_returns_catches_up_with_an_idle_leader(idle):
     idle.down.add(3)
-    idle.tell(Propose(REGION, 1, b"x"), nodes=[1])
+    idle.deliver(Propose(REGION, 1, b"x"), nodes=[1])
     idle.run(2 * IDLE_TICKS)
     idle.sent.clear()
     idle.run(TIMEOUT)
@@ -384,7 +394,7 @@ def test_a_follower_that_returns_catches_up_with_an_idle_leader(idle):
 
 
 def test_followers_elect_a_leader_when_theirs_is_stopped_on_a_running_store(idle):
-    idle.tell(StopPeer(REGION, A, deletes_log=False), nodes=[1])
+    idle.deliver(StopPeer(REGION, A, deletes_log=False), nodes=[1])
 
     idle.run(2 * TIMEOUT)
 
@@ -433,7 +443,7 @@ def test_a_log_whose_region_is_unknown_is_deleted(cluster):
 
 
 def test_stopping_an_earlier_peer_leaves_the_regions_current_peer_running(cluster):
-    cluster.tell(StopPeer(REGION, peer_id(1, 9), deletes_log=False), nodes=[1])
+    cluster.deliver(StopPeer(REGION, peer_id(1, 9), deletes_log=False), nodes=[1])
 
     assert cluster.leaders() == [1]
 
@@ -456,7 +466,7 @@ def test_a_lost_connection_affects_the_regions_peer_on_that_node(cluster):
 
 def test_a_region_is_traced_only_while_it_is_being_viewed(idle):
     def view(node):
-        idle.tell(RaftViewRequest(1, 0, 1, REGION), nodes=[node])
+        idle.deliver(RaftViewRequest(1, 0, 1, REGION), nodes=[node])
         (response,) = [one for one in idle.stores[node].turn().to_server if type(one) is RaftView]
         return response
 

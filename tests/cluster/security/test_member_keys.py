@@ -21,9 +21,11 @@ from kvorum.messages.peer import (
     RequestVote,
     TimeoutNow,
 )
+from kvorum.messages.regions import peer_id
 from tests.cluster.harness.clients import ACKNOWLEDGED, assert_agreed, put
 from tests.cluster.harness.cluster import HOST, SLOW_ELECTIONS, Cluster, stays, until
 from tests.cluster.harness.raw_clerk import RawClerk
+from tests.cluster.harness.regions import ShardedSpace
 
 ABSURD_TERM = 2**63 - 1
 OBSERVE_S = 1.0
@@ -46,6 +48,29 @@ def test_forged_messages_from_a_non_member_have_no_effect(make_cluster, tmp_path
         for node_id in cluster.ids:
             until(partial(cluster.has_logged, node_id, "peer is impersonating another node"))
             until(partial(cluster.has_logged, node_id, "peer messages dropped"))
+
+
+def test_a_non_member_cannot_impersonate_the_peer_of_a_region(make_cluster, tmp_path):
+    """The attacker has `cluster.key`, and claims to be a new incarnation of the leader's node."""
+    cluster = make_cluster(3, **SLOW_ELECTIONS)
+    (directory := tmp_path / "attacker").mkdir()
+    incarnation = create_member_key(directory)
+    keys = read_member_keys(directory, incarnation, cluster.key)
+
+    with ShardedSpace(cluster) as space, ExitStack() as connections:
+        (region,) = space.settled()
+        # The first region's peers have the first serial numbers.
+        peers = {peer.node: peer_id(peer.node, n) for n, peer in enumerate(region.peers, 1)}
+        leader = peers.pop(region.leader)
+        attacker = region.leader + incarnation * NODE_IDS
+        for node_id, peer in peers.items():
+            heartbeat = Heartbeat(region.id, leader, peer, ABSURD_TERM, 0, 0)
+            send(connections, cluster, keys, attacker, node_id, [heartbeat])
+        for node_id in peers:
+            until(partial(cluster.has_logged, node_id, "region message is from a non-member"))
+
+        space.clerk.put("key", "value")
+        assert all(peer.term < ABSURD_TERM for peer in space.settled()[0].peers)
 
 
 def test_a_member_cannot_impersonate_another(make_cluster):
@@ -97,6 +122,18 @@ def forge(
         TimeoutNow(*head),
         AppendEntries(*head, 0, 0, 99, (Entry(ABSURD_TERM, COMMAND, b"forged"),) * 99),
     ]
+    send(connections, cluster, keys, source, target, messages)
+
+
+def send(
+    connections: ExitStack,
+    cluster: Cluster,
+    keys: CurveKeys | None,
+    source: int,
+    target: int,
+    messages: list[Message],
+) -> None:
+    """Send messages to the peer port of node `target`, claiming to be the server `source`."""
     incarnations = (
         incarnation_of(source, ()) or stored_incarnation(cluster, source),
         stored_incarnation(cluster, target),
