@@ -3,7 +3,7 @@
 import pytest
 from rich.console import Console
 
-from kvorum.cli.kvorum.screen import headline, table
+from kvorum.cli.kvorum.screen import headline, overview, table
 from kvorum.client.status import Leadership, NodeReport
 from kvorum.cluster.child import ChildState
 from kvorum.cluster.view import ClusterView, NodeView
@@ -52,3 +52,17 @@ def test_supervisors_headline_summarizes_the_regions_from_the_leaders_metrics(co
     nodes = node(0, "follower", {"regions": 3}), node(1, "leader", counters), VIEW.nodes[2]
 
     assert headline(VIEW._replace(nodes=nodes)).plain.endswith(ending)
+
+
+def test_nodes_that_wait_for_the_same_reason_share_one_warning():
+    def waiting(node: NodeView) -> NodeView:
+        address = node.address
+        status = Status(1, "kvorum", address.node_id, address.name, "waiting", *[0] * 8)
+        report = NodeReport(status._replace(reason="waiting for node3"), 0, None, (), {})
+        return NodeView(address, ChildState.RUNNING, 9, report)
+
+    console = Console(width=80)
+    with console.capture() as captured:
+        console.print(overview(VIEW._replace(nodes=tuple(map(waiting, VIEW.nodes[:2])))))
+
+    assert captured.get().splitlines()[-1] == "node1, node2: waiting for node3"

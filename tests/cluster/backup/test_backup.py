@@ -76,6 +76,9 @@ def test_killed_restore_resumes(make_cluster, tmp_path, capsys):
         revisions = {item.create_revision for item in restored.scan(keys_only=True)}
         assert max(revisions) - min(revisions) + 1 == len(revisions) == KEYS // 1_000
 
+        assert run("restore", new, tmp_path) == 0
+        assert "has already been restored" in capsys.readouterr().err
+
 
 def test_non_empty_cluster_is_overwritten_only_with_force(make_cluster, tmp_path, capsys):
     cluster = make_cluster(1)
