@@ -410,7 +410,7 @@ class Peer:
         if self._placement is None or self._placement.preferred_leader != message.preferred_leader:
             self._transfer_at = 0
             self._transfer_delay = RETURN_TIMEOUTS * self.raft.config.election_ticks_max
-        self._placement, self.senders.listed = message, message.voters
+        self._placement, self.senders.desired_voters = message, message.voters
 
     def _on_chunk_read(self, message: ChunkRead) -> None:
         self._output.to_peers.append(message.chunk)
@@ -466,13 +466,13 @@ class SenderFilter:
     """Drops Raft messages from non-members, and tracks which followers have stopped responding.
 
     The Raft core trusts every message, so it needs this filter. But an unknown server may be a new
-    member whose addition this server missed (thesis §4.1). Its messages are therefore accepted if
-    the catalog lists it as a peer of the region, or if this server has had no leader for a while.
+    member whose addition this server missed (thesis §4.1). A server that does not lead therefore
+    accepts its messages if the catalog lists it as a voter, or after a while without a leader.
     """
 
     def __init__(self, raft: Raft) -> None:
         self.refused = 0  # the number of messages dropped
-        self.listed: tuple[int, ...] = ()  # the region's peers, according to the catalog
+        self.desired_voters: tuple[int, ...] = ()  # according to the catalog
         self._raft = raft
         self._silent_ticks_max = SILENT_TIMEOUTS * raft.config.election_ticks_max
         self.leaderless_ticks = 0  # since the server last knew a leader
@@ -511,7 +511,7 @@ class SenderFilter:
         committed = membership_at(raft, raft.commit_index)
         if server in committed.servers() | raft.membership.servers():
             return True
-        is_expected = server in self.listed and raft.role is not LEADER
+        is_expected = server in self.desired_voters and raft.role is not LEADER
         return server not in committed.removed and (is_expected or self._may_have_missed_members())
 
     def _may_have_missed_members(self) -> bool:

@@ -57,7 +57,7 @@ def test_supervisors_headline_summarizes_the_regions_from_the_leaders_metrics(co
 def test_nodes_that_wait_for_the_same_reason_share_one_warning():
     def waiting(node: NodeView) -> NodeView:
         address = node.address
-        status = Status(1, "kvorum", address.node_id, address.name, "waiting", *[0] * 8)
+        status = Status(1, "kvorum", address.node_id, address.name, "", 0, 0, 0, 0, 0, 0, 0, 0)
         report = NodeReport(status._replace(reason="waiting for node3"), 0, None, (), {})
         return NodeView(address, ChildState.RUNNING, 9, report)
 
