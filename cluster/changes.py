@@ -236,7 +236,7 @@ class MemberChanges:
         unrepaired = partial(_unrepaired, node.node_id)
         if result.done and (obstacle := self._wait_for_regions(name, unrepaired)):
             result = ChangeResult(f"{result.message}, but {obstacle}", node, done=False)
-        if result.done and kind == "learner":  # a voter's reservation ends when it votes again
+        if result.done:
             self._release(node)
         return result._replace(message=result.message + note)
 

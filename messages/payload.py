@@ -73,11 +73,10 @@ NO_QUOTAS = Quotas()
 Voters = tuple[tuple[int, bool], ...]
 """Each voter's server ID, and whether the leader found it healthy."""
 
-RegionVoters = tuple[tuple[int, Voters], ...]
-"""`(region ID, voters)` for the regions of sharded spaces, according to the nodes' latest reports.
+PeerFlags = tuple[tuple[int, int], ...]
+"""`(peer ID, flags)` for the peers of the sharded spaces, according to the nodes' latest reports.
 
-Voters are identified by node ID here, or by 0 if their data is lost. Of several regions with the
-same voters in the same health, only the first is listed.
+The flags are VOTES and DAMAGED, as in a `PeerReport`. A peer on a node that is down is not listed.
 """
 
 
@@ -100,7 +99,7 @@ class Payload(NamedTuple):
     renewed: tuple[int, ...] = ()  # these leases are renewed before any lease expires
     operations: tuple[Operation, ...] = ()  # the leader's own commands, run after the requests
     voters: Voters = ()  # only if the entry changes members; see `with_voters`
-    region_voters: RegionVoters = ()  # only if the entry changes members
+    peer_flags: PeerFlags = ()  # only if the entry changes members
 
 
 _QUOTAS = Payload._fields.index("quotas") - Payload._fields.index("value_bytes_max")
@@ -125,8 +124,8 @@ def with_voters(data: bytes, voters: Voters) -> bytes:
     The field lists each voter and whether it is healthy. It is filled in after encoding, because
     the leader checks the voters' health just before it appends a membership change.
     """
-    *fields, _, region_voters = msgpack.unpackb(data, use_list=False)
-    return pack((*fields, voters, region_voters))
+    *fields, _, peer_flags = msgpack.unpackb(data, use_list=False)
+    return pack((*fields, voters, peer_flags))
 
 
 def without_requests(data: bytes) -> bytes:

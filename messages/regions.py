@@ -103,6 +103,10 @@ class ShardedSpace(NamedTuple):
     is_full: bool = False  # it exceeds quotas.bytes_per_space
 
 
+SERVING = RegionState.ACTIVE, RegionState.SPLITTING, RegionState.SEALING
+"""The states in which a region owns its keys."""
+
+
 class RegionPeer(NamedTuple):
     """One replica of a region, as recorded in the catalog (the cluster's table of regions)."""
 

@@ -20,6 +20,7 @@ from ...messages.regions import (
     LEADS,
     PREPARED,
     SEALED,
+    SERVING,
     STORE_PEERS_MAX,
     VOTES,
     PeerReport,
@@ -429,9 +430,8 @@ class _Decision:
             yield SplitRegion(Name(record.space), Key(leader.split_key), record.generation)
 
     def _leader_counts(self) -> dict[int, int]:
-        serving = (RegionState.ACTIVE, RegionState.SPLITTING, RegionState.SEALING)
         counts = Counter(
-            each.preferred_leader for each in self._records.values() if each.state in serving
+            each.preferred_leader for each in self._records.values() if each.state in SERVING
         )
         return {node: counts[node] for node in self._stores}
 

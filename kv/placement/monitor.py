@@ -1,4 +1,4 @@
-"""Describes the regions: metrics, the controller's log, and the health of their voters.
+"""Describes the regions: metrics, the controller's log, and the health of their peers.
 
 Nothing here affects the controller's decisions.
 """
@@ -7,12 +7,13 @@ from collections.abc import Callable, Iterable, Sequence
 
 from ...messages.client import CounterList
 from ...messages.hello import node_of
-from ...messages.payload import RegionVoters, Voters
+from ...messages.payload import PeerFlags
 from ...messages.regions import (
     DAMAGED,
     INDIVISIBLE,
     LEADS,
     SEALED,
+    SERVING,
     VOTES,
     PeerReport,
     RegionRecord,
@@ -30,8 +31,6 @@ from ..commands.regions import (
     SplitRegion,
 )
 from .controller import DOWN_REPORTS, Cluster, Controller
-
-SERVING = RegionState.ACTIVE, RegionState.SPLITTING, RegionState.SEALING
 
 DROPPING = "its space is being dropped"
 
@@ -55,7 +54,7 @@ def store_gauges(reports: Sequence[PeerReport]) -> CounterList:
 
 
 class ClusterReports:
-    """Derives metrics and log messages about the regions from the nodes' status reports.
+    """Derives metrics, log messages and the health of peers from the nodes' status reports.
 
     Nodes that have not reported recently are treated as down, and their reports are ignored.
     """
@@ -92,13 +91,13 @@ class ClusterReports:
                 short += voters < min(catalog.spaces[record.space].replicas, len(nodes))
         return ("regions_without_leader", leaderless), ("regions_short_of_replicas", short)
 
-    def voters(self) -> RegionVoters:
-        """Return each region's voters and their health, for the check of a membership change."""
-        regions: dict[Voters, int] = {}
+    def peer_flags(self) -> PeerFlags:
+        """Return the health of each peer, for the quorum check of a membership change."""
+        flags = {peer: report.flags & (VOTES | DAMAGED) for peer, report in self._reports.items()}
         for record in self._cluster.catalog.regions.values():
-            if record.state in SERVING:
-                regions.setdefault(self._voters_of(record), record.id)
-        return tuple((region, voters) for voters, region in regions.items())
+            wiped = (peer.id for peer in record.peers if peer.store not in self._cluster.servers)
+            flags |= dict.fromkeys(wiped, DAMAGED)
+        return tuple(flags.items())
 
     def describe(self, command: Command) -> Change:
         """Return `(region ID, action, reason)`, to log a decision of the placement controller.
@@ -127,20 +126,6 @@ class ClusterReports:
 
     def _reports_of(self, record: RegionRecord) -> list[PeerReport]:
         return [self._reports[peer.id] for peer in record.peers if peer.id in self._reports]
-
-    def _voters_of(self, record: RegionRecord) -> Voters:
-        """Return a region's voters. A peer whose role is uncertain counts as an unhealthy voter."""
-        voting = {each.peer for each in self._reports_of(record) if each.flags & VOTES}
-        voters = []
-        for peer in record.peers:
-            report = self._reports.get(peer.id)
-            # No peer reports VOTES during joint consensus, when the newest may already be a voter.
-            may_be_learner = voting and peer == record.peers[-1]
-            if peer.store not in self._cluster.servers or (report and report.flags & DAMAGED):
-                voters.append((0, False))
-            elif peer.id in voting or not (report and may_be_learner):
-                voters.append((peer.node, peer.id in voting))
-        return tuple(sorted(voters))
 
     def _describe_step(self, command: Command, record: RegionRecord) -> tuple[str, str | None]:
         if isinstance(command, PlaceRegion):

@@ -12,15 +12,22 @@ from ...messages.codec import CodecError
 from ...messages.errors import ErrorCode
 from ...messages.hello import node_of
 from ...messages.local import ReadIndexRequest, ReadIndexResponse
-from ...messages.payload import RegionVoters
+from ...messages.payload import PeerFlags
 from ...messages.peer import SYSTEM_REGION, StoreReport
-from ...messages.regions import PeerReport, RegionCatalog, StoreStatus, decode_status, encode_status
+from ...messages.regions import (
+    SERVING,
+    PeerReport,
+    RegionCatalog,
+    StoreStatus,
+    decode_status,
+    encode_status,
+)
 from ..commands import encode
 from ..commands.regions import PlaceRegion
 from ..region.host import Host
 from ..region.region import Region
 from .controller import DOWN_REPORTS, Cluster, Controller
-from .monitor import SERVING, ChangeLog, ClusterReports, store_gauges
+from .monitor import ChangeLog, ClusterReports, store_gauges
 from .replicas import Replicas, StoreSetup
 
 CONFIRMATION = 0
@@ -81,7 +88,7 @@ class Placement:
         self._read_index: int | None = None  # the index that the pending check has returned
         self._confirmed_ms: int | None = None
         self._now_ms, self._ticked_s = 0, 0.0
-        host.system.region_voters = self._region_voters
+        host.system.peer_flags = self._peer_flags
 
     @property
     def catalog(self) -> RegionCatalog:
@@ -258,10 +265,10 @@ class Placement:
         ]
         self._system.propose_internal([encode(command) for command in commands])
 
-    def _region_voters(self) -> RegionVoters:
+    def _peer_flags(self) -> PeerFlags:
         # A new leader has no reports yet, so it considers every peer unhealthy for a moment.
         controller = self._controller or Controller(self._setup.settings)
-        return ClusterReports(controller, self._cluster(), self._now_ms).voters()
+        return ClusterReports(controller, self._cluster(), self._now_ms).peer_flags()
 
     def _cluster(self) -> Cluster:
         system, host = self._system, self._host

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, NamedTuple
 from ...messages.client import ClientReply, ErrorResponse
 from ...messages.errors import ErrorCode
 from ...messages.local import DiskSpace, ToRaft, ToStateWriter
-from ...messages.payload import NO_QUOTAS, LogRequest, Quotas, RegionVoters, SessionOpen
+from ...messages.payload import NO_QUOTAS, LogRequest, PeerFlags, Quotas, SessionOpen
 from ...messages.peer import SYSTEM_REGION
 from ..commands import specs_in
 
@@ -170,13 +170,13 @@ class SystemReplica:
     Attributes:
         may_authorize: Whether this replica's users and roles are recent enough for the other
             regions to check permissions against them.
-        region_voters: Returns the health of all other regions' voters, for the log entry of a
+        peer_flags: Returns the health of all other regions' peers, for the log entry of a
             membership change.
     """
 
     def __init__(self, regions: Mapping[int, "Region"]) -> None:
         self.may_authorize = False
-        self.region_voters: Callable[[], RegionVoters] = tuple
+        self.peer_flags: Callable[[], PeerFlags] = tuple
         self._regions = regions
 
     @property

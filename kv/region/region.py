@@ -509,7 +509,7 @@ class Region:
             quotas=limits.quotas,
             renewed=renewed,
             operations=self._internal.queued,
-            region_voters=self._host.system.region_voters() if changes_members else (),
+            peer_flags=self._host.system.peer_flags() if changes_members else (),
         )
         if self._internal.queued:
             self._internal = _InternalOperations(proposal=number)

@@ -37,8 +37,8 @@ from ...messages.meta import (
 )
 from ...messages.payload import (
     NO_QUOTAS,
+    PeerFlags,
     Quotas,
-    RegionVoters,
     SessionOpen,
     SessionWrite,
     UnsupportedFeatureLevel,
@@ -109,7 +109,7 @@ class LeaderSettings(NamedTuple):
     value_bytes_max: int = VALUE_BYTES_LIMIT
     quotas: Quotas = NO_QUOTAS
     voters: Voters = ()
-    region_voters: RegionVoters = ()
+    peer_flags: PeerFlags = ()
 
 
 @dataclass(slots=True)
@@ -411,7 +411,7 @@ class StateMachine:
             ]
         self.feature_level = max(self.feature_level, payload.feature_level)
         self.settings = LeaderSettings(
-            payload.value_bytes_max, payload.quotas, payload.voters, payload.region_voters
+            payload.value_bytes_max, payload.quotas, payload.voters, payload.peer_flags
         )
         yield from self.advance_clock(payload.elapsed_ms, payload.lease_grace_ms, payload.renewed)
         if payload.compact:

@@ -6,10 +6,13 @@ changes are part of the replicated state, so every replica reaches the same deci
 0064).
 """
 
+from collections.abc import Sequence
+
 from ...messages.errors import ErrorCode
 from ...messages.hello import node_of
 from ...messages.meta import MemberAddress
-from ...messages.payload import RegionVoters, Voters
+from ...messages.payload import PeerFlags, Voters
+from ...messages.regions import DAMAGED, SERVING, VOTES, RegionPeer, RegionRecord
 from ..commands.command import Rejected
 from .system import Catalog
 
@@ -29,7 +32,7 @@ class MemberEditor:
         voters: The voters and their health, as the leader recorded them in the log entry. They
             cannot be derived from earlier entries, because a node that replays the log does not
             know the initial members.
-        region_voters: The same for the regions of sharded spaces.
+        peer_flags: The health of the sharded regions' peers, also from the log entry.
         now_ms: The time on the replicated clock, which advances only through log entries.
 
     Attributes:
@@ -37,10 +40,10 @@ class MemberEditor:
     """
 
     def __init__(
-        self, catalog: Catalog, voters: Voters, region_voters: RegionVoters, now_ms: int
+        self, catalog: Catalog, voters: Voters, peer_flags: PeerFlags, now_ms: int
     ) -> None:
         self._now_ms = now_ms
-        self._region_voters = region_voters
+        self._peer_flags = dict(peer_flags)
         self._servers = {node_of(server): server for server, _ in voters}
         self._responding = {node_of(server) for server, is_healthy in voters if is_healthy}
         # A rebuilt node votes under a new server ID, which ends its outage.
@@ -74,7 +77,7 @@ class MemberEditor:
         if self._servers.keys() - self._leaving == {node}:
             raise Rejected(ErrorCode.LAST_VOTER)
         if node in self._healthy and not force:
-            self._check_quorum(len(self._healthy) - 1, self._voters - 1)
+            self._check_quorum(len(self._healthy) - 1, self._voter_count - 1)
         self.catalog = self.catalog.with_member(node, None)
 
     def reserve_outage(self, node: int, *, force: bool, keeps_data: bool = False) -> None:
@@ -82,17 +85,21 @@ class MemberEditor:
 
         For the next `OUTAGE_MS`, the quorum checks of other membership changes do not rely on this
         node. Unless `force` is set, the call is rejected if the outage itself would endanger a
-        quorum. With `keeps_data`, a voter that is already down endangers no region.
+        quorum. `keeps_data` means that the node is restarted and not wiped, which endangers no
+        region if the node is already down.
         """
         is_voter = node in self._servers
-        regions = [each for each in self._region_voters if node in dict(each[1])]
-        if not (is_voter or regions):
+        records = [each for each in self.catalog.regions.regions.values() if each.state in SERVING]
+        hosted = [each for each in records if any(peer.node == node for peer in each.peers)]
+        # A learner without peers is reserved before a wipe, so that no region moves to it.
+        if not (is_voter or (hosted if keeps_data else records)):
             return
         if is_voter and not force:
-            self._check_quorum(len(self._healthy - {node}), self._voters)
-        if not (force or (keeps_data and node in self._down)):
-            for region, voters in regions:
-                self._check_region(region, voters, node)
+            self._check_quorum(len(self._healthy - {node}), self._voter_count)
+        if not (force or (keeps_data and self._is_down(node))):
+            for record in hosted:
+                for voters in self._voter_sets(record):
+                    self._check_region(record.id, voters, node)
         outages = {**self.catalog.outages, self._outage_key(node): self._now_ms + OUTAGE_MS}
         self.catalog = self.catalog._replace(outages=outages)
 
@@ -103,7 +110,7 @@ class MemberEditor:
         self.catalog = self.catalog._replace(outages=outages)
 
     def _outage_key(self, node: int) -> int:
-        """Return a voter's server ID, or a learner's node ID: the entry lists no learners."""
+        """Return a voter's server ID, or a learner's node ID: log entries list no learners."""
         return self._servers.get(node, node)
 
     @property
@@ -123,7 +130,7 @@ class MemberEditor:
         return self._responding - self._reserved - self._leaving
 
     @property
-    def _voters(self) -> int:
+    def _voter_count(self) -> int:
         """The number of voters to assume in quorum checks.
 
         A voter that is being removed is left out only if it is healthy. An unhealthy one is still
@@ -142,18 +149,40 @@ class MemberEditor:
     def _check_promotion(self) -> None:
         # The new voter may fail at once. A single voter is exempt, or it could never get a second.
         # Other joining nodes do not count, because they are promoted only while they are healthy.
-        if self._voters > 1:
-            self._check_quorum(len(self._healthy), self._voters + 1)
+        if self._voter_count > 1:
+            self._check_quorum(len(self._healthy), self._voter_count + 1)
 
     def _check_quorum(self, healthy: int, voters: int) -> None:
         if 2 * healthy <= voters:
             is_busy = self._reserved & self._responding
             raise Rejected(ErrorCode.MEMBER_BUSY if is_busy else ErrorCode.QUORUM_AT_RISK, healthy)
 
-    def _check_region(self, region: int, voters: Voters, node: int) -> None:
+    def _is_down(self, node: int) -> bool:
+        if node in self._servers:
+            return node in self._down
+        return all(node_of(peer) != node for peer in self._peer_flags)
+
+    def _flags(self, peer: RegionPeer) -> int:
+        """Return a peer's reported flags, corrected by the leader's more recent health check."""
+        if self._servers.get(peer.node, peer.store) != peer.store:
+            return DAMAGED  # the node has been wiped, and votes under a new server ID
+        flags = self._peer_flags.get(peer.id, 0)
+        return flags & ~VOTES if peer.node in self._down else flags
+
+    def _voter_sets(self, record: RegionRecord) -> list[Sequence[RegionPeer]]:
+        """Return a region's current and future voters. A move can switch them at any moment."""
+        *older, newest = record.peers
+        # No peer reports VOTES during joint consensus, when the newest may already be a voter.
+        is_joint = not any(self._flags(peer) & VOTES for peer in older)
+        is_learner = self._peer_flags.get(newest.id) == 0 and not is_joint
+        # A canceled move leaves no desired peers, but may still finish.
+        return [older if is_learner else record.peers, record.desired_peers or [newest]]
+
+    def _check_region(self, region: int, voters: Sequence[RegionPeer], node: int) -> None:
         """Reject an outage of `node` unless the region's other healthy voters are a quorum."""
-        # The nodes' reports can be a few seconds older than the leader's check of its own voters.
-        healthy = {other for other, is_healthy in voters if is_healthy} - self._down - {node}
+        if all(peer.node != node or self._flags(peer) & DAMAGED for peer in voters):
+            return
+        healthy = {peer.node for peer in voters if self._flags(peer) == VOTES} - {node}
         if 2 * len(healthy) <= len(voters):
             raise Rejected(ErrorCode.REGION_AT_RISK, region)
         if 2 * len(healthy - self._reserved) <= len(voters):

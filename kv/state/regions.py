@@ -5,7 +5,7 @@ space always cover each key exactly once.
 """
 
 from collections import Counter
-from collections.abc import Iterable, Sequence
+from collections.abc import Collection, Iterable, Sequence
 from typing import TYPE_CHECKING, Any
 
 from ...messages.errors import ErrorCode
@@ -93,14 +93,18 @@ class CatalogEditor:
     Args:
         catalog: The catalog before the command.
         membership: The cluster's members, which can host replicas of the regions.
+        reserved: The server IDs or node IDs of the members that are about to be restarted or wiped.
 
     Attributes:
         catalog: The catalog with the changes so far.
     """
 
-    def __init__(self, catalog: RegionCatalog, membership: Membership) -> None:
+    def __init__(
+        self, catalog: RegionCatalog, membership: Membership, reserved: Collection[int] = ()
+    ) -> None:
         self.catalog = catalog
         self._members = membership.servers()
+        self._reserved = reserved
 
     def create_space(self, space: ShardedSpace, revision_min: int) -> None:
         """Add a sharded keyspace with one region, which has no replicas yet.
@@ -142,6 +146,7 @@ class CatalogEditor:
         if stores and not self.catalog.first_stores:
             self._change(first_stores=tuple(stores))
         peers = self._new_peers(map(self._store_of, nodes))
+        self._check_outages(peers)
         ids = tuple(sorted(peer.id for peer in peers))
         self._update(
             record, state=ACTIVE, peers=peers, initial_peers=ids, preferred_leader=nodes[0]
@@ -239,6 +244,7 @@ class CatalogEditor:
             peer._replace(is_leaving=True) if peer.node == source else peer for peer in record.peers
         )
         peers += self._new_peers([self._store_of(target)] if target else [])
+        self._check_outages([peer for peer in peers if not peer.is_leaving])
         leader = (
             (target or min(remaining))
             if record.preferred_leader == source
@@ -333,6 +339,14 @@ class CatalogEditor:
         if generation not in (0, record.generation) or record.state not in states:
             raise Rejected(ErrorCode.REGION_BUSY)
         return record
+
+    def _check_outages(self, voters: Sequence[RegionPeer]) -> None:
+        """Reject voters that would have no quorum once the reserved members are stopped."""
+        stopped = sum(
+            peer.store in self._reserved or peer.node in self._reserved for peer in voters
+        )
+        if stopped and 2 * stopped >= len(voters):
+            raise Rejected(ErrorCode.REGION_BUSY)
 
     def _store_of(self, node: int) -> int:
         # The initial membership is not in the log. A node that joined later, and replays the log

@@ -68,6 +68,10 @@ class Catalog(NamedTuple):
         """Whether a NOSPACE alarm is active."""
         return any(alarm.kind == NOSPACE for alarm in self.alarms)
 
+    def reserved_servers(self, now_ms: int) -> set[int]:
+        """Return the servers that are about to be restarted or wiped."""
+        return {server for server, until_ms in self.outages.items() if until_ms > now_ms}
+
     def space_by_id(self, space_id: int) -> Space | None:
         """Return the keyspace with this ID, or None if it was dropped."""
         return next((space for space in self.spaces.values() if space.id == space_id), None)

@@ -632,7 +632,8 @@ class AdminWriter:
 
     @contextmanager
     def edit_regions(self) -> Iterator[CatalogEditor]:
-        editor = CatalogEditor(self._txn.regions, self._machine.membership)
+        reserved = self._txn.catalog.reserved_servers(self._txn.now_ms)
+        editor = CatalogEditor(self._txn.regions, self._machine.membership, reserved)
         yield editor
         self._txn.update_catalog(self._txn.catalog._replace(regions=editor.catalog))
 
@@ -670,8 +671,8 @@ class AdminWriter:
 
     @contextmanager
     def edit_members(self) -> Iterator[MemberEditor]:
-        *_, voters, region_voters = self._machine.settings
-        editor = MemberEditor(self._txn.catalog, voters, region_voters, self._txn.now_ms)
+        *_, voters, peer_flags = self._machine.settings
+        editor = MemberEditor(self._txn.catalog, voters, peer_flags, self._txn.now_ms)
         yield editor
         self._txn.update_catalog(editor.catalog)
 

@@ -28,7 +28,7 @@ from ...messages.meta import (
     Members,
     Space,
 )
-from ...messages.payload import NO_QUOTAS, RegionVoters, Voters
+from ...messages.payload import NO_QUOTAS, PeerFlags, Voters
 from ...messages.peer import Membership
 from ...messages.regions import NO_REGIONS, RegionCatalog, ShardedSpace
 
@@ -82,7 +82,7 @@ class Model:
         self.value_bytes_max = VALUE_BYTES_LIMIT
         self.quotas = NO_QUOTAS
         self.voters: Voters = ()
-        self.region_voters: RegionVoters = ()
+        self.peer_flags: PeerFlags = ()
         self.clock_ms = 0
         self.steps = 0
         self.grants = Counter[int]()  # by lease ID, including rejected writes
@@ -366,8 +366,8 @@ class Model:
     @contextmanager
     def edit_members(self) -> Iterator[MemberEditor]:
         contents = self.contents
-        catalog = Catalog(members=contents.members, outages=contents.outages)
-        editor = MemberEditor(catalog, self.voters, self.region_voters, self.clock_ms)
+        catalog = Catalog(members=contents.members, regions=self.regions, outages=contents.outages)
+        editor = MemberEditor(catalog, self.voters, self.peer_flags, self.clock_ms)
         yield editor
         contents.members, contents.outages = editor.catalog.members, editor.catalog.outages
 

@@ -174,7 +174,7 @@ class ReferenceMachine(StateMachine):
             model.discard_history(payload.compact)
             model.value_bytes_max = payload.value_bytes_max
             model.quotas, model.voters = payload.quotas, payload.voters
-            model.region_voters = payload.region_voters
+            model.peer_flags = payload.peer_flags
         members = self.catalog.members
         responses = super().apply(log_index, entry)
         if self.catalog.members != members:

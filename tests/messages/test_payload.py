@@ -36,11 +36,11 @@ GOLDEN = [
             renewed=(8,),
             operations=((43,),),
             voters=((1, True),),
-            region_voters=((7, ((1, False),)),),
+            peer_flags=((7, 1),),
         ),
         (
             "9d030500919602070201929301c4016bc401769100c40175 09c3c204 93010203 9108 91912b"
-            " 919201c3 919207919201c2"
+            " 919201c3 91920701"
         ),
     ),
 ]
@@ -52,7 +52,7 @@ def test_the_log_format_is_stable(payload, data):
     assert repr(decode_payload(bytes.fromhex(data), FEATURE_LEVEL)) == repr(payload)
 
 
-def test_an_entry_that_was_written_without_region_voters_can_still_be_read():
+def test_an_entry_that_was_written_without_peer_flags_can_still_be_read():
     data = bytes.fromhex("9c030000 90 ce01000000 c2 c2 00 93000000 90 90 919201c3")
     assert decode_payload(data, FEATURE_LEVEL) == Payload(3, 0, 0, (), voters=((1, True),))
 

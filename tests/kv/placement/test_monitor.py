@@ -148,19 +148,14 @@ def test_sealed_and_damaged_peers_count_only_as_peers():
 @pytest.mark.parametrize(
     ("cluster", "run", "third"),
     [
-        ({}, {}, [(3, True)]),
-        ({}, {"down": [3]}, [(3, False)]),
-        ({}, {"changes": {3: {"flags": DAMAGED}}}, [(0, False)]),
-        ({"servers": [1, 2, 4]}, {}, [(0, False)]),
-        ({}, {"changes": {3: {"flags": 0}}}, []),
+        ({}, {}, [VOTES]),
+        ({}, {"down": [3]}, []),
+        ({}, {"changes": {3: {"flags": DAMAGED}}}, [DAMAGED]),
+        ({"servers": [1, 2, 4]}, {}, [DAMAGED]),
+        ({}, {"changes": {3: {"flags": 0}}}, [0]),
     ],
     ids=["healthy", "down", "damaged", "wiped", "learner"],
 )
-def test_the_health_of_voters_is_derived_from_the_reports(cluster, run, third):
-    voters = tuple(sorted([(1, True), (2, True), *third]))
-    assert Observed(**cluster).run(0, **run).voters() == ((7, voters),)
-
-
-def test_no_voter_counts_as_healthy_during_joint_consensus():
-    reports = Observed().run(0, changes={node: {"flags": 0} for node in (1, 2, 3)})
-    assert reports.voters() == ((7, ((1, False), (2, False), (3, False))),)
+def test_the_health_of_peers_is_derived_from_the_reports(cluster, run, third):
+    flags = dict(zip((peer.id for peer in PEERS), [VOTES, VOTES, *third], strict=False))
+    assert dict(Observed(**cluster).run(0, **run).peer_flags()) == flags

@@ -4,16 +4,26 @@ import pytest
 
 from kvorum.kv.client.op import Request, remove_member, set_learner, set_member, set_outage
 from kvorum.kv.commands import encode
+from kvorum.kv.commands.regions import MovePeer
 from kvorum.kv.state.machine import StateMachine
 from kvorum.kv.state.members import OUTAGE_MS
 from kvorum.messages.codec import INTEGER_MAX
 from kvorum.messages.errors import ErrorCode
 from kvorum.messages.hello import NODE_IDS
 from kvorum.messages.payload import Payload, SessionOpen, SessionWrite, encode_payload
-from kvorum.messages.peer import COMMAND, Entry
+from kvorum.messages.peer import COMMAND, Entry, Membership
+from kvorum.messages.regions import (
+    DAMAGED,
+    VOTES,
+    RegionCatalog,
+    RegionPeer,
+    RegionRecord,
+    RegionState,
+    peer_id,
+)
 
 OK, RISK, BUSY = ErrorCode.OK, ErrorCode.QUORUM_AT_RISK, ErrorCode.MEMBER_BUSY
-REGION = ErrorCode.REGION_AT_RISK
+REGION, REGION_BUSY = ErrorCode.REGION_AT_RISK, ErrorCode.REGION_BUSY
 
 
 def add(node, *, new=False, force=False):
@@ -27,13 +37,13 @@ def rebuild(node, *, force=False):
     return set_outage(node, active=True, force=force)
 
 
-def run(machine, health, *requests: Request[bool], elapsed_ms=0, servers=range(1, 10), region=()):
+def run(machine, health, *requests: Request[bool], elapsed_ms=0, servers=range(1, 10), flags=()):
     """Apply the requests and return their codes. `health` has a + or a - for each voter."""
     voters = tuple((server, sign == "+") for server, sign in zip(servers, health, strict=False))
     session = 1_000 + machine.applied_index
     write = SessionWrite(session, 1, 1, tuple(encode(request.command) for request in requests))
     payload = Payload(1, elapsed_ms, 0, (SessionOpen(session, INTEGER_MAX), write), voters=voters)
-    payload = payload._replace(region_voters=((7, region),))
+    payload = payload._replace(peer_flags=tuple(flags))
     _, response = machine.apply(
         machine.applied_index + 1, Entry(1, COMMAND, encode_payload(payload))
     )
@@ -79,26 +89,77 @@ def test_a_reservation_ends_when_the_rebuilt_node_votes(machine):
     assert run(machine, "+++", rebuild(3), servers=(1, 2 + NODE_IDS, 3)) == [OK]
 
 
+def place_region(machine, peers):
+    """Put a region in the catalog, and return the flags that its peers report.
+
+    Each word of `peers` is a node and a state: + votes, - is down, x is damaged and ? is a learner.
+    A trailing > marks a peer that is leaving.
+    """
+    words = {peer_id(int(word[0]), serial): word for serial, word in enumerate(peers.split(), 1)}
+    listed = tuple(RegionPeer(peer, int(word[0]), word[2:] == ">") for peer, word in words.items())
+    record = RegionRecord(7, b"orders", b"", b"", RegionState.ACTIVE, peers=listed)
+    regions = RegionCatalog({}, {7: record}, 7, len(listed))
+    machine.applied = machine.applied._replace(membership=Membership(tuple(range(1, 10))))
+    machine.catalog = machine.catalog._replace(regions=regions)
+    flags = {"+": VOTES, "x": DAMAGED, "?": 0}
+    return [(peer, flags[word[1]]) for peer, word in words.items() if word[1] != "-"]
+
+
+def move_peer(source, target):
+    return Request(MovePeer(7, 0, source, target), None)
+
+
 @pytest.mark.parametrize(
     ("health", "peers", "requests", "codes"),
     [
         ("+++++", "1+ 2+ 3+", [rebuild(2), rebuild(3), rebuild(4)], [OK, BUSY, OK]),
         ("+++++", "1+ 2+ 3-", [rebuild(2), move(2), rebuild(4), move(3)], [REGION, REGION, OK, OK]),
         ("++-++", "1+ 2+ 3+", [rebuild(2), rebuild(2, force=True)], [REGION, OK]),
-        ("+++++", "0- 1+ 2+", [rebuild(2), rebuild(3), remove_member(2)], [REGION, OK, OK]),
+        ("+++++", "9x 1+ 2+", [rebuild(2), rebuild(3), remove_member(2)], [REGION, OK, OK]),
         ("+--++", "1+ 2- 3-", [rebuild(2), move(2)], [REGION, OK]),
         ("+++++", "1+", [rebuild(1), move(1), move(1, force=True)], [REGION, REGION, OK]),
-        ("+++-+++", "0- 1+ 2+ 3+ 4+", [rebuild(1)], [REGION]),
+        ("+++-+++", "9x 1+ 2+ 3+ 4+", [rebuild(1)], [REGION]),
         ("+++++++", "1+ 2+ 3+ 4+ 5+", [rebuild(1), rebuild(2), rebuild(3)], [OK, OK, BUSY]),
         # Nodes 8 and 9 are learners in the cluster, but vote in the region.
         ("+++", "1+ 8+ 9-", [rebuild(1), rebuild(8), rebuild(9)], [REGION, REGION, OK]),
         ("+++", "1+ 8+ 9+", [set_learner(8, "", "", "host8:3"), rebuild(9)], [OK, BUSY]),
         ("+++", "1+ 8+ 9+", [rebuild(8), set_outage(8, active=False), rebuild(1)], [OK, OK, OK]),
+        ("+++", "8-", [rebuild(8), set_learner(8, "", "", "host8:3")], [REGION, OK]),
+        # A move is in progress, so the voters before and after it both need a quorum.
+        ("+++++", "1+> 2?", [rebuild(2), rebuild(1)], [REGION, REGION]),
+        ("+++++", "1+> 2?>", [rebuild(2)], [REGION]),
+        ("+++++", "1+ 2+ 3+> 4?", [rebuild(1), rebuild(3)], [REGION, OK]),
+        ("+++++", "1+ 2+ 3x> 4?", [rebuild(1), rebuild(4)], [REGION, OK]),
+        ("+++++", "1? 2? 3?> 4?", [rebuild(3)], [REGION]),
+        ("+-+++", "1+ 2- 3?", [rebuild(3)], [REGION]),
+        # A move and an outage are checked against each other, in either order.
+        ("+++++", "1+", [move_peer(1, 2), rebuild(2)], [OK, REGION]),
+        ("+++++", "1+", [rebuild(2), move_peer(1, 2), move_peer(1, 3)], [OK, REGION_BUSY, OK]),
+        ("+++", "1+", [rebuild(8), move_peer(1, 8)], [OK, REGION_BUSY]),
+        (
+            "+++++",
+            "1+ 2+ 3+",
+            [rebuild(2), move_peer(3, 0), move_peer(3, 4)],
+            [OK, REGION_BUSY, OK],
+        ),
     ],
 )
 def test_an_outage_must_leave_each_region_a_quorum(machine, health, peers, requests, codes):
-    region = tuple((int(node), sign == "+") for node, sign in peers.split())
-    assert run(machine, health, *requests, region=region) == codes
+    assert run(machine, health, *requests, flags=place_region(machine, peers)) == codes
+
+
+def test_a_report_from_before_a_rebuild_does_not_count_once_the_node_votes_again(machine):
+    flags = place_region(machine, "1+ 2+ 3+")
+    assert run(machine, "+++", rebuild(2), flags=flags) == [OK]
+
+    assert run(machine, "+++", rebuild(3), servers=(1, 2 + NODE_IDS, 3), flags=flags) == [REGION]
+
+
+def test_a_region_can_move_to_a_node_once_its_reservation_has_expired(machine):
+    flags = place_region(machine, "1+")
+    assert run(machine, "+++", rebuild(2), flags=flags) == [OK]
+
+    assert run(machine, "+++", move_peer(1, 2), elapsed_ms=OUTAGE_MS) == [OK]
 
 
 def test_a_new_member_does_not_overwrite_one_that_was_added_at_the_same_time(machine):
