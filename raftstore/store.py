@@ -284,7 +284,7 @@ class Store:
         if self._is_removed(message.source):
             # No leader replicates to it any more, so it would keep serving its outdated regions.
             self._to_peers.append(StoreRemoved(SYSTEM_REGION, message.target, message.source))
-        else:
+        elif self.is_member(message.source):
             self._idle.on_heartbeat(message)
 
     def _on_region_message(self, message: PeerMessage) -> None:

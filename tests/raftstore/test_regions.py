@@ -6,7 +6,7 @@ from random import Random
 import pytest
 
 from kvorum.messages.client import RaftView, RaftViewRequest
-from kvorum.messages.hello import node_of
+from kvorum.messages.hello import NODE_IDS, node_of
 from kvorum.messages.local import (
     Applied,
     ChunkRead,
@@ -397,6 +397,18 @@ def test_followers_elect_a_leader_when_theirs_is_stopped_on_a_running_store(idle
     idle.deliver(StopPeer(REGION, A, deletes_log=False), nodes=[1])
 
     idle.run(2 * TIMEOUT)
+
+    assert len(idle.leaders()) == 1
+
+
+def test_a_non_member_cannot_keep_an_idle_region_from_replacing_its_leader(idle):
+    idle.down.add(1)
+    impostor = 1 + 777 * NODE_IDS
+
+    for _ in range(3 * TIMEOUT):
+        for node in (2, 3):
+            idle.stores[node].on_remote([StoreHeartbeat(SYSTEM_REGION, impostor, node, b"x")])
+        idle.run(1)
 
     assert len(idle.leaders()) == 1
 
