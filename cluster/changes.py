@@ -3,6 +3,7 @@
 Every operation is idempotent, so an interrupted one can be run again.
 """
 
+import math
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
@@ -25,6 +26,7 @@ from ..config import (
     is_loopback,
     parse_node,
 )
+from ..messages.meta import OUTAGE_MS
 from . import safety
 from .data_directory import has_running_node, has_supervisor
 from .handle import ClusterHandle, OperationError
@@ -222,9 +224,9 @@ class MemberChanges:
                 " restore a backup"
             )
         self._check_regions(safety.region_rebuild_risk, node)
-        with self._outage(node):
+        with self._outage(node) as expires_at:
             if directory.exists() and not was_interrupted:
-                self._move_aside(name, old_data)
+                self._move_aside(name, old_data, expires_at)
             elif not old_data.exists():
                 self._stop(name)  # the process may have outlived its directory
         note = f"; its old data is in {old_data}" if old_data.exists() else ""
@@ -233,11 +235,11 @@ class MemberChanges:
         apply_action(cluster, "start", name)
         self._poller.discard_responses()
         result = self._make_learner(node) if kind == "learner" else self._make_voter(node)
+        if was_interrupted:  # it may have rejoined just before its outage was reserved
+            self._release(node)
         unrepaired = partial(_unrepaired, node.node_id)
         if result.done and (obstacle := self._wait_for_regions(name, unrepaired)):
             result = ChangeResult(f"{result.message}, but {obstacle}", node, done=False)
-        if result.done:
-            self._release(node)
         return result._replace(message=result.message + note)
 
     def move(self, name: str, address: str) -> ChangeResult:
@@ -316,21 +318,23 @@ class MemberChanges:
         self._submit(build(*fields, new=is_new, force=self._force), node.node_id, node.name, risk)
 
     @contextmanager
-    def _outage(self, node: NodeAddress) -> Iterator[None]:
+    def _outage(self, node: NodeAddress) -> Iterator[float]:
         """Tell the cluster that the `with` block is about to wipe `node`.
 
         The cluster rejects this if it could cost a quorum. Otherwise it counts the node as down
-        when it checks other changes. That ends early if the block raises `ConfigError`.
+        when it checks other changes. That ends early if the block raises `ConfigError`. The block
+        receives the `time.monotonic()` value after which it must not wipe the node.
         """
         snapshot = self._snapshot
+        expires_at = math.inf if self._force else time.monotonic() + OUTAGE_MS / 1000
         has_regions = any(status.regions for status in snapshot.statuses.values())
         may_vote = node.node_id in snapshot.voters or has_regions
-        is_reserved = may_vote and (snapshot.leader or not self._force)
+        is_reserved = snapshot.leader or (may_vote and not self._force)
         if is_reserved:
             request = op.set_outage(node.node_id, active=True, force=self._force)
             self._submit(request, node.node_id, node.name, _REBUILD_RISK)
         try:
-            yield
+            yield expires_at
         except ConfigError:
             if is_reserved:
                 self._release(node)
@@ -508,10 +512,15 @@ class MemberChanges:
             if is_local(node.host) and not is_free(port, node.host):
                 raise ConfigError(f"port {port} is in use by another program: choose another")
 
-    def _move_aside(self, name: str, destination: Path) -> None:
+    def _move_aside(self, name: str, destination: Path, expires_at: float) -> None:
         if destination.exists():
             raise ConfigError(f"{destination} is left over from an earlier rebuild: delete it")
         self._stop(name)
+        if time.monotonic() >= expires_at:
+            raise ConfigError(
+                f"{name} was stopped but not wiped, because the quorum check is out of date:"
+                " run the command again"
+            )
         (self._cluster.data / name).rename(destination)
 
     def _stop(self, name: str) -> None:

@@ -73,7 +73,7 @@ class ErrorCode(IntEnum):
         35,
         "keys in a sharded space cannot be attached to a lease; use `ttl`, or an unsharded space",
     )
-    REGION_BUSY = 36, "the region is being split or moved; retry later"
+    REGION_BUSY = 36, "the region or one of its nodes is being changed; retry later"
     INVALID_MOVE = 37, "the region has no peer on the source node, or the target cannot take one"
     NOT_SPLITTABLE = 38, "only a sharded space that was created with splittable=True can be split"
     TOO_MANY_PEERS = 39, "a store hosts too many regions; add nodes"

@@ -66,6 +66,13 @@ class Alarm(NamedTuple):
 QUOTA_ALARM = Alarm(NOSPACE, 0)
 """The alarm that the leader raises when the storage quota is exceeded."""
 
+OUTAGE_MS = 30_000
+"""How long a node counts as down after its move or rebuild was accepted.
+
+By then the leader's health check shows whether the node is down. The timeout also releases the
+reservation of an interrupted command.
+"""
+
 
 class MemberAddress(NamedTuple):
     """The addresses of a node that was added or readdressed after the cluster was created."""

@@ -69,6 +69,7 @@ class Cluster(NamedTuple):
     hosts: Mapping[int, str] = {}  # by node; a node that is missing has a host of its own
     history_ms: int = 0  # how long sealed regions stay readable
     space_bytes_max: int = 0  # 0 for no quota
+    reserved: Collection[int] = ()  # the servers that are about to be restarted or wiped
 
 
 class Controller:
@@ -204,8 +205,8 @@ class _Decision:
     def _usable_stores(self) -> dict[int, balance.Store]:
         """Return a dict from node ID to current load, for the nodes that can take new replicas.
 
-        Those are the nodes that are up and are not being removed. As a side effect, this counts
-        each node's ongoing region splits and replica moves in `self._changes`.
+        Those are the nodes that are up, and are not about to be removed or stopped. As a side
+        effect, this counts each node's ongoing region splits and replica moves in `self._changes`.
         """
         sizes, peers = Counter[int](), Counter[int]()
         for record in self._records.values():
@@ -223,6 +224,7 @@ class _Decision:
             node: balance.Store(node, self._host(node), sizes[node], peers[node], free_bytes)
             for store, free_bytes in sorted(self._free_bytes.items())
             if ids[node := node_of(store)] == 1 and node not in self._cluster.draining
+            if store not in self._cluster.reserved
         }
 
     def _weight(self, record: RegionRecord) -> int:

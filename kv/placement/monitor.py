@@ -93,11 +93,7 @@ class ClusterReports:
 
     def peer_flags(self) -> PeerFlags:
         """Return the health of each peer, for the quorum check of a membership change."""
-        flags = {peer: report.flags & (VOTES | DAMAGED) for peer, report in self._reports.items()}
-        for record in self._cluster.catalog.regions.values():
-            wiped = (peer.id for peer in record.peers if peer.store not in self._cluster.servers)
-            flags |= dict.fromkeys(wiped, DAMAGED)
-        return tuple(flags.items())
+        return tuple((peer, each.flags & (VOTES | DAMAGED)) for peer, each in self._reports.items())
 
     def describe(self, command: Command) -> Change:
         """Return `(region ID, action, reason)`, to log a decision of the placement controller.

@@ -273,6 +273,7 @@ class Placement:
     def _cluster(self) -> Cluster:
         system, host = self._system, self._host
         members = system.machine.catalog.members
+        now_ms = system.machine.sessions.clock_ms + system.unlogged_ms
         return Cluster(
             self.catalog,
             system.machine.membership.servers(),
@@ -280,4 +281,5 @@ class Placement:
             {node: endpoint.rpartition(":")[0] for node, endpoint in host.endpoints.items()},
             host.limits.history_ms,
             host.limits.quotas.bytes_per_space,
+            system.machine.catalog.reserved_servers(now_ms),
         )

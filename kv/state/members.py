@@ -10,18 +10,12 @@ from collections.abc import Sequence
 
 from ...messages.errors import ErrorCode
 from ...messages.hello import node_of
-from ...messages.meta import MemberAddress
+from ...messages.meta import OUTAGE_MS, MemberAddress
 from ...messages.payload import PeerFlags, Voters
+from ...messages.peer import Membership
 from ...messages.regions import DAMAGED, SERVING, VOTES, RegionPeer, RegionRecord
 from ..commands.command import Rejected
 from .system import Catalog
-
-OUTAGE_MS = 30_000
-"""How long a node counts as down after its move or rebuild was accepted.
-
-By then the leader's health check shows whether the node is down. The timeout also releases the
-reservation of an interrupted command.
-"""
 
 
 class MemberEditor:
@@ -29,6 +23,7 @@ class MemberEditor:
 
     Args:
         catalog: The cluster's metadata, including its desired membership, before the command.
+        membership: The Raft membership that has been applied so far.
         voters: The voters and their health, as the leader recorded them in the log entry. They
             cannot be derived from earlier entries, because a node that replays the log does not
             know the initial members.
@@ -40,17 +35,23 @@ class MemberEditor:
     """
 
     def __init__(
-        self, catalog: Catalog, voters: Voters, peer_flags: PeerFlags, now_ms: int
+        self,
+        catalog: Catalog,
+        membership: Membership,
+        voters: Voters,
+        peer_flags: PeerFlags,
+        now_ms: int,
     ) -> None:
         self._now_ms = now_ms
+        self._members = membership.servers()
         self._peer_flags = dict(peer_flags)
         self._servers = {node_of(server): server for server, _ in voters}
         self._responding = {node_of(server) for server, is_healthy in voters if is_healthy}
-        # A rebuilt node votes under a new server ID, which ends its outage.
+        # A rebuilt node rejoins under a new server ID, which ends its outage.
         outages = {
             server: until_ms
             for server, until_ms in catalog.outages.items()
-            if until_ms > now_ms and server == self._outage_key(node_of(server))
+            if until_ms > now_ms and server in self._ids_of(node_of(server))
         }
         self.catalog = catalog._replace(outages=outages)
 
@@ -84,15 +85,14 @@ class MemberEditor:
         """Record that a node is about to be restarted or wiped, so that it counts as down.
 
         For the next `OUTAGE_MS`, the quorum checks of other membership changes do not rely on this
-        node. Unless `force` is set, the call is rejected if the outage itself would endanger a
-        quorum. `keeps_data` means that the node is restarted and not wiped, which endangers no
-        region if the node is already down.
+        node, and it gets no new peers. Unless `force` is set, the call is rejected if the outage
+        itself would endanger a quorum. `keeps_data` means that the node is restarted and not wiped,
+        which endangers no region if the node is already down.
         """
         is_voter = node in self._servers
-        records = [each for each in self.catalog.regions.regions.values() if each.state in SERVING]
+        records = (each for each in self.catalog.regions.regions.values() if each.state in SERVING)
         hosted = [each for each in records if any(peer.node == node for peer in each.peers)]
-        # A learner without peers is reserved before a wipe, so that no region moves to it.
-        if not (is_voter or (hosted if keeps_data else records)):
+        if keeps_data and not (is_voter or hosted):
             return
         if is_voter and not force:
             self._check_quorum(len(self._healthy - {node}), self._voter_count)
@@ -100,18 +100,21 @@ class MemberEditor:
             for record in hosted:
                 for voters in self._voter_sets(record):
                     self._check_region(record.id, voters, node)
-        outages = {**self.catalog.outages, self._outage_key(node): self._now_ms + OUTAGE_MS}
-        self.catalog = self.catalog._replace(outages=outages)
+        reserved = dict.fromkeys(self._ids_of(node), self._now_ms + OUTAGE_MS)
+        self.catalog = self.catalog._replace(outages={**self.catalog.outages, **reserved})
 
     def release_outage(self, node: int) -> None:
         """Stop counting a node as down, before the period set by `reserve_outage` has ended."""
-        outages = dict(self.catalog.outages)
-        outages.pop(self._outage_key(node), None)
-        self.catalog = self.catalog._replace(outages=outages)
+        outages = self.catalog.outages.items()
+        kept = {server: until_ms for server, until_ms in outages if node_of(server) != node}
+        self.catalog = self.catalog._replace(outages=kept)
 
-    def _outage_key(self, node: int) -> int:
-        """Return a voter's server ID, or a learner's node ID: log entries list no learners."""
-        return self._servers.get(node, node)
+    def _ids_of(self, node: int) -> list[int]:
+        """Return a node's server IDs. A wiped learner has two while it is rejoining."""
+        if node in self._servers:
+            return [self._servers[node]]
+        # A node that replays the log does not know the initial members, whose IDs are node IDs.
+        return sorted(server for server in self._members if node_of(server) == node) or [node]
 
     @property
     def _down(self) -> set[int]:
@@ -164,8 +167,8 @@ class MemberEditor:
 
     def _flags(self, peer: RegionPeer) -> int:
         """Return a peer's reported flags, corrected by the leader's more recent health check."""
-        if self._servers.get(peer.node, peer.store) != peer.store:
-            return DAMAGED  # the node has been wiped, and votes under a new server ID
+        if peer.store not in self._ids_of(peer.node):
+            return DAMAGED  # the node has been wiped, and has rejoined under a new server ID
         flags = self._peer_flags.get(peer.id, 0)
         return flags & ~VOTES if peer.node in self._down else flags
 
@@ -173,9 +176,10 @@ class MemberEditor:
         """Return a region's current and future voters. A move can switch them at any moment."""
         *older, newest = record.peers
         # No peer reports VOTES during joint consensus, when the newest may already be a voter.
-        is_joint = not any(self._flags(peer) & VOTES for peer in older)
-        is_learner = self._peer_flags.get(newest.id) == 0 and not is_joint
-        # A canceled move leaves no desired peers, but may still finish.
+        may_be_joint = not any(self._flags(peer) & VOTES for peer in older)
+        is_learner = self._peer_flags.get(newest.id) == 0 and not may_be_joint
+        # If the move of an only replica is canceled, both peers are leaving. A leader with an
+        # outdated catalog may still finish the move, and make the newest peer the only voter.
         return [older if is_learner else record.peers, record.desired_peers or [newest]]
 
     def _check_region(self, region: int, voters: Sequence[RegionPeer], node: int) -> None:

@@ -93,7 +93,7 @@ class CatalogEditor:
     Args:
         catalog: The catalog before the command.
         membership: The cluster's members, which can host replicas of the regions.
-        reserved: The server IDs or node IDs of the members that are about to be restarted or wiped.
+        reserved: The server IDs of the members that are about to be restarted or wiped.
 
     Attributes:
         catalog: The catalog with the changes so far.
@@ -146,7 +146,6 @@ class CatalogEditor:
         if stores and not self.catalog.first_stores:
             self._change(first_stores=tuple(stores))
         peers = self._new_peers(map(self._store_of, nodes))
-        self._check_outages(peers)
         ids = tuple(sorted(peer.id for peer in peers))
         self._update(
             record, state=ACTIVE, peers=peers, initial_peers=ids, preferred_leader=nodes[0]
@@ -244,7 +243,10 @@ class CatalogEditor:
             peer._replace(is_leaving=True) if peer.node == source else peer for peer in record.peers
         )
         peers += self._new_peers([self._store_of(target)] if target else [])
-        self._check_outages([peer for peer in peers if not peer.is_leaving])
+        if not target and any(
+            each.store in self._reserved and not each.is_leaving for each in peers
+        ):
+            raise Rejected(ErrorCode.REGION_BUSY)  # the smaller group may need that peer
         leader = (
             (target or min(remaining))
             if record.preferred_leader == source
@@ -340,14 +342,6 @@ class CatalogEditor:
             raise Rejected(ErrorCode.REGION_BUSY)
         return record
 
-    def _check_outages(self, voters: Sequence[RegionPeer]) -> None:
-        """Reject voters that would have no quorum once the reserved members are stopped."""
-        stopped = sum(
-            peer.store in self._reserved or peer.node in self._reserved for peer in voters
-        )
-        if stopped and 2 * stopped >= len(voters):
-            raise Rejected(ErrorCode.REGION_BUSY)
-
     def _store_of(self, node: int) -> int:
         # The initial membership is not in the log. A node that joined later, and replays the log
         # from its start, knows no members until the first change, but must get the same result.
@@ -355,6 +349,8 @@ class CatalogEditor:
         stores = [server for server in servers if node_of(server) == node]
         if len(stores) != 1:  # there are two while a wiped node is rejoining
             raise Rejected(ErrorCode.REGION_BUSY if stores else ErrorCode.INVALID_MOVE)
+        if stores[0] in self._reserved:
+            raise Rejected(ErrorCode.REGION_BUSY)
         return stores[0]
 
     def _new_peers(self, stores: Iterable[int]) -> tuple[RegionPeer, ...]:

@@ -672,7 +672,9 @@ class AdminWriter:
     @contextmanager
     def edit_members(self) -> Iterator[MemberEditor]:
         *_, voters, peer_flags = self._machine.settings
-        editor = MemberEditor(self._txn.catalog, voters, peer_flags, self._txn.now_ms)
+        editor = MemberEditor(
+            self._txn.catalog, self._machine.membership, voters, peer_flags, self._txn.now_ms
+        )
         yield editor
         self._txn.update_catalog(editor.catalog)
 

@@ -81,6 +81,7 @@ class Model:
         self.enforces_retention = True
         self.value_bytes_max = VALUE_BYTES_LIMIT
         self.quotas = NO_QUOTAS
+        self.membership = Membership()
         self.voters: Voters = ()
         self.peer_flags: PeerFlags = ()
         self.clock_ms = 0
@@ -367,7 +368,7 @@ class Model:
     def edit_members(self) -> Iterator[MemberEditor]:
         contents = self.contents
         catalog = Catalog(members=contents.members, regions=self.regions, outages=contents.outages)
-        editor = MemberEditor(catalog, self.voters, self.peer_flags, self.clock_ms)
+        editor = MemberEditor(catalog, self.membership, self.voters, self.peer_flags, self.clock_ms)
         yield editor
         contents.members, contents.outages = editor.catalog.members, editor.catalog.outages
 

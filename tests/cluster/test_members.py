@@ -14,6 +14,7 @@ import yaml
 
 from kvorum import Clerk, Compacted, MembershipRejected, PermissionDenied, op
 from kvorum.cli.kvorum import main as launcher
+from kvorum.cluster import changes
 from kvorum.cluster import members as members_module
 from kvorum.kv.client.op import raise_revision
 from tests.cli.kvorum.sandbox import free_base_port
@@ -168,6 +169,20 @@ def test_rebuild_returns_once_the_node_has_rejoined(deployment):
     deployment.run("node", "stop", "node3")
     (deployment.directory / "data/node3").rename(deployment.directory / "data/node3.damaged")
     assert "node3 is a voter" in deployment.run("member", "rebuild", "node3")
+
+
+def test_a_rebuild_that_outlasts_its_reservation_does_not_wipe_the_node(deployment, monkeypatch):
+    """Meanwhile, the cluster may have accepted a change that relies on the node."""
+    deployment.configure(1, 2, 3)
+    deployment.run("up", "--detach")
+    deployment.wait_for_voters(3)
+
+    with monkeypatch.context() as patch:
+        patch.setattr(changes, "OUTAGE_MS", 0)
+        assert "stopped but not wiped" in deployment.run("member", "rebuild", "node2", code=2)
+    assert not (deployment.directory / "data/node2.damaged").exists()
+
+    assert "node2 is a voter" in deployment.run("member", "rebuild", "node2")
 
 
 def test_a_node_name_takes_precedence_over_an_id(deployment):

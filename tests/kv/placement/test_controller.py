@@ -60,6 +60,7 @@ class Stores:
         self.hosts = hosts or {}
         self.down, self.draining, self.full = set[int](), set[int](), set[int]()
         self.sizes, self.flags = dict[int, int](), dict[int, int]()
+        self.reserved = set[int]()
         self.split_keys: dict[int, bytes] = {}
         self.is_frozen, self.quota = False, 0
         with self.edit_regions() as catalog:
@@ -106,7 +107,7 @@ class Stores:
         )
 
     def decide(self):
-        args = self.servers, self.draining, self.hosts, HISTORY_MS, self.quota
+        args = self.servers, self.draining, self.hosts, HISTORY_MS, self.quota, self.reserved
         return self.controller.decide(Cluster(self.catalog, *args), self.now_ms)
 
     def run(self, seconds=10):
@@ -193,6 +194,17 @@ def test_a_new_store_gets_peers_unless_its_disk_is_full():
     stores.run(100)
 
     assert stores.peer_counts() == {1: 6, 2: 6, 3: 6, 4: 6}
+
+
+def test_a_store_that_is_about_to_be_wiped_is_not_chosen_for_a_repair():
+    stores = Stores()
+    stores.servers += [4, 5]
+    stores.reserved.add(4)
+    stores.draining.add(3)
+
+    stores.run()
+
+    assert stores.nodes() == [1, 2, 5]
 
 
 def test_a_region_is_spread_over_hosts_even_at_the_cost_of_balance():

@@ -146,16 +146,15 @@ def test_sealed_and_damaged_peers_count_only_as_peers():
 
 
 @pytest.mark.parametrize(
-    ("cluster", "run", "third"),
+    ("run", "third"),
     [
-        ({}, {}, [VOTES]),
-        ({}, {"down": [3]}, []),
-        ({}, {"changes": {3: {"flags": DAMAGED}}}, [DAMAGED]),
-        ({"servers": [1, 2, 4]}, {}, [DAMAGED]),
-        ({}, {"changes": {3: {"flags": 0}}}, [0]),
+        ({}, [VOTES]),
+        ({"down": [3]}, []),
+        ({"changes": {3: {"flags": DAMAGED}}}, [DAMAGED]),
+        ({"changes": {3: {"flags": 0}}}, [0]),
     ],
-    ids=["healthy", "down", "damaged", "wiped", "learner"],
+    ids=["healthy", "down", "damaged", "learner"],
 )
-def test_the_health_of_peers_is_derived_from_the_reports(cluster, run, third):
+def test_the_health_of_peers_is_derived_from_the_reports(run, third):
     flags = dict(zip((peer.id for peer in PEERS), [VOTES, VOTES, *third], strict=False))
-    assert dict(Observed(**cluster).run(0, **run).peer_flags()) == flags
+    assert dict(Observed().run(0, **run).peer_flags()) == flags

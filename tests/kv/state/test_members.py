@@ -6,10 +6,10 @@ from kvorum.kv.client.op import Request, remove_member, set_learner, set_member,
 from kvorum.kv.commands import encode
 from kvorum.kv.commands.regions import MovePeer
 from kvorum.kv.state.machine import StateMachine
-from kvorum.kv.state.members import OUTAGE_MS
 from kvorum.messages.codec import INTEGER_MAX
 from kvorum.messages.errors import ErrorCode
 from kvorum.messages.hello import NODE_IDS
+from kvorum.messages.meta import OUTAGE_MS
 from kvorum.messages.payload import Payload, SessionOpen, SessionWrite, encode_payload
 from kvorum.messages.peer import COMMAND, Entry, Membership
 from kvorum.messages.regions import (
@@ -135,6 +135,7 @@ def move_peer(source, target):
         # A move and an outage are checked against each other, in either order.
         ("+++++", "1+", [move_peer(1, 2), rebuild(2)], [OK, REGION]),
         ("+++++", "1+", [rebuild(2), move_peer(1, 2), move_peer(1, 3)], [OK, REGION_BUSY, OK]),
+        ("+-+++", "1+ 2- 3+", [rebuild(4), move_peer(1, 4)], [OK, REGION_BUSY]),
         ("+++", "1+", [rebuild(8), move_peer(1, 8)], [OK, REGION_BUSY]),
         (
             "+++++",
@@ -153,6 +154,17 @@ def test_a_report_from_before_a_rebuild_does_not_count_once_the_node_votes_again
     assert run(machine, "+++", rebuild(2), flags=flags) == [OK]
 
     assert run(machine, "+++", rebuild(3), servers=(1, 2 + NODE_IDS, 3), flags=flags) == [REGION]
+
+
+def test_the_reservation_of_a_learner_ends_when_it_has_rejoined(machine):
+    flags = place_region(machine, "1+ 2+ 8+")
+    assert run(machine, "+++", rebuild(8), flags=flags) == [OK]
+
+    members = Membership((1, 2, 3), learners=(8 + NODE_IDS,))
+    machine.applied = machine.applied._replace(membership=members)
+
+    assert run(machine, "+++", rebuild(1), flags=flags) == [REGION]
+    assert run(machine, "+++", Request(MovePeer(7, 1, 8, 8), None)) == [OK]  # the repair
 
 
 def test_a_region_can_move_to_a_node_once_its_reservation_has_expired(machine):
