@@ -17,18 +17,26 @@ from kvorum.actors.host.logging import EventLog
 from kvorum.actors.net.keys import read_key
 from kvorum.config import Config
 from kvorum.messages.client import (
+    BatchResult,
     BootstrapRequest,
     Counters,
     CountersRequest,
+    Hello,
     ListedMember,
     Login,
     LoginResponse,
     MemberList,
     MembersRequest,
+    OpenSession,
     ReadRequest,
     ReadResponse,
+    Result,
+    SessionOpened,
     Status,
     StatusRequest,
+    Welcome,
+    WriteRequest,
+    WriteResponse,
 )
 from kvorum.messages.client_codec import decode_request, encode
 
@@ -63,6 +71,8 @@ def run(config: Config, name: str, data: Path, *_: object) -> int:
 def respond(config, name, data, request):
     if isinstance(request, ReadRequest):
         return ReadResponse(request.request_id, 1, 0, (None,))
+    if isinstance(request, Hello | OpenSession | WriteRequest):
+        return accept(request)
     if isinstance(request, Login):
         return LoginResponse(request.request_id, "", "")
     if isinstance(request, MembersRequest):
@@ -80,6 +90,16 @@ def respond(config, name, data, request):
         role, leader, term, reason = "waiting", 0, 0, behaviour[5:]
     head = (request.request_id, config.cluster, node, name, role, leader, term)
     return Status(*head, 4, 3, 5, 0, 100, os.getpid(), cluster_id, reason)
+
+
+def accept(request):
+    """Let a client connect and open a session, and acknowledge a write without executing it."""
+    if isinstance(request, Hello):
+        return Welcome(request.request_id, request.version, "kvorum", 1, "", 1_024, 1_024, 1)
+    if isinstance(request, OpenSession):
+        return SessionOpened(request.request_id, request.session)
+    batch = BatchResult(request.first_sequence, 1, (Result(1, 0, None),))
+    return WriteResponse(request.session, request.first_sequence, 1, (batch,))
 
 
 def read(file: Path) -> str:
