@@ -614,6 +614,10 @@ class Handshake:
     def repeat(self) -> None:
         self.is_sent = False
 
+    def on_server_changed(self) -> None:
+        """Start over, so that the new server is not expected to answer the old one's requests."""
+        self.is_sent = self.is_unanswered = self.is_logging_in = False
+
 
 class Session:
     """Tracks one client's pending requests to one region (Raft group), and retries them.
@@ -1028,7 +1032,7 @@ class Session:
             self._selector.try_next(self._now)
         else:
             self._selector.follow(leader, self._now)
-        self._handshake.repeat()
+        self._handshake.on_server_changed()
         self._first_id = self._request_id + 1
         self._writer.flow_control.reset()
         self._read_flow_control.reset()

@@ -365,6 +365,23 @@ def test_a_silent_server_is_abandoned_and_avoided():
     assert {server, other_server[0][0], third[0][0]} == {"a", "b", "c"}
 
 
+def test_a_server_is_not_blamed_for_the_silence_of_the_previous_one():
+    client = Harness()
+    slow = client.open()
+    client.put("late")
+    client.turn()
+    client.turn(0.65)  # it switches, then pauses briefly
+    assert client.turn_types(0.02)[0][1] is Hello
+    client.turn(1.25)  # that server is silent too
+    current = client.router.session().endpoint
+    client.executed(slow, 2)
+    client.turn(60)
+
+    client.put("next")
+
+    assert (current, WriteRequest) in client.turn_types()
+
+
 def test_running_out_of_descriptors_is_fatal_only_for_the_current_server():
     client = Harness()
     server, _ = client.send_read()
