@@ -106,9 +106,9 @@ def rolling_restart(
             region. `force` skips this check.
         OperationError: A node did not restart or did not catch up.
     """
-    names, is_checked = _restart_order(cluster, force=force)
+    names, checked = _restart_order(cluster, force=force)
     for name in names:
-        if is_checked:  # again, because regions move during the restart
+        if name in checked:  # again, because regions move during the restart
             check_regions_can_spare(cluster, name)
         apply_action(cluster, "restart", name)
         node = cluster.config.node(name)
@@ -169,25 +169,29 @@ def _region_reader(cluster: ClusterHandle) -> RegionReader:
     return RegionReader(partial(operator_target, cluster.config))
 
 
-def _restart_order(cluster: ClusterHandle, *, force: bool) -> tuple[list[str], bool]:
+def _restart_order(cluster: ClusterHandle, *, force: bool) -> tuple[list[str], set[str]]:
     """Plan a rolling restart, or raise `ConfigError` if it would lose a quorum.
 
-    Returns the node names with the leader last, and whether the quorum checks are enabled. They are
-    disabled by `force`, and in a cluster with fewer than three voters.
+    Returns the node names with the leader last, and the names of those that are subject to the
+    quorum checks. `force` exempts all nodes.
     """
     names = list(cluster.request("report"))
     with MembersPoller(cluster) as poller:
         snapshot = poller.poll_all()
-        # With one or two voters, every restart loses the quorum, so the check could never pass.
-        if is_checked := len(snapshot.voters) > 2 and not force:
-            for node_id, node in snapshot.nodes.items():
-                check = partial(safety.restart_risk, node_id=node_id, name=node.name)
-                if node.name in names and (risk := poller.persistent(check)):
-                    raise ConfigError(risk)
-    for name in names if is_checked and snapshot.has_regions else ():
+        # With one or two voters, restarting one loses the quorum, so its check could never pass.
+        exempt = snapshot.voters if len(snapshot.voters) < 3 else ()
+        checked = {
+            node.name: node_id
+            for node_id, node in snapshot.nodes.items()
+            if node.name in names and node_id not in exempt and not force
+        }
+        for name, node_id in checked.items():
+            if risk := poller.persistent(partial(safety.restart_risk, node_id=node_id, name=name)):
+                raise ConfigError(risk)
+    for name in checked if snapshot.has_regions else ():
         check_regions_can_spare(cluster, name)
     leader = snapshot.nodes[snapshot.leader].name if snapshot.leader else ""
-    return sorted(names, key=lambda name: name == leader), is_checked
+    return sorted(names, key=lambda name: name == leader), set(checked)
 
 
 def _lagging(node_id: int, earlier: RegionMap, regions: RegionMap) -> list[RegionInfo]:

@@ -117,6 +117,16 @@ def test_the_cluster_rejects_an_outage_that_a_region_would_not_survive(sharded):
         clerk.admin.set_outage(3, active=True)  # it hosts no peer
 
 
+@pytest.mark.parametrize("sharded", [1], indirect=True)
+def test_a_rolling_restart_checks_the_regions_on_the_learners_of_a_single_voter(sharded):
+    sharded.fill("single", replicas=1)
+    sharded.run("member", "add", "node2", "--learner")
+    sharded.run("node", "restart")
+    region = sharded.place("single", "node2")
+
+    assert f"region {region} would" in sharded.run("node", "restart", code=2)
+
+
 def test_regions_without_a_quorum_are_reported_and_recovered(sharded, monkeypatch):
     sharded.fill("pair", replicas=2)
     sharded.fill("single", replicas=1)
