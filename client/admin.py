@@ -303,8 +303,8 @@ class Admin:
         """Announce that a node is about to be stopped or wiped, or withdraw the announcement.
 
         With `active=True`, the cluster counts the node as down for 30 seconds when it checks
-        whether a membership change or another outage would break the quorum. `active=False` ends
-        this early. `force` skips the checks below.
+        whether a membership change or another outage would break the quorum, and places no new
+        region replicas on it. `active=False` ends this early. `force` skips the checks below.
 
         Raises:
             MembershipRejected: The other healthy voters are not a quorum, in the cluster or in one
