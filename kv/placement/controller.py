@@ -12,6 +12,7 @@ of the catalog record that it was based on, and has no effect if that record has
 from collections import Counter, defaultdict
 from collections.abc import Collection, Iterator, Mapping
 from itertools import filterfalse
+from operator import attrgetter
 from typing import NamedTuple
 
 from ...messages.hello import node_of
@@ -99,6 +100,17 @@ def _milestones(status: StoreStatus) -> list[tuple[object, ...]]:
     return [(each.peer, each.flags, each.generation, each.removed) for each in status.peers]
 
 
+def _leader(reports: list[PeerReport]) -> PeerReport | None:
+    """Return the report of a region's leader in the latest reported term, or None."""
+    term = max(map(attrgetter("term"), reports), default=0)
+    return next((each for each in reports if each.flags & LEADS and each.term == term), None)
+
+
+def _size(reports: list[PeerReport]) -> int:
+    """Return a region's size, as reported by its most up-to-date peer."""
+    return max(reports, key=attrgetter("applied_index")).size if reports else 0
+
+
 class _Decision:
     """One run of the controller, which derives commands from the catalog and store reports."""
 
@@ -125,7 +137,10 @@ class _Decision:
         silent = [store for store in cluster.servers if store not in self._free_bytes]
         self._silent_ms = {store: self._duration_ms("silent", store) for store in silent}
         self._unheard = [store for store in silent if store not in controller.statuses]
-        self._sizes = {record.id: self._size(record) for record in self._records.values()}
+        self._region_reports = {each.id: self._reports_of(each) for each in self._records.values()}
+        self._sizes = {region: _size(each) for region, each in self._region_reports.items()}
+        self._leaders = {region: _leader(each) for region, each in self._region_reports.items()}
+        self._nodes = set(map(node_of, cluster.servers)).difference(cluster.draining)
         self._changes: Counter[int] = Counter()  # by node
         self._stores = self._usable_stores()
         self._held = {record.id for record in self._records.values() if self._is_held(record)}
@@ -168,16 +183,6 @@ class _Decision:
     def _has_flag(self, peer: RegionPeer, flag: int) -> bool:
         return peer.id in self._reports and bool(self._reports[peer.id].flags & flag)
 
-    def _leader(self, record: RegionRecord) -> PeerReport | None:
-        """Return the status report of the region's leader in the latest reported term, or None."""
-        reports = self._reports_of(record)
-        term = max((report.term for report in reports), default=0)
-        return next((each for each in reports if each.flags & LEADS and each.term == term), None)
-
-    def _size(self, record: RegionRecord) -> int:
-        reports = self._reports_of(record)
-        return max(reports, key=lambda report: report.applied_index).size if reports else 0
-
     def _is_gone(self, peer: RegionPeer) -> bool:
         """Return whether a replica is damaged, or its host is no longer a member of the cluster."""
         return peer.store not in self._cluster.servers or self._has_flag(peer, DAMAGED)
@@ -188,7 +193,7 @@ class _Decision:
 
     def _is_settled(self, record: RegionRecord) -> bool:
         """Return whether a region is healthy, and no change is in progress."""
-        leader = self._leader(record)
+        leader = self._leaders[record.id]
         is_current = leader is not None and leader.generation == record.generation
         return (
             is_current
@@ -214,7 +219,7 @@ class _Decision:
             is_splitting = record.state in (RegionState.SPLITTING, RegionState.SEALING)
             if is_splitting or record.state is RegionState.ACTIVE:
                 # A change that cannot finish must not block repairs on its node.
-                can_finish = self._leader(record) is not None
+                can_finish = self._leaders[record.id] is not None
                 for peer in filterfalse(self._is_gone, record.desired_peers):
                     sizes[peer.node] += self._weight(record)
                     is_new = peer.id not in record.initial_peers and not self._has_flag(peer, VOTES)
@@ -235,7 +240,7 @@ class _Decision:
     def _required(self, record: RegionRecord) -> Iterator[Command]:
         is_dropping = self._cluster.catalog.spaces[record.space].is_dropping
         region, generation = record.id, record.generation
-        removed = {peer for report in self._reports_of(record) for peer in report.removed}
+        removed = {peer for report in self._region_reports[region] for peer in report.removed}
         if departed := [peer for peer in record.peers if peer.is_leaving and peer.id in removed]:
             yield from (DropPeer(region, peer.id) for peer in departed)
         elif record.state is RegionState.PENDING:
@@ -264,8 +269,7 @@ class _Decision:
             yield PlaceRegion(record.id, tuple(sorted(nodes, key=leaders.__getitem__)))
 
     def _replicas(self, record: RegionRecord) -> int:
-        nodes = set(map(node_of, self._cluster.servers)).difference(self._cluster.draining)
-        return min(self._cluster.catalog.spaces[record.space].replicas, len(nodes))
+        return min(self._cluster.catalog.spaces[record.space].replicas, len(self._nodes))
 
     def _take_store(
         self, record: RegionRecord, others: Collection[int], excluded: Collection[int] = ()
@@ -297,7 +301,7 @@ class _Decision:
         adds a missing replica. Otherwise, if the region's preferred leader is down, it makes the
         current leader the preferred one.
         """
-        leader, desired = self._leader(record), record.desired_peers
+        leader, desired = self._leaders[record.id], record.desired_peers
         if leader is None or self._awaits_reports():
             return
         region, generation, replicas = record.id, record.generation, self._replicas(record)
@@ -380,7 +384,7 @@ class _Decision:
         if is_expired and not is_needed and record.parent not in self._records:
             yield DropRegion(record.id)
             return
-        is_leaderless = self._leader(record) is None
+        is_leaderless = self._leaders[record.id] is None
         for peer in record.peers:
             # Without a leader, an unsealed peer may never be sealed, which blocks its children.
             is_stranded = (
@@ -406,7 +410,7 @@ class _Decision:
 
         This is the case once the new region has committed a log entry.
         """
-        has_committed = any(report.applied_index > 1 for report in self._reports_of(record))
+        has_committed = any(report.applied_index > 1 for report in self._region_reports[record.id])
         return has_committed or record.state is RegionState.SEALED
 
     def _check_quotas(self) -> Iterator[Command]:
@@ -422,7 +426,7 @@ class _Decision:
     # Optional changes
 
     def _split(self, record: RegionRecord) -> Iterator[Command]:
-        leader = self._leader(record)
+        leader = self._leaders[record.id]
         if leader is None or not leader.split_key:
             return
         nodes = [peer.node for peer in record.peers]

@@ -181,9 +181,9 @@ class Replicas:
                 except self._setup.damage_errors as error:
                     self.quarantine(local.region, str(error))
                 else:
-                    reports.append(
-                        report._replace(flags=report.flags | PREPARED * local.is_prepared)
-                    )
+                    if local.is_prepared:
+                        report = report._replace(flags=report.flags | PREPARED)
+                    reports.append(report)
         return reports
 
     def quarantine(self, region: int, reason: str) -> None:
