@@ -8,7 +8,7 @@ delay an election, but cannot affect safety.
 """
 
 from collections import defaultdict
-from collections.abc import Iterator, Mapping
+from collections.abc import Mapping
 from struct import Struct
 
 from ..messages.hello import node_of
@@ -18,8 +18,12 @@ from ..raft.state.quorum import VoteResult, joint_vote_result
 from ..raft.state.record import LEADER, Raft
 from .peer import Peer
 
-IDLE_TIMEOUTS = 3
-"""A leader is suspended after this many election timeouts without input."""
+IDLE_HEARTBEATS = 2
+"""A leader is suspended after this many heartbeat intervals without input.
+
+Those heartbeats tell the followers the commit index. A longer wait would keep every region that
+gets an occasional request awake, and their timers would cost more than the requests.
+"""
 
 BACKOFF_TIMEOUTS, SLOWDOWN_MAX = 2, 6
 """The election backoff for peers that have no leader.
@@ -52,12 +56,15 @@ class IdleRegions:
         self._heard_at: dict[int, int] = {}  # by node, for the stores that are responding
         self._received: dict[int, bytes] = {}  # by node: its last list, if nothing changed since
         self._lists: dict[int, bytes] | None = None  # by node; None if they must be rebuilt
+        self._suspended: dict[int, set[int]] = {}  # by region: the nodes of its replicas
+        self._heartbeat_at = self._align_at = 0  # tick numbers
 
     def wake(self, peer: Peer) -> None:
         """Record that a replica has input to handle, and resume its Raft timers if it was idle."""
         self._last_input[peer.region] = self._system.clock
         if peer.region not in self.awake:
             self.awake[peer.region] = peer
+            self._suspended.pop(peer.region, None)
             self._received.pop(node_of(peer.raft.leader_id), None)
             self._lists = None
 
@@ -80,29 +87,46 @@ class IdleRegions:
     def forget(self, region: int) -> None:
         """Stop tracking a peer that has been removed from the store."""
         self.awake.pop(region, None)
+        self._suspended.pop(region, None)
         self._last_input.pop(region, None)
         self._lists = None
 
-    def on_heartbeat_due(self, servers: Mapping[int, int]) -> list[StoreHeartbeat]:
+    def ticks_until_heartbeat(self, ticks: int) -> int:
+        """Return how long after tick number `ticks` the node-level heartbeats are due."""
+        return max(0, self._heartbeat_at - ticks)
+
+    def align_heartbeats(self, ticks: int, servers: Mapping[int, int]) -> list[StoreHeartbeat]:
+        """Return the node-level heartbeats to send with a reply to the system region's leader.
+
+        If all regions are idle, that leader's heartbeats take the place of this node's timer. The
+        node then wakes once for both, and the leader receives one frame from it instead of two.
+        """
+        if len(self.awake) > 1 or ticks < self._align_at:
+            return []
+        self._align_at = ticks + max(1, self._system.config.heartbeat_ticks - 1)
+        # The timer is set late, so that it fires only if the leader's next heartbeat is missing.
+        return self.on_heartbeat_due(ticks + 1, servers)
+
+    def on_heartbeat_due(self, ticks: int, servers: Mapping[int, int]) -> list[StoreHeartbeat]:
         """Suspend the timers of idle leaders, and return the node-level heartbeats to send.
 
         A node-level heartbeat lists the idle regions (Raft groups) that this node leads, and
         replaces their Raft heartbeats. One goes to each node that shares a region with this one.
         While the main Raft group has no known leader, one goes to every node, so that this node
-        finds out if it has been removed. `servers` maps node IDs to Raft server IDs.
+        finds out if it has been removed. `ticks` is the current tick number, and `servers` maps
+        node IDs to Raft server IDs.
         """
         now, config = self._system.clock, self._system.config
+        self._heartbeat_at = ticks + config.heartbeat_ticks
         for node, heard_at in list(self._heard_at.items()):
             if now - heard_at >= config.election_ticks_min:
                 del self._heard_at[node]
                 self._on_store_changed(node, config.election_ticks_min - 1)
-        idle_since = now - IDLE_TIMEOUTS * config.election_ticks_max
+        idle_since = now - IDLE_HEARTBEATS * config.heartbeat_ticks
         for region, peer in list(self.awake.items()):
             is_quiet = self._last_input.setdefault(region, now) <= idle_since
             if region != SYSTEM_REGION and is_quiet and self._is_idle_leader(peer):
-                core.suspend(peer.raft)
-                del self.awake[region]
-                self._lists = None
+                self._suspend(peer)
         if self._lists is None:
             self._lists = self._build_lists()
         source, targets = self._system.server_id, self._neighbors()
@@ -131,16 +155,22 @@ class IdleRegions:
             raft = peer.raft
             if region == SYSTEM_REGION or node_of(raft.leader_id) != node:
                 continue
-            if (region, raft.current_term, raft.commit_index) not in rows:
-                if region not in self.awake:
+            is_listed = (region, raft.current_term, raft.commit_index) in rows
+            if region not in self.awake:
+                if not is_listed:
                     self.wake(peer)
-            elif _has_no_work(raft):
-                core.suspend(raft)
-                self.awake.pop(region, None)
-            else:
+            elif is_listed and _has_no_work(raft):
+                self._suspend(peer)
+            elif is_listed:
                 is_settled = False
         if is_settled:
             self._received[node] = listed
+
+    def _suspend(self, peer: Peer) -> None:
+        core.suspend(peer.raft)
+        del self.awake[peer.region]
+        self._suspended[peer.region] = _nodes_of(peer)
+        self._lists = None
 
     def _on_store_changed(self, node: int, missed_ticks: int) -> None:
         """Wake the idle replicas whose leader or follower is on `node`, which went down or up.
@@ -168,29 +198,31 @@ class IdleRegions:
         is_up[raft.server_id] = True
         if joint_vote_result(voters, outgoing, is_up) is not VoteResult.WON:
             return False  # it needs ticks to notice that it has lost its quorum, and step down
+        # Raft must notice a failed follower first, or it would count on it in a membership change.
         return all(
-            progress.match_index == raft.commit_index or node_of(server) not in self._heard_at
+            progress.match_index == raft.commit_index
+            if is_up[server]
+            else not progress.recent_active
             for server, progress in raft.progress.items()
         )
 
     def _build_lists(self) -> dict[int, bytes]:
         lists: defaultdict[int, bytes] = defaultdict(bytes)
-        for region, peer in self._peers.items():
-            raft = peer.raft
-            for server in () if region in self.awake else raft.progress:
+        for region in self._suspended:
+            raft = self._peers[region].raft
+            for server in raft.progress:
                 lists[node_of(server)] += _ROW.pack(region, raft.current_term, raft.commit_index)
-        return dict.fromkeys(self._nodes_of(self._peers), b"") | lists
+        return dict.fromkeys(set[int]().union(*self._suspended.values()), b"") | lists
 
     def _neighbors(self) -> set[int]:
         """Return the other nodes that share a region with this one."""
-        nodes = {*(self._lists or ()), *self._nodes_of(self.awake)}
+        awake = (peer for region, peer in self.awake.items() if region != SYSTEM_REGION)
+        nodes = set(self._lists or ()).union(*map(_nodes_of, awake))
         return nodes - {node_of(self._system.server_id)}
 
-    @staticmethod
-    def _nodes_of(peers: Mapping[int, Peer]) -> Iterator[int]:
-        for region, peer in peers.items():
-            if region != SYSTEM_REGION:
-                yield from map(node_of, peer.raft.membership.servers())
+
+def _nodes_of(peer: Peer) -> set[int]:
+    return set(map(node_of, peer.raft.membership.servers()))
 
 
 def _has_no_work(raft: Raft) -> bool:

@@ -34,6 +34,7 @@ from ..messages.peer import (
     NOBODY,
     SYSTEM_REGION,
     HardState,
+    Heartbeat,
     HeartbeatReply,
     Membership,
     PeerAddress,
@@ -148,7 +149,7 @@ class Store:
         messages that arrived during the pause.
         """
         due = self._idle.due(self._ticks)
-        is_heartbeat = len(self.peers) > 1 and self._ticks % self._config.heartbeat_ticks == 0
+        is_heartbeat = len(self.peers) > 1 and not self._idle.ticks_until_heartbeat(self._ticks)
         for region, peer in due.items():
             if is_heartbeat:  # the heartbeats of all regions then share one frame per store
                 core.expedite_heartbeat(peer.raft)
@@ -156,7 +157,7 @@ class Store:
                 peer.tick()
         self._active.update(due)
         if is_heartbeat:
-            self._to_peers += self._idle.on_heartbeat_due(self.servers())
+            self._to_peers += self._idle.on_heartbeat_due(self._ticks, self.servers())
         for region, trace in list(self._traces.items()):
             trace.on_tick(self.peers[region].raft)
             trace.members.on_tick(self.peers[region].raft, self.peers[region].senders.silent_ticks)
@@ -175,7 +176,7 @@ class Store:
         """Return how many ticks the node can sleep through, provided that no message arrives."""
         ticks = min(map(idle_ticks, map(_RAFT, self._idle.awake.values())))
         if len(self.peers) > 1:
-            return min(ticks, -self._ticks % self._config.heartbeat_ticks)
+            return min(ticks, self._idle.ticks_until_heartbeat(self._ticks))
         return ticks
 
     def on_remote(self, messages: Sequence[PeerMessage]) -> None:
@@ -196,6 +197,8 @@ class Store:
                 self._on_store_heartbeat(message)
             else:
                 system.on_remote(message)
+                if type(message) is Heartbeat and message.read_round and len(self.peers) > 1:
+                    self._to_peers += self._idle.align_heartbeats(self._ticks, self.servers())
 
     def on_local(self, messages: Sequence[ToRaft]) -> None:
         """Handle messages from the KVServer or the LogWriter."""

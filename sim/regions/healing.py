@@ -6,7 +6,6 @@ from ...kv.client import op
 from ...kv.client.outcomes import Ok
 from ...messages.peer import SYSTEM_REGION
 from ...messages.regions import RegionRecord, RegionState
-from ...raftstore.idle import IDLE_TIMEOUTS
 from ..invariants.keys import SPACE, ShardCall
 from ..invariants.shards import CatalogInvariants
 from ..nodes.cluster import NodeCluster
@@ -17,6 +16,9 @@ from .watchers import ShardWatcher
 
 TICKS_MAX = 1_500
 """How long to wait for each recovery condition."""
+
+QUIET_TIMEOUTS = 4
+"""Balancing has ended once the catalog has not changed for this many election timeouts."""
 
 SHORT_HISTORY_MS = 1_000
 """If sealed regions are kept for less than this, the simulation waits until they are dropped."""
@@ -79,7 +81,7 @@ class RegionHealing:
     def rest(self) -> None:
         """Run without client load, and check that region balancing ends and all TTLs expire."""
         invariants, config = self._invariants, self._timeline.swarm.config
-        quiet_units = (IDLE_TIMEOUTS + 1) * config.election_ticks_max * TICK
+        quiet_units = QUIET_TIMEOUTS * config.election_ticks_max * TICK
         catalog, changed_at = invariants.catalog, self._timeline.now
 
         def is_at_rest() -> bool:

@@ -43,7 +43,7 @@ from kvorum.messages.regions import peer_id
 from kvorum.raft import core, reads
 from kvorum.raft.state.progress import ProgressState
 from kvorum.raft.state.record import CANDIDATE, LEADER, PersistentState, RaftConfig
-from kvorum.raftstore.idle import IDLE_TIMEOUTS, SLOWDOWN_MAX
+from kvorum.raftstore.idle import IDLE_HEARTBEATS, SLOWDOWN_MAX
 from kvorum.raftstore.reconcile import change_peers
 from kvorum.raftstore.store import ANNOUNCE_TICKS, Store
 from kvorum.raftstore.trace import WATCHED_TICKS
@@ -51,7 +51,7 @@ from kvorum.raftstore.trace import WATCHED_TICKS
 REGION, NODES = 7, (1, 2, 3, 4)
 CONFIG = RaftConfig(lease_reads=True)
 TIMEOUT = CONFIG.election_ticks_max
-IDLE_TICKS = (IDLE_TIMEOUTS + 1) * TIMEOUT
+IDLE_TICKS = (IDLE_HEARTBEATS + 2) * CONFIG.heartbeat_ticks
 A, B, C, D = (peer_id(node, node) for node in NODES)
 INITIAL, EMPTY = Snapshot(1, 1, Membership((A, B, C))), Snapshot(0, 0, Membership())
 
@@ -244,6 +244,7 @@ def test_leadership_is_not_transferred_to_a_preferred_leader_that_is_down(cluste
 
 def test_the_heartbeats_of_all_regions_leave_at_the_same_tick(cluster):
     store = cluster.stores[1]
+    cluster.deliver(DesiredPeers(REGION, (A, B, C), (), 1), nodes=[1])  # which resumes the leader
     cluster.raft(1).heartbeat_elapsed = (cluster.raft(1).heartbeat_elapsed + 2) % 5
     cluster.run(CONFIG.heartbeat_ticks)
 
@@ -329,6 +330,46 @@ def test_an_idle_region_sends_nothing_and_keeps_its_leader_but_not_its_lease(idl
     assert idle.leaders() == [1] and not reads.has_lease(idle.raft(1))
 
 
+def test_a_region_with_one_write_per_second_is_idle_for_most_of_that_time(idle):
+    idle.deliver(Propose(REGION, 1, b"x"), nodes=[1])
+    idle.run(20)
+    idle.sent.clear()
+
+    idle.run(80)
+
+    assert idle.sent.total() == 0
+
+
+def test_an_idle_store_sends_its_heartbeats_with_its_replies_to_the_system_leader(idle):
+    idle.run(2 * TIMEOUT)
+    store = next(idle.stores[n] for n in (1, 2, 3) if idle.stores[n].system.raft.role is not LEADER)
+    raft = store.system.raft
+    heartbeat = Heartbeat(SYSTEM_REGION, raft.leader_id, raft.server_id, raft.current_term, 0, 1)
+
+    def sent_after(ticks, *messages: Heartbeat):
+        for _ in range(ticks):
+            store.tick()
+        store.on_remote(messages)
+        return {type(message) for message in store.turn().to_peers}
+
+    sent_after(CONFIG.heartbeat_ticks, heartbeat)
+    assert sent_after(CONFIG.heartbeat_ticks + 1) == set()
+    assert sent_after(0, heartbeat) == {HeartbeatReply, StoreHeartbeat}
+    assert sent_after(1, heartbeat) == {HeartbeatReply}  # an extra heartbeat, to confirm a read
+    assert sent_after(CONFIG.heartbeat_ticks + 1) == {StoreHeartbeat}  # the leader is silent
+
+
+def test_a_follower_stays_idle_when_another_region_of_its_leaders_store_becomes_idle(idle):
+    other = Snapshot(1, 1, Membership((peer_id(1, 5), peer_id(2, 6))))
+    for node, peer in enumerate(other.membership.voters, 1):
+        idle.deliver(StartPeer(REGION + 1, peer, other, campaigns=node == 1), nodes=[node])
+    clock = idle.raft(2).clock
+
+    idle.run(2 * TIMEOUT)
+
+    assert idle.stores[2].peers[REGION + 1].raft.leader_id and idle.raft(2).clock == clock
+
+
 def test_a_write_resumes_an_idle_region(idle):
     index = idle.raft(1).commit_index
 
@@ -356,7 +397,7 @@ def test_an_idle_leader_steps_down_when_it_loses_its_quorum(idle):
 
 def test_a_leader_is_not_suspended_just_after_it_has_lost_its_quorum(idle):
     idle.down.add(3)  # which resumes the leader
-    idle.run(IDLE_TIMEOUTS * TIMEOUT - CONFIG.heartbeat_ticks)
+    idle.run(CONFIG.election_ticks_min + (IDLE_HEARTBEATS - 1) * CONFIG.heartbeat_ticks)
     idle.down.add(2)
 
     idle.run(3 * TIMEOUT)
@@ -470,6 +511,7 @@ def test_a_message_for_an_earlier_peer_is_dropped(cluster):
 
 
 def test_a_lost_connection_affects_the_regions_peer_on_that_node(cluster):
+    cluster.deliver(Propose(REGION, 1, b"x"), nodes=[1])  # which resumes the leader
     cluster.stores[1].on_unreachable(2)
 
     states = [cluster.raft(1).progress[peer].state for peer in (B, C)]
