@@ -73,6 +73,7 @@ class Operator:
     def _reconcile(self, _: object) -> None:
         for number in self._roster.disks:
             self._reconcile_node(number)
+            self._release_outage(number)
         for kind, member in self._system.alarms:
             self._submit(SetAlarm(kind, Signed(member), active=0))
         self._timeline.after(self.reconcile_ticks * TICK, self._reconcile)
@@ -97,6 +98,13 @@ class Operator:
             self._submit(command(*member_fields(number), force=self._force(command, number)))
         elif (address := desired.get(number)) and not address.votes:
             self._submit(SetMember(*member_fields(number), force=self._force(SetMember, number)))
+
+    def _release_outage(self, number: int) -> None:
+        """End an outage whose request was delayed until after the wiped node had rejoined."""
+        server = server_of(number, self._roster.disks[number].member_state)
+        node = self._cluster.servers.get(number)
+        if node and server in node.machine().catalog.outages:
+            self._submit(SetOutage(number, active=0))
 
     def _force(self, command: type, number: int) -> int:
         """Count an attempt to run `command` on a node, and return the command's `force` flag."""
