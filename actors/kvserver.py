@@ -51,7 +51,7 @@ count, because fair queueing already keeps them from delaying other clients.
 LARGE_RESPONSE_POLL_MS = 10
 """How often to check whether ZeroMQ has sent large responses, to release their reserved memory."""
 
-HASH_CHECK_S = 1.0
+HASH_WARNING_S = 1.0
 """How often to look for regions whose replicas disagree on the state hash, to log a warning."""
 
 
@@ -89,7 +89,7 @@ class KVServerActor(Actor):
         self._state_writer = local_dealer(context, INPROC_STATEWRITER, KVSERVER)
         self._large_responses = LargeResponses(server.response_budget)
         self._disagreeing: set[int] = set()  # the regions whose state hash mismatch has been logged
-        self._hash_check_at = 0.0
+        self._hash_warning_at = 0.0
         self._had_space = True
         # An empty message tells the Raft actor this actor's address.
         send_local(self._raft, [local_codec.encode([])])
@@ -124,8 +124,8 @@ class KVServerActor(Actor):
         self._log.report_growth("refused_from_clients", {"bad_frames": bad_frames})
         self._log.report_growth("expelled_clients", {"connections": self._inbox.expelled})
         self._log.report_growth("flooded_by_clients", {"floods": self._listener.floods})
-        if time.monotonic() >= self._hash_check_at:
-            self._hash_check_at = time.monotonic() + HASH_CHECK_S
+        if time.monotonic() >= self._hash_warning_at:
+            self._hash_warning_at = time.monotonic() + HASH_WARNING_S
             self._log_disagreements()
 
     def _log_disagreements(self) -> None:
