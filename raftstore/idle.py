@@ -13,7 +13,6 @@ from struct import Struct
 
 from ..messages.hello import node_of
 from ..messages.peer import SYSTEM_REGION, StoreHeartbeat
-from ..raft import core
 from ..raft.state.quorum import VoteResult, joint_vote_result
 from ..raft.state.record import LEADER, Raft
 from .peer import Peer
@@ -57,15 +56,18 @@ class IdleRegions:
         self._received: dict[int, bytes] = {}  # by node: its last list, if nothing changed since
         self._lists: dict[int, bytes] | None = None  # by node; None if they must be rebuilt
         self._suspended: dict[int, set[int]] = {}  # by region: the nodes of its replicas
-        self._heartbeat_at = self._align_at = 0  # tick numbers
+        # These two count the store's ticks, which go on when a replica skips one.
+        self._heartbeat_at = 0  # when the next node-level heartbeats are due
+        self._align_at = 0  # the earliest tick at which they may be sent ahead of that
 
     def wake(self, peer: Peer) -> None:
         """Record that a replica has input to handle, and resume its Raft timers if it was idle."""
         self._last_input[peer.region] = self._system.clock
+        # The input may change the replica, so that the same list now has a different effect on it.
+        self._received.pop(node_of(peer.raft.leader_id), None)
         if peer.region not in self.awake:
             self.awake[peer.region] = peer
             self._suspended.pop(peer.region, None)
-            self._received.pop(node_of(peer.raft.leader_id), None)
             self._lists = None
 
     def due(self, ticks: int) -> dict[int, Peer]:
@@ -167,7 +169,7 @@ class IdleRegions:
             self._received[node] = listed
 
     def _suspend(self, peer: Peer) -> None:
-        core.suspend(peer.raft)
+        peer.suspend()
         del self.awake[peer.region]
         self._suspended[peer.region] = _nodes_of(peer)
         self._lists = None
@@ -198,12 +200,14 @@ class IdleRegions:
         is_up[raft.server_id] = True
         if joint_vote_result(voters, outgoing, is_up) is not VoteResult.WON:
             return False  # it needs ticks to notice that it has lost its quorum, and step down
-        # Raft must notice a failed follower first, or it would count on it in a membership change.
+        # `recent_active` cannot change during a suspension, so it must be accurate beforehand.
+        # Otherwise a leadership transfer could skip a healthy follower, or choose a failed one.
+        silent = peer.senders.recently_silent()
         return all(
-            progress.match_index == raft.commit_index
-            if is_up[server]
-            else not progress.recent_active
+            progress.recent_active == (is_up[server] and server not in silent)
+            and (progress.match_index == raft.commit_index or not is_up[server])
             for server, progress in raft.progress.items()
+            if server != raft.server_id
         )
 
     def _build_lists(self) -> dict[int, bytes]:

@@ -192,6 +192,11 @@ class Peer:
         if self._placement is not None:
             self._follow_catalog(self._placement)
 
+    def suspend(self) -> None:
+        """Prepare for a pause in `tick` calls, during which a follower could fail unnoticed."""
+        core.suspend(self.raft)
+        self.senders.assume_silent()
+
     def campaign_early(self) -> None:
         """Start an election now, and retry on every tick for one election timeout.
 
@@ -222,7 +227,7 @@ class Peer:
             if raft.role is not CANDIDATE:
                 core.campaign(raft)
         elif raft.clock % raft.config.heartbeat_ticks == 0 and self._may_change_members:
-            change_peers(raft, placement)
+            change_peers(raft, placement, self.senders.recently_silent())
             self._transfer_to(preferred_leader(raft, placement))
 
     def _transfer_to(self, successor: int) -> None:
@@ -496,13 +501,25 @@ class SenderFilter:
 
     def silent(self) -> set[int]:
         """Return the followers that have sent nothing for `SILENT_TIMEOUTS` election timeouts."""
-        limit = self._silent_ticks_max
-        silent = {server for server, ticks in self._silent_ticks.items() if ticks >= limit}
-        return silent - {self._raft.server_id}
+        return self._silent_for(self._silent_ticks_max)
+
+    def recently_silent(self) -> set[int]:
+        """Return the followers that have sent nothing for one election timeout."""
+        return self._silent_for(self._raft.config.election_ticks_max)
+
+    def assume_silent(self) -> None:
+        """Count every follower as recently silent until its next message."""
+        timeout = self._raft.config.election_ticks_max
+        for server in self._raft.progress:
+            self._silent_ticks[server] = max(timeout, self.silent_ticks(server))
 
     def silent_ticks(self, server: int) -> int:
         """Return the ticks since a follower's last message to this leader."""
         return self._silent_ticks.get(server, 0)
+
+    def _silent_for(self, limit: int) -> set[int]:
+        silent = {server for server, ticks in self._silent_ticks.items() if ticks >= limit}
+        return silent - {self._raft.server_id}
 
     def _admits(self, server: int) -> bool:
         raft = self._raft

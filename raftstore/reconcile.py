@@ -34,11 +34,11 @@ def has_quorum_without(raft: Raft, server: int) -> bool:
     return _has_active_quorum(raft, set(raft.membership.voters) - {server})
 
 
-def _has_active_quorum(raft: Raft, voters: set[int]) -> bool:
+def _has_active_quorum(raft: Raft, voters: set[int], silent: Collection[int] = ()) -> bool:
     active = {
         voter for voter in voters if voter == raft.server_id or raft.progress[voter].recent_active
     }
-    return 2 * len(active) > len(voters)
+    return 2 * len(active.difference(silent)) > len(voters)
 
 
 def admit_server(
@@ -110,16 +110,17 @@ def next_peer_changes(raft: Raft, desired: DesiredPeers) -> list[Change]:
     return changes + [Change(Action.REMOVE, server) for server in leaving]
 
 
-def change_peers(raft: Raft, desired: DesiredPeers) -> None:
+def change_peers(raft: Raft, desired: DesiredPeers, silent: Collection[int] = ()) -> None:
     """Propose the next membership change that brings a region closer to `desired`.
 
-    Do nothing unless a majority of the resulting voters has responded recently.
+    Do nothing unless a majority of the resulting voters has responded recently. The `silent`
+    servers have not, even if Raft still considers them active because it was suspended.
     """
     changes = next_peer_changes(raft, desired)
     voters = set(raft.membership.voters)
     voters |= {server for action, server in changes if action is Action.PROMOTE}
     voters -= {server for action, server in changes if action is Action.REMOVE}
-    if changes and _has_active_quorum(raft, voters):
+    if changes and _has_active_quorum(raft, voters, silent):
         propose_membership(raft, changes)  # refused while a learner lags; the caller tries again
 
 

@@ -197,6 +197,7 @@ class Store:
                 self._on_store_heartbeat(message)
             else:
                 system.on_remote(message)
+                # Only a heartbeat with a read round gets a reply, which ours can accompany.
                 if type(message) is Heartbeat and message.read_round and len(self.peers) > 1:
                     self._to_peers += self._idle.align_heartbeats(self._ticks, self.servers())
 

@@ -20,6 +20,7 @@ from kvorum.messages.local import (
     PeerStopped,
     Propose,
     ReadChunk,
+    ReadIndexRequest,
     StageChunk,
     StartPeer,
     StateInstalled,
@@ -33,6 +34,7 @@ from kvorum.messages.peer import (
     HeartbeatReply,
     Membership,
     PeerAddress,
+    PeerMessage,
     PreVote,
     PreVoteReply,
     Snapshot,
@@ -40,7 +42,7 @@ from kvorum.messages.peer import (
     StoreRemoved,
 )
 from kvorum.messages.regions import peer_id
-from kvorum.raft import core, reads
+from kvorum.raft import core, reads, transfer
 from kvorum.raft.state.progress import ProgressState
 from kvorum.raft.state.record import CANDIDATE, LEADER, PersistentState, RaftConfig
 from kvorum.raftstore.idle import IDLE_HEARTBEATS, SLOWDOWN_MAX
@@ -59,13 +61,14 @@ INITIAL, EMPTY = Snapshot(1, 1, Membership((A, B, C))), Snapshot(0, 0, Membershi
 class Stores:
     """Four stores on a perfect network, with disks and KVServers that respond at once."""
 
-    def __init__(self) -> None:
+    def __init__(self, config: RaftConfig = CONFIG) -> None:
         saved = PersistentState(HardState(0, 0, 0), Snapshot(0, 0, Membership(NODES)), (), 0)
         self.stores = {
-            node: Store([core.start(SYSTEM_REGION, node, CONFIG, Random(node), saved)], 10, int)
+            node: Store([core.start(SYSTEM_REGION, node, config, Random(node), saved)], 10, int)
             for node in NODES
         }
         self.down = set[int]()
+        self.undelivered = list[PeerMessage]()  # the messages to nodes that are down
         self.sent = Counter[type]()  # of the region's messages, by type
 
     def raft(self, node):
@@ -83,8 +86,21 @@ class Stores:
         for _ in range(ticks):
             for node in self.stores.keys() - self.down:
                 self.stores[node].tick()
-            while any([self._turn(node) for node in self.stores.keys() - self.down]):  # noqa: C419
-                pass
+            self.exchange_messages()
+
+    def pause(self, node, ticks):
+        """Pause a node, which then handles its overdue ticks, followed by its queued messages."""
+        self.down.add(node)
+        self.run(ticks)
+        self.down.remove(node)
+        for _ in range(ticks):
+            self.stores[node].tick()
+        self.stores[node].on_remote(self.undelivered)
+        self.exchange_messages()
+
+    def exchange_messages(self):
+        while any([self._turn(node) for node in self.stores.keys() - self.down]):  # noqa: C419
+            pass
 
     def _turn(self, node):
         store = self.stores[node]
@@ -92,7 +108,9 @@ class Stores:
         store.end_turn()
         for message in to_peers:
             self.sent[type(message)] += message.group == REGION
-            if node_of(message.target) not in self.down:
+            if node_of(message.target) in self.down:
+                self.undelivered.append(message)
+            else:
                 self.stores[node_of(message.target)].on_remote([message])
         store.on_local([LogWritten(write.region, write.number) for write in to_writer])
         store.on_local([response for each in to_server for response in respond(each)])
@@ -112,9 +130,14 @@ def respond(message):
 
 
 @pytest.fixture
-def cluster():
+def config():
+    return CONFIG
+
+
+@pytest.fixture
+def cluster(config):
     """A region on nodes 1 to 3, whose preferred leader started first and won without a timeout."""
-    cluster = Stores()
+    cluster = Stores(config)
     for peer in (A, B, C):
         start = StartPeer(REGION, peer, INITIAL, campaigns=peer == A)
         cluster.deliver(start, DesiredPeers(REGION, (A, B, C), (), 1), nodes=[node_of(peer)])
@@ -218,6 +241,34 @@ def test_a_voter_is_not_removed_if_the_others_would_have_no_quorum(cluster):
     cluster.run(2 * TIMEOUT)
 
     assert cluster.raft(1).membership.voters == (A, B, C)
+
+
+def test_a_voter_that_stopped_during_a_suspension_does_not_count_for_a_removal(idle):
+    other = Snapshot(1, 1, Membership((peer_id(1, 5), peer_id(2, 6))))
+    for peer in other.membership.voters:  # so that the two stores keep exchanging heartbeats
+        idle.deliver(StartPeer(REGION + 1, peer, other, campaigns=False), nodes=[node_of(peer)])
+    idle.run(2 * TIMEOUT)
+    idle.deliver(StopPeer(REGION, B, deletes_log=False), nodes=[2])
+    idle.run(2 * TIMEOUT)
+
+    idle.deliver(DesiredPeers(REGION, (A, B), (C,), 1), nodes=[1, 3])
+    idle.run(2 * TIMEOUT)
+
+    assert idle.raft(1).membership.voters == (A, B, C)
+
+
+@pytest.mark.parametrize("stopped", [0, B], ids=["all healthy", "one stopped"])
+def test_a_suspended_leader_knows_which_follower_can_succeed_it(idle, stopped):
+    if stopped:
+        idle.deliver(StopPeer(REGION, stopped, deletes_log=False), nodes=[node_of(stopped)])
+
+    for busy_ticks in range(1, 2 * TIMEOUT):  # suspends at every phase of CheckQuorum
+        for context in range(busy_ticks):
+            idle.deliver(ReadIndexRequest(REGION, context, lease=False), nodes=[1])
+            idle.run(1)
+        idle.run(3 * TIMEOUT)
+
+        assert transfer.best_successor(idle.raft(1)) == (C if stopped else B)
 
 
 def test_leadership_returns_to_the_preferred_leader_only_once_it_is_back(idle):
@@ -368,6 +419,20 @@ def test_a_follower_stays_idle_when_another_region_of_its_leaders_store_becomes_
     idle.run(2 * TIMEOUT)
 
     assert idle.stores[2].peers[REGION + 1].raft.leader_id and idle.raft(2).clock == clock
+
+
+@pytest.mark.parametrize("config", [CONFIG._replace(majority_first=False)], ids=["no batching"])
+@pytest.mark.parametrize("phase", range(CONFIG.heartbeat_ticks))
+def test_a_leader_that_is_suspended_by_a_burst_of_late_ticks_causes_no_election(idle, phase):
+    """Its followers then never see a list without the region, and must be suspended anyway."""
+    idle.run(phase)
+    idle.deliver(Propose(REGION, 1, b"x"), nodes=[1])
+    idle.exchange_messages()
+
+    idle.pause(1, IDLE_HEARTBEATS * CONFIG.heartbeat_ticks + 1)
+    idle.run(2 * TIMEOUT)
+
+    assert idle.sent[PreVote] == 0
 
 
 def test_a_write_resumes_an_idle_region(idle):
