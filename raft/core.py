@@ -176,6 +176,11 @@ def suspend(raft: Raft) -> None:
     raft.rounds_sent.clear()
 
 
+def reset_election_timer(raft: Raft) -> None:
+    """Restart a follower's election timer, because the driver knows that its leader is alive."""
+    raft.election_elapsed = 0
+
+
 def expedite_heartbeat(raft: Raft) -> None:
     """Make a leader send its heartbeats at the next tick, even if they are not due yet."""
     raft.heartbeat_elapsed = raft.config.heartbeat_ticks - 1

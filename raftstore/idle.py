@@ -3,8 +3,10 @@
 An idle leader whose followers are up to date stops sending Raft heartbeats. Instead, its node sends
 each neighboring node one `StoreHeartbeat` that lists all such regions, and the followers in those
 regions stop their election timers. A replica resumes when it has input, when that heartbeat no
-longer lists its region, or when a node that it depends on stops responding. A mistake here can
-delay an election, but cannot affect safety.
+longer lists its region, or when a node that it depends on stops responding.
+
+Skipping ticks normally just delays an election. But a read lease is measured in ticks, so a leader
+must give up its lease before it skips any.
 """
 
 from collections import defaultdict
@@ -13,6 +15,7 @@ from struct import Struct
 
 from ..messages.hello import node_of
 from ..messages.peer import SYSTEM_REGION, StoreHeartbeat
+from ..raft import core
 from ..raft.state.quorum import VoteResult, joint_vote_result
 from ..raft.state.record import LEADER, Raft
 from .peer import Peer
@@ -83,6 +86,7 @@ class IdleRegions:
             region: peer
             for region, peer in self.awake.items()
             if region == SYSTEM_REGION
+            or peer.raft.leader_id  # `leaderless_ticks` is not reset until the next tick
             or not (ticks + region) % min(1 + peer.senders.leaderless_ticks // step, SLOWDOWN_MAX)
         }
 
@@ -163,7 +167,8 @@ class IdleRegions:
                     self.wake(peer)
             elif is_listed and _has_no_work(raft):
                 self._suspend(peer)
-            elif is_listed:
+            elif is_listed:  # its leader is healthy, and sends no Raft heartbeats
+                core.reset_election_timer(raft)
                 is_settled = False
         if is_settled:
             self._received[node] = listed
@@ -198,13 +203,13 @@ class IdleRegions:
         voters, outgoing, *_ = raft.membership
         is_up = {server: node_of(server) in self._heard_at for server in raft.progress}
         is_up[raft.server_id] = True
-        if joint_vote_result(voters, outgoing, is_up) is not VoteResult.WON:
+        responds = is_up | dict.fromkeys(peer.senders.recently_silent(), False)
+        if joint_vote_result(voters, outgoing, responds) is not VoteResult.WON:
             return False  # it needs ticks to notice that it has lost its quorum, and step down
         # `recent_active` cannot change during a suspension, so it must be accurate beforehand.
         # Otherwise a leadership transfer could skip a healthy follower, or choose a failed one.
-        silent = peer.senders.recently_silent()
         return all(
-            progress.recent_active == (is_up[server] and server not in silent)
+            progress.recent_active == responds[server]
             and (progress.match_index == raft.commit_index or not is_up[server])
             for server, progress in raft.progress.items()
             if server != raft.server_id
@@ -226,7 +231,8 @@ class IdleRegions:
 
 
 def _nodes_of(peer: Peer) -> set[int]:
-    return set(map(node_of, peer.raft.membership.servers()))
+    """Return the nodes of a region's replicas, including voters that `peer` has not heard of."""
+    return set(map(node_of, peer.raft.membership.servers().union(peer.senders.desired_voters)))
 
 
 def _has_no_work(raft: Raft) -> bool:

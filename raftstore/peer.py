@@ -235,7 +235,8 @@ class Peer:
         if successor == NOBODY or raft.clock < self._transfer_at:
             return
         progress = raft.progress[successor]
-        if progress.recent_active and raft.log.term_at(progress.match_index) == raft.current_term:
+        is_active = progress.recent_active and successor not in self.senders.recently_silent()
+        if is_active and raft.log.term_at(progress.match_index) == raft.current_term:
             delay_max = RETURN_TIMEOUTS_MAX * raft.config.election_ticks_max
             self._transfer_at = raft.clock + self._transfer_delay
             self._transfer_delay = min(2 * self._transfer_delay, delay_max)
@@ -482,6 +483,7 @@ class SenderFilter:
         self._silent_ticks_max = SILENT_TIMEOUTS * raft.config.election_ticks_max
         self.leaderless_ticks = 0  # since the server last knew a leader
         self._silent_ticks: dict[int, int] = {}  # follower -> ticks since its last message
+        self._unconfirmed: set[int] = set()  # the followers not heard from since a suspension
 
     def tick(self) -> None:
         """Advance time by one tick."""
@@ -495,6 +497,7 @@ class SenderFilter:
         This also records that `server` is responsive.
         """
         self._silent_ticks.pop(server, None)
+        self._unconfirmed.discard(server)
         is_admitted = self._admits(server)
         self.refused += not is_admitted
         return is_admitted
@@ -504,14 +507,12 @@ class SenderFilter:
         return self._silent_for(self._silent_ticks_max)
 
     def recently_silent(self) -> set[int]:
-        """Return the followers that have sent nothing for one election timeout."""
-        return self._silent_for(self._raft.config.election_ticks_max)
+        """Return the followers that have been silent for an election timeout or a suspension."""
+        return self._silent_for(self._raft.config.election_ticks_max) | self._unconfirmed
 
     def assume_silent(self) -> None:
         """Count every follower as recently silent until its next message."""
-        timeout = self._raft.config.election_ticks_max
-        for server in self._raft.progress:
-            self._silent_ticks[server] = max(timeout, self.silent_ticks(server))
+        self._unconfirmed = self._raft.progress.keys() - {self._raft.server_id}
 
     def silent_ticks(self, server: int) -> int:
         """Return the ticks since a follower's last message to this leader."""

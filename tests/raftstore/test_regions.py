@@ -68,6 +68,7 @@ class Stores:
             for node in NODES
         }
         self.down = set[int]()
+        self.stalled = set[int]()  # the nodes whose KVServer does not respond
         self.undelivered = list[PeerMessage]()  # the messages to nodes that are down
         self.sent = Counter[type]()  # of the region's messages, by type
 
@@ -113,7 +114,8 @@ class Stores:
             else:
                 self.stores[node_of(message.target)].on_remote([message])
         store.on_local([LogWritten(write.region, write.number) for write in to_writer])
-        store.on_local([response for each in to_server for response in respond(each)])
+        if node not in self.stalled:
+            store.on_local([response for each in to_server for response in respond(each)])
         return bool(to_peers or to_server or to_writer)
 
 
@@ -159,6 +161,16 @@ def move_to_node_4(cluster, source, leader):
     cluster.deliver(StartPeer(REGION, D, EMPTY, campaigns=False), nodes=[4])
     cluster.deliver(DesiredPeers(REGION, voters, (source,), leader))
     cluster.run(10 * TIMEOUT)
+
+
+def stop_unnoticed(cluster, peer):
+    """Stop a follower while another region keeps its store in contact with the leader's."""
+    other = Snapshot(1, 1, Membership((peer_id(1, 5), peer_id(node_of(peer), 6))))
+    for each in other.membership.voters:
+        cluster.deliver(StartPeer(REGION + 1, each, other, campaigns=False), nodes=[node_of(each)])
+    cluster.run(2 * TIMEOUT)
+    cluster.deliver(StopPeer(REGION, peer, deletes_log=False), nodes=[node_of(peer)])
+    cluster.run(2 * TIMEOUT)
 
 
 def test_a_new_peer_writes_its_log_at_once():
@@ -244,17 +256,21 @@ def test_a_voter_is_not_removed_if_the_others_would_have_no_quorum(cluster):
 
 
 def test_a_voter_that_stopped_during_a_suspension_does_not_count_for_a_removal(idle):
-    other = Snapshot(1, 1, Membership((peer_id(1, 5), peer_id(2, 6))))
-    for peer in other.membership.voters:  # so that the two stores keep exchanging heartbeats
-        idle.deliver(StartPeer(REGION + 1, peer, other, campaigns=False), nodes=[node_of(peer)])
-    idle.run(2 * TIMEOUT)
-    idle.deliver(StopPeer(REGION, B, deletes_log=False), nodes=[2])
-    idle.run(2 * TIMEOUT)
+    stop_unnoticed(idle, B)
 
     idle.deliver(DesiredPeers(REGION, (A, B), (C,), 1), nodes=[1, 3])
     idle.run(2 * TIMEOUT)
 
     assert idle.raft(1).membership.voters == (A, B, C)
+
+
+def test_leadership_is_not_transferred_to_a_voter_that_stopped_during_a_suspension(idle):
+    stop_unnoticed(idle, B)
+
+    idle.deliver(DesiredPeers(REGION, (A, B, C), (), 2), nodes=[1])
+    idle.run(2 * CONFIG.heartbeat_ticks)
+
+    assert not idle.raft(1).transferee
 
 
 @pytest.mark.parametrize("stopped", [0, B], ids=["all healthy", "one stopped"])
@@ -470,6 +486,45 @@ def test_a_leader_is_not_suspended_just_after_it_has_lost_its_quorum(idle):
     assert idle.leaders() == []
 
 
+def test_an_idle_leader_steps_down_when_one_follower_has_stopped_and_the_other_is_down(idle):
+    stop_unnoticed(idle, B)
+    idle.down.add(3)
+
+    idle.run(4 * TIMEOUT)
+
+    assert idle.raft(1).role is not LEADER
+
+
+def test_followers_that_apply_slowly_do_not_depose_an_idle_leader(idle):
+    idle.stalled |= {2, 3}
+    for number in range(3):
+        idle.deliver(Propose(REGION, number, bytes(CONFIG.apply_bytes_max)), nodes=[1])
+        idle.run(CONFIG.heartbeat_ticks)
+
+    idle.run(3 * TIMEOUT)
+
+    assert idle.raft(2).applying_index < idle.raft(2).commit_index
+    assert idle.sent[PreVote] == 0
+
+
+@pytest.mark.parametrize("phase", range(SLOWDOWN_MAX))
+def test_the_election_backoff_does_not_extend_the_lease_of_the_winner(idle, phase):
+    idle.down |= {2, 3}
+    idle.run(50 * TIMEOUT + phase)
+    raft, store = idle.raft(1), idle.stores[1]
+    idle.down.clear()
+    core.campaign(raft, leadership_transfer=True)
+    idle.exchange_messages()
+    idle.deliver(ReadIndexRequest(REGION, 1, lease=False), nodes=[1])
+    idle.exchange_messages()
+    assert reads.has_lease(raft)
+
+    for _ in range(CONFIG.lease_ticks()):
+        store.tick()
+
+    assert not reads.has_lease(raft)
+
+
 def test_a_region_without_a_quorum_campaigns_less_often_and_still_recovers(idle):
     idle.down |= {1, 2}
     idle.run(10 * TIMEOUT)
@@ -497,6 +552,29 @@ def test_a_follower_that_returns_catches_up_with_an_idle_leader(idle):
     idle.run(TIMEOUT)
 
     assert idle.raft(3).commit_index == idle.raft(1).commit_index
+
+
+def test_a_follower_that_missed_the_move_of_its_leader_catches_up(idle):
+    idle.down.add(3)
+    move_to_node_4(idle, A, 4)
+    idle.deliver(StopPeer(REGION, A, deletes_log=True), nodes=[1])
+    idle.run(2 * TIMEOUT)
+
+    idle.down.clear()
+    idle.run(2 * TIMEOUT)
+
+    assert idle.raft(3).commit_index == idle.raft(4).commit_index
+
+
+def test_the_dashboard_does_not_report_the_followers_of_an_idle_leader_as_lost(idle):
+    store = idle.stores[1]
+    store.on_local([RaftViewRequest(1, 0, 1, REGION)])
+    store.tick()
+
+    store.on_local([RaftViewRequest(2, 0, 1, REGION)])
+
+    *_, view = store.turn().to_server
+    assert not [name for name, _ in view.state if name.startswith("lost_")]
 
 
 def test_followers_elect_a_leader_when_theirs_is_stopped_on_a_running_store(idle):
