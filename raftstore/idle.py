@@ -86,7 +86,8 @@ class IdleRegions:
             region: peer
             for region, peer in self.awake.items()
             if region == SYSTEM_REGION
-            or peer.raft.leader_id  # `leaderless_ticks` is not reset until the next tick
+            # A new leader must not skip ticks, or its read lease would last too long.
+            or peer.raft.leader_id
             or not (ticks + region) % min(1 + peer.senders.leaderless_ticks // step, SLOWDOWN_MAX)
         }
 
@@ -156,6 +157,7 @@ class IdleRegions:
         self._heard_at[node] = self._system.clock
         if listed == self._received.get(node) or len(listed) % _ROW.size:
             return
+        self._received.pop(node, None)
         rows, is_settled = set(_ROW.iter_unpack(listed)), True
         for region, peer in self._peers.items():
             raft = peer.raft
@@ -167,7 +169,7 @@ class IdleRegions:
                     self.wake(peer)
             elif is_listed and _has_no_work(raft):
                 self._suspend(peer)
-            elif is_listed:  # its leader is healthy, and sends no Raft heartbeats
+            elif is_listed:  # the follower has work, but its leader sends no Raft heartbeats
                 core.reset_election_timer(raft)
                 is_settled = False
         if is_settled:
@@ -201,16 +203,16 @@ class IdleRegions:
         if raft.role is not LEADER or not _has_no_work(raft) or not peer.is_settled(self._heard_at):
             return False
         voters, outgoing, *_ = raft.membership
-        is_up = {server: node_of(server) in self._heard_at for server in raft.progress}
-        is_up[raft.server_id] = True
-        responds = is_up | dict.fromkeys(peer.senders.recently_silent(), False)
-        if joint_vote_result(voters, outgoing, responds) is not VoteResult.WON:
+        store_is_up = {server: node_of(server) in self._heard_at for server in raft.progress}
+        store_is_up[raft.server_id] = True
+        peer_responds = store_is_up | dict.fromkeys(peer.senders.recently_silent(), False)
+        if joint_vote_result(voters, outgoing, peer_responds) is not VoteResult.WON:
             return False  # it needs ticks to notice that it has lost its quorum, and step down
         # `recent_active` cannot change during a suspension, so it must be accurate beforehand.
         # Otherwise a leadership transfer could skip a healthy follower, or choose a failed one.
         return all(
-            progress.recent_active == responds[server]
-            and (progress.match_index == raft.commit_index or not is_up[server])
+            progress.recent_active == peer_responds[server]
+            and (progress.match_index == raft.commit_index or not store_is_up[server])
             for server, progress in raft.progress.items()
             if server != raft.server_id
         )
@@ -231,7 +233,10 @@ class IdleRegions:
 
 
 def _nodes_of(peer: Peer) -> set[int]:
-    """Return the nodes of a region's replicas, including voters that `peer` has not heard of."""
+    """Return the nodes of a region's replicas, including the voters in the catalog.
+
+    A follower that missed a move then still sends heartbeats to the node of its new leader.
+    """
     return set(map(node_of, peer.raft.membership.servers().union(peer.senders.desired_voters)))
 
 

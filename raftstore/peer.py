@@ -507,7 +507,7 @@ class SenderFilter:
         return self._silent_for(self._silent_ticks_max)
 
     def recently_silent(self) -> set[int]:
-        """Return the followers that have been silent for an election timeout or a suspension."""
+        """Return the followers not heard from in an election timeout, or since a suspension."""
         return self._silent_for(self._raft.config.election_ticks_max) | self._unconfirmed
 
     def assume_silent(self) -> None:
