@@ -129,8 +129,17 @@ class RegionHealing:
         invariants, nodes = self._invariants, self._cluster.servers.values()
         has_space = all(node.server.disk.has_space for node in nodes)
         is_allowed = invariants.has_space and invariants.denied_since is None
-        is_known = all(node.machine().applied_index == invariants.last_index for node in nodes)
+        is_known = all(map(self._has_final_catalog, self._cluster.servers))
         return has_space and is_allowed and is_known and not invariants.calls.pending
+
+    def _has_final_catalog(self, number: int) -> bool:
+        """Return whether a node has applied the system region's whole log.
+
+        An uncommitted entry could still revoke access, even after its request has timed out.
+        """
+        node = self._cluster.servers[number]
+        last_index = max(self._invariants.last_index, node.raft_store.system.raft.log.last_index)
+        return node.machine().applied_index == last_index
 
     def _use_all_keys(self) -> None:
         clerk = self._workload.clerks[-1]
@@ -151,7 +160,7 @@ class RegionHealing:
         for number, node in servers.items():
             if stored := {*node.disk.logs, *node.disk.states} - listed - {SYSTEM_REGION}:
                 yield f"S{number} still stores the dropped peers {stored}"
-            if node.machine().applied_index < invariants.last_index:
+            if not self._has_final_catalog(number):
                 yield f"S{number} has an outdated catalog"
             if node.disk.damaged or not node.server.disk.has_space:
                 yield f"S{number} has a damaged peer or a full disk"
