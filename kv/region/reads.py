@@ -185,8 +185,7 @@ class Reads:
         if self._paused:
             self._continue_paused()
         if self._queue.waiting:
-            for context, lease in self._queue.start_batches(now_ms):
-                self._host.outbox.to_raft.append(ReadIndexRequest(self._region.id, context, lease))
+            self._request_read_indexes()
             applied_index = self._region.machine.applied_index
             cooldown, steps = contention.reads, self._slice_steps
             if self._queue.serve(
@@ -223,13 +222,21 @@ class Reads:
         for watch in self.watches.oldest(len(self.watches)):
             self._redirect(watch)
 
-    def _submit_watch(self, client: bytes, request: ReadRequest) -> None:
+    def _request_read_indexes(self) -> None:
+        for context, lease in self._queue.start_batches(self._now_ms):
+            self._host.outbox.to_raft.append(ReadIndexRequest(self._region.id, context, lease))
+
+    def _submit_watch(
+        self, client: bytes, request: ReadRequest, *, is_confirmed: bool = False
+    ) -> None:
         quota = self._host.limits.watches_per_user
         user = self._host.user_of(client) if quota else OPERATOR
         if user != OPERATOR and self.watches.count_of(user) >= quota:
             self._respond(client, request.request_id, ((ErrorCode.WATCH_QUOTA_EXCEEDED, quota),), 0)
         elif self.watches.has_capacity(client):
-            self.watches.add(client, request, self._now_ms, self._host.account_of(client), user)
+            account = self._host.account_of(client)
+            watch = self.watches.add(client, request, self._now_ms, account, user)
+            watch.is_confirmed = is_confirmed
         else:
             self._refuse(client, request.request_id, ErrorCode.OVERLOADED)
 
@@ -250,6 +257,9 @@ class Reads:
         """Execute a read, send the response, and return the work done, roughly in keys visited."""
         if request.consistency == RENEW:
             return self._region.renewals.serve(client, request, self._now_ms)
+        if request.consistency == WAIT:  # see `_retry_after_read_index`
+            self._submit_watch(client, request, is_confirmed=True)
+            return 0
         region, user = self._region, self._host.user_of(client)
         view = self._view(user)
         if view is None:
@@ -384,10 +394,24 @@ class Reads:
             else:
                 self._respond_to_watch(watch, value, size, revision)
 
+    def _retry_after_read_index(self, watch: WaitingWatch) -> None:
+        """Run a long poll again once this node is up to date, because its space may be new."""
+        client, request_id = watch.client, watch.request_id
+        self.watches.remove(watch)
+        if not self._queue.has_capacity(client, is_renewal=False):
+            self._refuse(client, request_id, ErrorCode.OVERLOADED)
+            return
+        request = ReadRequest(request_id, WAIT, (encode(watch.command),), self._region.id)
+        self._queue.add(WaitingRead(client, request), lease=False)
+        self._request_read_indexes()
+
     def _respond_to_watch(
         self, watch: WaitingWatch, value: tuple[Any, ...], size: int, revision: int
     ) -> None:
         """Send a long poll its result, and keep the poll open for further events if possible."""
+        if value[0] == ErrorCode.SPACE_NOT_FOUND and not (watch.is_confirmed or watch.repeats):
+            self._retry_after_read_index(watch)
+            return
         client, request_id, after = watch.client, watch.request_id, watch.requested_after
         is_small = size < UPDATE_BYTES_MAX
         is_last = not (is_small and self._should_repeat(watch, value))

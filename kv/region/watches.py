@@ -67,6 +67,7 @@ class WaitingWatch:
     account: bytes  # whose share of the node it uses
     user: bytes | None = None  # whose quota it counts against
     repeats: int = 0  # how often it has been kept open after a response
+    is_confirmed: bool = False  # the node has found its space, or has applied a read index for it
 
     @property
     def space(self) -> bytes:
@@ -126,8 +127,8 @@ class Watches:
 
     def add(
         self, client: bytes, request: ReadRequest, now_ms: int, account: bytes, user: bytes | None
-    ) -> None:
-        """Add a watch's long-poll request, replacing the client's earlier one with the same ID.
+    ) -> WaitingWatch:
+        """Add and return a long poll, replacing the client's earlier one with the same ID.
 
         Raises:
             CodecError: The request does not consist of exactly one `Changes` command.
@@ -145,6 +146,7 @@ class Watches:
         self._add_due(watch)
         self._count_by_client[client] += 1
         self._count_by_user[user] += 1
+        return watch
 
     def cancel(self, client: bytes, request_id: int) -> None:
         """Remove a watch's long-poll request without responding, if it is still pending."""
@@ -185,7 +187,7 @@ class Watches:
 
         `revision` is the store's current revision.
         """
-        self._suspended[watch] = None
+        self._suspended[watch], watch.is_confirmed = None, True
         if (space := watch.space) not in self._indexes:
             self._indexes[space] = RangeIndex(revision)
         self._indexes[space].add(watch)

@@ -219,9 +219,19 @@ def test_dropping_a_space_ends_its_polls(node, writer):
     assert send_poll(2, after=3) == []
     ((_, result),) = writer.do(drop_space("jobs"))
     assert result.values == ((ErrorCode.SPACE_NOT_FOUND, 0),)
-    assert [reply.values for _, reply in send_poll(3, after=3)] == [
-        ((ErrorCode.SPACE_NOT_FOUND, 0),)
-    ]
+    assert send_poll(3, after=3) == []
+    ((_, result),) = node.confirm_reads(node.machine.applied_index)
+    assert result.values == ((ErrorCode.SPACE_NOT_FOUND, 0),)
+
+
+def test_a_lagging_node_catches_up_before_it_reports_that_a_space_is_missing(node, writer):
+    command = in_space(b"jobs", changes(after=2)).command
+    assert node.send(b"clerk", ReadRequest(1, WAIT, (encode(command),))) == []
+    assert node.confirm_reads(node.machine.applied_index + 1) == []
+
+    assert writer.do(create_space("jobs")) == []
+
+    assert keys_of(writer.do(in_space(b"jobs", put("k", "")))) == [(b"clerk", b"k")]
 
 
 def test_polls_are_served_over_several_turns_and_share_executions(node, writer, monkeypatch):
