@@ -94,17 +94,24 @@ class CatalogEditor:
         catalog: The catalog before the command.
         membership: The cluster's members, which can host replicas of the regions.
         reserved: The server IDs of the members that are about to be restarted or wiped.
+        leaving: The IDs of the nodes that are being removed from the cluster.
 
     Attributes:
         catalog: The catalog with the changes so far.
     """
 
     def __init__(
-        self, catalog: RegionCatalog, membership: Membership, reserved: Collection[int] = ()
+        self,
+        catalog: RegionCatalog,
+        membership: Membership,
+        reserved: Collection[int] = (),
+        leaving: Collection[int] = (),
     ) -> None:
         self.catalog = catalog
         self._members = membership.servers()
+        self._removed = membership.removed
         self._reserved = reserved
+        self._leaving = leaving
 
     def create_space(self, space: ShardedSpace, revision_min: int) -> None:
         """Add a sharded keyspace with one region, which has no replicas yet.
@@ -349,6 +356,10 @@ class CatalogEditor:
         stores = [server for server in servers if node_of(server) == node]
         if len(stores) != 1:  # there are two while a wiped node is rejoining
             raise Rejected(ErrorCode.REGION_BUSY if stores else ErrorCode.INVALID_MOVE)
+        # Raft removes a leaving node as soon as it has no peers, so it must not get another one.
+        is_drained = node in self._leaving and node not in self.catalog.nodes()
+        if is_drained or stores[0] in self._removed:
+            raise Rejected(ErrorCode.INVALID_MOVE)
         if stores[0] in self._reserved:
             raise Rejected(ErrorCode.REGION_BUSY)
         return stores[0]

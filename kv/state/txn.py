@@ -633,7 +633,8 @@ class AdminWriter:
     @contextmanager
     def edit_regions(self) -> Iterator[CatalogEditor]:
         reserved = self._txn.catalog.reserved_servers(self._txn.now_ms)
-        editor = CatalogEditor(self._txn.regions, self._machine.membership, reserved)
+        leaving = [node for node, member in self._txn.catalog.members.items() if member is None]
+        editor = CatalogEditor(self._txn.regions, self._machine.membership, reserved, leaving)
         yield editor
         self._txn.update_catalog(self._txn.catalog._replace(regions=editor.catalog))
 

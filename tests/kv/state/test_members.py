@@ -174,6 +174,21 @@ def test_a_region_can_move_to_a_node_once_its_reservation_has_expired(machine):
     assert run(machine, "+++", move_peer(1, 2), elapsed_ms=OUTAGE_MS) == [OK]
 
 
+def test_a_drained_node_that_is_being_removed_gets_no_new_peer(machine):
+    flags = place_region(machine, "1+")
+    requests = remove_member(2), move_peer(1, 2), add(2), move_peer(1, 2)
+
+    assert run(machine, "+++", *requests, flags=flags) == [OK, ErrorCode.INVALID_MOVE, OK, OK]
+
+
+def test_a_voter_that_raft_is_removing_gets_no_new_peer(machine):
+    flags = place_region(machine, "1+")
+    joint = Membership((1, 3), outgoing=(1, 2, 3), removed=(2,))
+    machine.applied = machine.applied._replace(membership=joint)
+
+    assert run(machine, "+++", move_peer(1, 2), flags=flags) == [ErrorCode.INVALID_MOVE]
+
+
 def test_a_new_member_does_not_overwrite_one_that_was_added_at_the_same_time(machine):
     same_id = set_member(4, "other", "other:1", "other:2", new=True)
     same_name = set_member(5, "node4", "other:1", "other:2", new=True)
