@@ -165,10 +165,13 @@ def test_a_write_does_not_overtake_one_that_is_still_sent_to_the_parent(monkeypa
     assert scenario.outcome(scenario.user.get(b"a/log")).value == b"old first second"
 
 
-def test_a_restart_with_an_older_catalog_does_not_recreate_a_deleted_peer(monkeypatch):
+@pytest.mark.parametrize("position", range(3))
+def test_a_restart_with_an_older_catalog_does_not_recreate_a_deleted_peer(monkeypatch, position):
+    """Each peer is tried, because a node that catches up quickly never uses its older catalog."""
     scenario = Scenario(monkeypatch, nodes=4)
-    nodes = {peer.node for peer in scenario.invariants.records[FIRST_REGION].peers}
-    source, (target,) = scenario.cluster.servers[min(nodes)], scenario.cluster.disks.keys() - nodes
+    nodes = sorted(peer.node for peer in scenario.invariants.records[FIRST_REGION].peers)
+    source = scenario.cluster.servers[nodes[position]]
+    (target,) = scenario.cluster.disks.keys() - nodes
     source.server.system.flush()
     scenario.succeed(scenario.other.call(MovePeer(FIRST_REGION, 0, source.number, target)))
     scenario.healing.settle()
