@@ -167,6 +167,8 @@ class Reads:
             self._queue.on_read_index(message.context, message.read_index, may_overtake)
             return
         for client, request in self._queue.on_refused(message.context):
+            if request.consistency == WAIT:
+                self.watches.cancel(client, request.request_id)
             if self._region.is_leader:  # Raft has too many pending reads, so clients must back off
                 self._refuse(client, request.request_id, ErrorCode.OVERLOADED)
             else:
@@ -218,7 +220,8 @@ class Reads:
         for client, request_id in self.paused_requests():
             self._refuse(client, request_id, ErrorCode.NOT_LEADER)
         for client, request in self._queue.all():
-            self._refuse(client, request.request_id, ErrorCode.NOT_LEADER)
+            if request.consistency != WAIT:
+                self._refuse(client, request.request_id, ErrorCode.NOT_LEADER)
         for watch in self.watches.oldest(len(self.watches)):
             self._redirect(watch)
 
@@ -226,17 +229,13 @@ class Reads:
         for context, lease in self._queue.start_batches(self._now_ms):
             self._host.outbox.to_raft.append(ReadIndexRequest(self._region.id, context, lease))
 
-    def _submit_watch(
-        self, client: bytes, request: ReadRequest, *, is_confirmed: bool = False
-    ) -> None:
+    def _submit_watch(self, client: bytes, request: ReadRequest) -> None:
         quota = self._host.limits.watches_per_user
         user = self._host.user_of(client) if quota else OPERATOR
         if user != OPERATOR and self.watches.count_of(user) >= quota:
             self._respond(client, request.request_id, ((ErrorCode.WATCH_QUOTA_EXCEEDED, quota),), 0)
         elif self.watches.has_capacity(client):
-            account = self._host.account_of(client)
-            watch = self.watches.add(client, request, self._now_ms, account, user)
-            watch.is_confirmed = is_confirmed
+            self.watches.add(client, request, self._now_ms, self._host.account_of(client), user)
         else:
             self._refuse(client, request.request_id, ErrorCode.OVERLOADED)
 
@@ -258,7 +257,7 @@ class Reads:
         if request.consistency == RENEW:
             return self._region.renewals.serve(client, request, self._now_ms)
         if request.consistency == WAIT:  # see `_retry_after_read_index`
-            self._submit_watch(client, request, is_confirmed=True)
+            self.watches.confirm(client, request.request_id)
             return 0
         region, user = self._region, self._host.user_of(client)
         view = self._view(user)
@@ -397,10 +396,11 @@ class Reads:
     def _retry_after_read_index(self, watch: WaitingWatch) -> None:
         """Run a long poll again once this node is up to date, because its space may be new."""
         client, request_id = watch.client, watch.request_id
-        self.watches.remove(watch)
         if not self._queue.has_capacity(client, is_renewal=False):
+            self.watches.remove(watch)
             self._refuse(client, request_id, ErrorCode.OVERLOADED)
             return
+        self.watches.hold(watch)
         request = ReadRequest(request_id, WAIT, (encode(watch.command),), self._region.id)
         self._queue.add(WaitingRead(client, request), lease=False)
         self._request_read_indexes()

@@ -67,7 +67,7 @@ class WaitingWatch:
     account: bytes  # whose share of the node it uses
     user: bytes | None = None  # whose quota it counts against
     repeats: int = 0  # how often it has been kept open after a response
-    is_confirmed: bool = False  # the node has found its space, or has applied a read index for it
+    is_confirmed: bool = False  # if its space is missing, that is not because this node lags
 
     @property
     def space(self) -> bytes:
@@ -88,15 +88,17 @@ OrderedQueue = OrderedDict[WaitingWatch, None]
 class Watches:
     """The long-poll requests of a region's watches.
 
-    A poll is either due or suspended. A due poll is queued to be checked for new events. A
-    suspended poll found no events, and waits for a watched key to change. Due polls are served
-    round-robin by user or connection, so a client with thousands of watches does not delay others.
+    A poll is due, suspended or held. A due poll is queued to be checked for new events. A suspended
+    poll found no events, and waits for a watched key to change. A held poll did not find its space,
+    and waits for this node to catch up. Due polls are served round-robin by user or connection, so
+    a client with thousands of watches does not delay others.
     """
 
     def __init__(self) -> None:
         self._by_request: dict[tuple[bytes, int], WaitingWatch] = {}
         self._due: OrderedDict[bytes, OrderedQueue] = OrderedDict()  # by account
         self._suspended: OrderedQueue = OrderedDict()  # oldest first
+        self._held: OrderedSet = {}
         self._indexes: dict[bytes, RangeIndex] = {}  # of the suspended polls, by space
         self._count_by_client = Counter[bytes]()
         self._count_by_user = Counter[bytes | None]()
@@ -127,8 +129,8 @@ class Watches:
 
     def add(
         self, client: bytes, request: ReadRequest, now_ms: int, account: bytes, user: bytes | None
-    ) -> WaitingWatch:
-        """Add and return a long poll, replacing the client's earlier one with the same ID.
+    ) -> None:
+        """Add a long poll, replacing the client's earlier one with the same ID.
 
         Raises:
             CodecError: The request does not consist of exactly one `Changes` command.
@@ -146,7 +148,6 @@ class Watches:
         self._add_due(watch)
         self._count_by_client[client] += 1
         self._count_by_user[user] += 1
-        return watch
 
     def cancel(self, client: bytes, request_id: int) -> None:
         """Remove a watch's long-poll request without responding, if it is still pending."""
@@ -161,6 +162,7 @@ class Watches:
         if watch in self._suspended:
             del self._suspended[watch]
             self._unindex(watch)
+        self._held.pop(watch, None)
         self._count_by_user[watch.user] -= 1
         self._count_by_client[watch.client] -= 1
         if not self._count_by_client[watch.client]:
@@ -170,7 +172,7 @@ class Watches:
         """Dequeue the next watch request (a long poll) to check for new events, or return None.
 
         The requests of `skipped`, a user or connection that is being throttled, stay queued. The
-        caller must pass the returned request to `suspend`, `repeat` or `remove`.
+        caller must pass the returned request to `suspend`, `hold`, `repeat` or `remove`.
         """
         for account, watches in self._due.items():
             if account != skipped:
@@ -187,10 +189,24 @@ class Watches:
 
         `revision` is the store's current revision.
         """
-        self._suspended[watch], watch.is_confirmed = None, True
+        self._suspended[watch] = None
+        # A node that is behind the client may have found an older space with the same name.
+        watch.is_confirmed |= watch.command.after <= revision
         if (space := watch.space) not in self._indexes:
             self._indexes[space] = RangeIndex(revision)
         self._indexes[space].add(watch)
+
+    def hold(self, watch: WaitingWatch) -> None:
+        """Set aside a long poll that did not find its space, until `confirm` is called."""
+        self._held[watch] = None
+
+    def confirm(self, client: bytes, request_id: int) -> None:
+        """Queue a held long poll again, if it is still pending, because this node has caught up."""
+        watch = self._by_request.get((client, request_id))
+        if watch and watch in self._held:
+            del self._held[watch]
+            watch.is_confirmed = True
+            self._add_due(watch)
 
     def may_repeat(self, watch: WaitingWatch, now_ms: int) -> bool:
         """Return whether a watch's long-poll request may stay open after its next response.
@@ -239,7 +255,7 @@ class Watches:
 
         Those that are due to be checked for new events are listed before the idle ones.
         """
-        return list(islice(chain(*self._due.values(), self._suspended), count))
+        return list(islice(chain(*self._due.values(), self._held, self._suspended), count))
 
     def top_ranges(self) -> tuple[WatchedRange, ...]:
         """Return the most watched ranges, based on a sample if there are very many watches."""

@@ -113,7 +113,7 @@ class ReadView:
         }
 
     def reset_steps(self) -> None:
-        """Reset `steps`, the measure of work done for a request, to reuse this view for another."""
+        """Reset the work counter, `steps`, so that the next request can reuse this view."""
         self.steps = 0
 
     def keys(self, space: bytes | None) -> "SpaceReader":

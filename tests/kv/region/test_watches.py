@@ -70,6 +70,10 @@ def poll(
     return ReadRequest(number, WAIT, (encode(changes(start, end, after=after, puts=puts).command),))
 
 
+def jobs_poll(number: int, after: int) -> ReadRequest:
+    return ReadRequest(number, WAIT, (encode(in_space(b"jobs", changes(after=after)).command),))
+
+
 def keys_of(replies):
     """Return (client, key) for each event in the responses."""
     return sorted((client, row[0]) for client, reply in replies for row in reply.values[0][2])
@@ -225,13 +229,49 @@ def test_dropping_a_space_ends_its_polls(node, writer):
 
 
 def test_a_lagging_node_catches_up_before_it_reports_that_a_space_is_missing(node, writer):
-    command = in_space(b"jobs", changes(after=2)).command
-    assert node.send(b"clerk", ReadRequest(1, WAIT, (encode(command),))) == []
+    assert node.send(b"clerk", jobs_poll(1, after=2)) == []
     assert node.confirm_reads(node.machine.applied_index + 1) == []
 
     assert writer.do(create_space("jobs")) == []
 
     assert keys_of(writer.do(in_space(b"jobs", put("k", "")))) == [(b"clerk", b"k")]
+
+
+def test_a_lagging_node_does_not_end_a_poll_when_it_drops_an_older_space_of_that_name(node, writer):
+    writer.do(create_space("jobs"))
+    assert node.send(b"clerk", jobs_poll(1, after=node.machine.revision + 2)) == []
+
+    assert writer.do(drop_space("jobs")) + writer.do(create_space("jobs")) == []
+    assert node.confirm_reads(node.machine.applied_index) == []
+
+    assert keys_of(writer.do(in_space(b"jobs", put("k", "")))) == [(b"clerk", b"k")]
+
+
+def test_a_poll_can_be_cancelled_while_it_waits_for_a_read_index(node, writer):
+    node.send(b"clerk", jobs_poll(1, after=2))
+    node.send(b"clerk", CancelRead(1))
+    writer.do(create_space("jobs"))
+
+    assert node.confirm_reads(node.machine.applied_index) == []
+    assert not node.region.reads.watches
+
+
+def test_a_poll_is_removed_if_its_read_index_is_refused(node):
+    node.send(b"clerk", jobs_poll(1, after=2))
+
+    assert len(node.confirm_reads(None)) == 1
+    assert not node.region.reads.watches
+
+
+def test_a_leaderless_node_redirects_a_poll_whose_read_index_it_cannot_apply():
+    node = Node(FOLLOWER)
+    node.send(b"clerk", jobs_poll(1, after=2))
+    node.confirm_reads(node.machine.applied_index + 1)
+    node.server.on_raft(RoleChanged(SYSTEM_REGION, "follower", 0, 4))
+
+    node.now_ms += reads.LEADERLESS_MS_MAX
+
+    assert [reply.code for _, reply in node.turn()] == [ErrorCode.NOT_LEADER]
 
 
 def test_polls_are_served_over_several_turns_and_share_executions(node, writer, monkeypatch):
