@@ -30,7 +30,7 @@ from pathlib import Path
 from typing import Any, NamedTuple
 from urllib.parse import urlencode
 
-from ..cluster.testing import free_base_port
+from ..cluster.testing import reserve_ports
 from .machine import describe_machine
 from .systems.base import END_WITH_PARENT, SystemFailed, run_command, until
 from .systems.etcd import Etcd
@@ -112,7 +112,7 @@ class ControlPlane:
 
     def __init__(self, store: Store, programs: dict[str, str], stack: ExitStack) -> None:
         self._directory, self._programs, self._stack = store.directory, programs, stack
-        self._port, self._token = free_base_port(1), secrets.token_hex()
+        self._port, self._token = reserve_ports(1, stack), secrets.token_hex()
         self._processes: dict[str, subprocess.Popen[bytes]] = {}
         self._start_api_server(store)
         until(self._is_ready, "the API server is ready", TIMEOUT_S)

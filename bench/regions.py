@@ -17,7 +17,7 @@ from threading import Event
 
 from .. import Clerk, Cluster, KvorumError, RegionInfo
 from ..client import op
-from ..cluster.testing import free_base_port
+from ..cluster.testing import reserve_ports
 from .limits import anonymous_bytes
 from .machine import describe_machine
 from .systems.base import cpu_seconds, run_command, until
@@ -95,7 +95,6 @@ def cpu_per_put(config: Path, rounds: int) -> None:
 
 def added_store(config: Path, _rounds: int) -> None:
     """Measure rebalancing after a fifth node joins a cluster with 20 regions, under write load."""
-    base_port = free_base_port(5)
     options = "--config", str(config), "--data", str(config.with_name("data"))
 
     def kvorum(*words: str) -> None:
@@ -104,16 +103,16 @@ def added_store(config: Path, _rounds: int) -> None:
     def connect(timeout: float) -> Clerk:
         return Clerk(f"127.0.0.1:{base_port + 1}", timeout=timeout)
 
-    kvorum("up", "--detach", "--nodes", "4", "--base-port", str(base_port))
-    try:
+    with ExitStack() as stack:
+        base_port = reserve_ports(5, stack)
+        kvorum("up", "--detach", "--nodes", "4", "--base-port", str(base_port))
+        stack.callback(kvorum, "down")
         with connect(TIMEOUT_S) as clerk:
             _fill(_create(clerk, 20), 200 * 2**20, 1_024)
             with _writers(connect, range(0, SHARDS, SHARDS // 4)) as latencies:
                 started = time.monotonic()
                 kvorum("member", "add", "node5")
                 regions, settled_at = _settle(clerk, nodes=5)
-    finally:
-        kvorum("down")
     sizes = Counter[int]()
     for region in regions:
         sizes.update({peer.node: region.size for peer in region.peers})

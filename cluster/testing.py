@@ -4,23 +4,24 @@ import os
 import random
 import shutil
 import signal
+import socket
 import subprocess
 import sys
 import tempfile
 import time
 import weakref
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from pathlib import Path
 from typing import Self
 
 from ..actors.net.curve import configured_encryption
-from ..actors.net.keys import make_key
+from ..actors.net.keys import make_key, read_cluster_id
 from ..client import Target
 from ..client.async_clerk import AsyncClerk
 from ..client.clerk import Clerk
 from ..client.errors import KvorumError, PermissionDenied
-from ..client.status import leadership, poll_once
+from ..client.status import NodeReport, leadership, poll_once
 from ..client.target import TIMEOUT_S
 from ..config import PREFIX, ConfigError, load, local_nodes
 from .bootstrap import bootstrap_new_nodes
@@ -29,7 +30,9 @@ from .logs import log_path
 from .network import is_free
 
 LAUNCHER = Path(__file__).parent.parent / "launcher.py"
-PORTS = range(20_000, 32_000, 10)  # below the ephemeral port range
+PORT_BLOCK = 10
+PORTS = range(20_000, 32_000, PORT_BLOCK)  # below the ephemeral port range
+PORT_OFFSETS = (0, 100, 200, 300)  # the client, peer and web ports, and room for an etcd gateway
 ATTEMPTS_MAX = 10
 EXIT_TIMEOUT_S = 10.0
 
@@ -66,8 +69,9 @@ class Cluster:
         make_key(self.directory)
         # The kernel kills a node when the thread that started it exits, so use a long-lived thread.
         self._starter = ThreadPoolExecutor(1, "cluster")
+        self._ports = ExitStack()
         self._cleanup = weakref.finalize(
-            self, _cleanup, os.getpid(), self._processes, self._starter, self.directory
+            self, _cleanup, os.getpid(), self._processes, self._starter, self._ports, self.directory
         )
         try:
             self._start_all(time.monotonic() + timeout)
@@ -108,10 +112,8 @@ class Cluster:
     def leader(self, timeout: float = 10.0) -> str:
         """Wait for a leader and return its name. Raises `ClusterFailed` after `timeout` seconds."""
         deadline = time.monotonic() + timeout
-        endpoints = dict(zip(self.names, self.endpoints, strict=True))
         while time.monotonic() < deadline:
-            responses = poll_once(endpoints, 0.2, self._target.encryption)
-            leader = leadership(response.status for response in responses.values()).leader
+            leader = leadership(report.status for report in self._reports()).leader
             if leader:
                 return leader
         raise ClusterFailed(f"no leader was elected within {timeout:g} s")
@@ -165,7 +167,7 @@ class Cluster:
     def _start_all(self, deadline: float) -> None:
         """Start all nodes on free ports, retrying if another process takes one of them first."""
         for _ in range(ATTEMPTS_MAX):
-            self._base_port = free_base_port(self._count)
+            self._base_port = reserve_ports(self._count, self._ports)
             names = [node.name for node in local_nodes(self._base_port, self._count)]
             for name in names:
                 self._spawn(name)
@@ -174,6 +176,7 @@ class Cluster:
                 return
             for name in names:
                 self.kill(name)
+            self._ports.close()
         raise ClusterFailed("could not find free ports")
 
     def _bootstrap(self, deadline: float) -> None:
@@ -184,6 +187,13 @@ class Cluster:
                 deadline - time.monotonic(),
                 lambda: all(process.poll() is None for process in self._processes.values()),
             )
+
+    def _reports(self) -> list[NodeReport]:
+        """Request the status of every node, ignoring responses from other clusters."""
+        endpoints = dict(zip(self.names, self.endpoints, strict=True))
+        reports = poll_once(endpoints, 0.2, self._target.encryption).values()
+        cluster_id = read_cluster_id(self.directory)
+        return [report for report in reports if report.status.cluster_id == cluster_id]
 
     def _wait_until_serving(self, deadline: float) -> bool:
         """Wait until the cluster serves a read. Return False if a node's port was in use."""
@@ -198,10 +208,12 @@ class Cluster:
                     return False
                 if exited:
                     raise ClusterFailed(f"{exited[0]} exited: {self._last_log_line(exited[0])}")
-                with suppress(KvorumError):
-                    with suppress(PermissionDenied):  # the config has security.initial_admin
-                        clerk.get("ready?")
-                    return True
+                # If another cluster took a port first, it would serve the read just as well.
+                if len(self._reports()) == self._count:
+                    with suppress(KvorumError):
+                        with suppress(PermissionDenied):  # the config has security.initial_admin
+                            clerk.get("ready?")
+                        return True
                 if time.monotonic() >= deadline:
                     raise ClusterFailed(
                         f"the cluster did not start in time: {self._last_log_line('node1')}"
@@ -246,6 +258,7 @@ def _cleanup(
     process: int,
     processes: dict[str, subprocess.Popen[bytes]],
     starter: ThreadPoolExecutor,
+    ports: ExitStack,
     directory: Path,
 ) -> None:
     if process != os.getpid():
@@ -255,14 +268,26 @@ def _cleanup(
     for child in processes.values():
         child.wait()
     starter.shutdown()
+    ports.close()
     shutil.rmtree(directory, ignore_errors=True)
 
 
-def free_base_port(count: int) -> int:
-    """Return a random base port for which the client and peer ports of `count` nodes are free."""
-    bases = random.SystemRandom().sample(PORTS, 100)
-    for base in bases:
-        nodes = local_nodes(base, count)
-        if all(is_free(port) for node in nodes for port in (node.client_port, node.peer_port)):
-            return base
+def reserve_ports(count: int, stack: ExitStack) -> int:
+    """Reserve free ports for `count` nodes until `stack` is closed, and return their base port.
+
+    Checking that a port is free is not enough when tests run in parallel: it is also free before
+    its node has started, and while its node is down. Each block of ports is therefore locked by
+    binding its first port for UDP. That does not conflict with the nodes, which use TCP, and the
+    kernel releases the lock if the process dies.
+    """
+    for base in random.SystemRandom().sample(PORTS, len(PORTS)):
+        ports = [base + offset + node for offset in PORT_OFFSETS for node in range(count + 1)]
+        with ExitStack() as locks, suppress(OSError):
+            for port in ports:
+                if port % PORT_BLOCK == 0:
+                    lock = locks.enter_context(socket.socket(socket.AF_INET, socket.SOCK_DGRAM))
+                    lock.bind(("127.0.0.1", port))
+            if all(map(is_free, ports)):
+                stack.push(locks.pop_all())
+                return base
     raise ClusterFailed("could not find free ports")

@@ -3,6 +3,7 @@
 import gc
 import os
 import sys
+from collections.abc import Iterator
 from importlib.util import find_spec
 
 import pytest
@@ -15,6 +16,7 @@ if missing := [package for package in REQUIRED if find_spec(package) is None]:
 from hypothesis import settings  # noqa: E402 - checked above
 
 from tests import ROOT  # noqa: E402
+from tests.ports import RESERVATIONS  # noqa: E402
 
 os.environ["PYTHONPATH"] = str(ROOT / "build/editable")  # for the processes that tests start
 
@@ -58,6 +60,12 @@ SLOW = (
     "tests/tutorials/",
 )
 """The suites that run only with --slow. Individual tests can be marked `slow` as well."""
+
+
+@pytest.fixture(scope="module", autouse=True)
+def _release_ports() -> Iterator[None]:
+    with RESERVATIONS:
+        yield
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:

@@ -8,11 +8,11 @@ import tempfile
 import time
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from contextlib import contextmanager, suppress
+from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 from typing import NamedTuple, Self, TypeVar
 
-from ...cluster.testing import free_base_port
+from ...cluster.testing import reserve_ports
 from ...config import NodeAddress, local_nodes
 from ..measurements import LoadResult
 
@@ -84,7 +84,8 @@ class System(ABC):
     """For how many seconds after a write the system may keep flushing in the background."""
 
     def __init__(self, count: int = 3) -> None:
-        self.nodes = local_nodes(free_base_port(count), count)
+        self._ports = ExitStack()
+        self.nodes = local_nodes(reserve_ports(count, self._ports), count)
         self.names = tuple(node.name for node in self.nodes)
         self._temporary = tempfile.TemporaryDirectory(prefix=f"bench-{self.name}-")
         self.directory = Path(self._temporary.name)
@@ -224,6 +225,7 @@ class System(ABC):
         """Kill all nodes and remove their data."""
         self.kill(*self._processes)
         self._temporary.cleanup()
+        self._ports.close()
 
     def __enter__(self) -> Self:
         try:

@@ -11,9 +11,9 @@ from kvorum.actors.bootstrap import AWAITING_BOOTSTRAP
 from kvorum.actors.net.keys import FILE, renew_key
 from kvorum.cli.kvorum.main import main
 from kvorum.client.status import StatusPoller
-from kvorum.cluster.testing import free_base_port
 from kvorum.messages.access import operator_secret
 from tests.cluster.harness.cluster import until
+from tests.ports import free_base_port
 
 ORDINARY_NODE = "tests.cluster.harness.ordinary_node"
 

@@ -17,10 +17,10 @@ from kvorum.cli.kvorum import main as launcher
 from kvorum.cluster import changes
 from kvorum.cluster import members as members_module
 from kvorum.kv.client.op import raise_revision
-from tests.cli.kvorum.sandbox import free_base_port
 from tests.cluster.harness.cluster import until
 from tests.cluster.stress import turnover
 from tests.cluster.stress.turnover import TurnoverLoad
+from tests.ports import free_base_port
 from tests.smalldisk import mounted
 
 COMMAND_S = 120.0

@@ -13,8 +13,9 @@ import pytest
 from kvorum.actors.host.systemd import Notifier
 from kvorum.actors.net.keys import make_key
 from kvorum.cli.kvorum import main as launcher
-from kvorum.cluster.testing import LAUNCHER, Cluster, free_base_port
+from kvorum.cluster.testing import LAUNCHER, Cluster
 from tests.cluster.harness.cluster import DEADLINE_S
+from tests.ports import free_base_port
 
 
 @pytest.fixture

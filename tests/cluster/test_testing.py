@@ -4,11 +4,13 @@ import shutil
 import subprocess
 import sys
 import threading
+from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
 
 from kvorum import Cluster, ClusterFailed
+from kvorum.cluster import testing
 
 DEADLINE_S = 20.0
 
@@ -83,6 +85,32 @@ def test_cluster_outlives_the_thread_that_created_it():
 
     with created[0] as cluster, cluster.clerk(timeout=30) as clerk:
         clerk.put("k", "v")
+
+
+def base_port(cluster: Cluster) -> int:
+    return int(cluster.endpoints[0].rpartition(":")[2]) - 1
+
+
+def test_the_ports_of_a_killed_node_stay_reserved(monkeypatch):
+    with Cluster(1) as cluster, ExitStack() as stack:
+        cluster.kill("node1")
+        base = base_port(cluster)
+        # With the second base port, the client port would be the killed node's peer port.
+        monkeypatch.setattr(testing, "PORTS", [base, base + 100])
+        with pytest.raises(ClusterFailed, match="free ports"):
+            testing.reserve_ports(1, stack)
+
+
+def test_a_cluster_that_takes_the_ports_first_is_not_mistaken_for_the_new_one(monkeypatch):
+    with Cluster(1) as other, other.clerk() as clerk:
+        clerk.put("owner", "other")
+        taken, reserve = [base_port(other)], testing.reserve_ports
+        monkeypatch.setattr(
+            testing, "reserve_ports", lambda *args: taken.pop() if taken else reserve(*args)
+        )
+
+        with Cluster(1) as new, new.clerk() as new_clerk:
+            assert new_clerk.get("owner") != b"other"
 
 
 def test_invalid_config_is_reported(tmp_path):

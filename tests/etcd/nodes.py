@@ -14,12 +14,12 @@ from kvorum.actors.net.keys import make_key
 from kvorum.cli.kvorum import main as launcher
 from kvorum.cluster.bootstrap import bootstrap_new_nodes
 from kvorum.cluster.logs import log_path
-from kvorum.cluster.testing import free_base_port
 from kvorum.config import NodeAddress, load, local_nodes
 from kvorum.kv.client.login import Credentials
 from kvorum.messages.access import operator_secret
 from tests.etcd import gateways
 from tests.etcd.gateways import Flags
+from tests.ports import free_base_port
 
 assert kvorum.actors.node, "imported once here, so that forked nodes start quickly"
 

@@ -19,8 +19,8 @@ from kvorum import Clerk, op
 from kvorum.cli.kvorum import main as launcher
 from kvorum.client.status import leadership, poll_once
 from tests import ROOT
-from tests.cli.kvorum.sandbox import free_base_port
 from tests.gateways.browser import chromium
+from tests.ports import free_base_port
 
 PICTURES = ROOT / "docs/pictures"
 WIDTH = 1240

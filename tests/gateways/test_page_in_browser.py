@@ -11,8 +11,8 @@ from playwright.sync_api import Browser, ConsoleMessage, Page, expect
 
 from kvorum import Clerk
 from kvorum.cli.kvorum import main as launcher
-from tests.cli.kvorum.sandbox import free_base_port
 from tests.gateways.browser import CHROMIUM, chromium
+from tests.ports import free_base_port
 
 pytestmark = pytest.mark.skipif(CHROMIUM is None, reason="Chromium is not installed")
 

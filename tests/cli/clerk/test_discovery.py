@@ -3,7 +3,7 @@
 from kvorum import Clerk
 from kvorum.cli.clerk.main import main as clerk_main
 from kvorum.cli.kvorum.main import main as kvorum_main
-from kvorum.cluster.testing import free_base_port
+from tests.ports import free_base_port
 
 
 def test_library_and_command_find_a_cluster_on_other_ports(tmp_path, monkeypatch):

@@ -1,22 +1,17 @@
 """A data directory and ports for a cluster of fake nodes."""
 
-import os
-import socket
 import subprocess
 import sys
 import threading
 import time
 from collections.abc import Callable
-from itertools import count
 from pathlib import Path
 
 from kvorum.cli.kvorum import main as launcher
+from tests.ports import free_base_port
 
 FAKE = Path(__file__).with_name("fake_launcher.py")
 DEADLINE_S = 20.0
-OFFSETS = (*range(1, 6), *range(101, 106), *range(201, 206))
-
-_bases = count(20_000 + 1_000 * int(os.environ.get("PYTEST_XDIST_WORKER", "gw0")[2:]), 10)
 
 
 def until(condition: Callable[[], object], what: str) -> None:
@@ -25,21 +20,6 @@ def until(condition: Callable[[], object], what: str) -> None:
     while not condition():
         assert time.monotonic() < deadline, f"not within {DEADLINE_S:g} s: {what}"
         threading.Event().wait(0.02)
-
-
-def free_base_port() -> int:
-    """Return a base port for which the ports of five nodes are free."""
-    return next(base for base in _bases if all(is_free(base + offset) for offset in OFFSETS))
-
-
-def is_free(port: int) -> bool:
-    with socket.socket() as probe:
-        probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        try:
-            probe.bind(("127.0.0.1", port))
-        except OSError:
-            return False
-    return True
 
 
 class Sandbox:

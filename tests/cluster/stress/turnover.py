@@ -19,7 +19,7 @@ from pathlib import Path
 from threading import Event, Thread
 
 from kvorum.client.clerk import Clerk
-from kvorum.cluster.testing import free_base_port
+from tests.ports import free_base_port
 
 LAUNCHER = Path(__file__).parents[3] / "launcher.py"
 

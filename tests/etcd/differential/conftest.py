@@ -9,10 +9,10 @@ from typing import NamedTuple
 
 import pytest
 
-from kvorum.cluster.testing import free_base_port
 from kvorum.gateways.etcd.protobuf import etcdserverpb_pb2 as pb
 from tests.cluster.harness.cluster import until
 from tests.etcd.differential.client import EtcdConnection
+from tests.ports import free_base_port
 
 ETCD = os.environ.get("ETCD", "etcd")
 

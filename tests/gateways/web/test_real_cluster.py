@@ -16,8 +16,8 @@ import pytest
 from kvorum import Clerk
 from kvorum.config import local_nodes
 from tests import ROOT
-from tests.cli.kvorum.sandbox import free_base_port
 from tests.cluster.harness.cluster import until
+from tests.ports import free_base_port
 
 NODES = 3
 DETECTION_S = 1.0

@@ -1,0 +1,13 @@
+"""Ports for tests that start clusters through the command line."""
+
+from contextlib import ExitStack
+
+from kvorum.cluster.testing import reserve_ports
+
+RESERVATIONS = ExitStack()
+"""Closed after each test module, by a fixture in conftest.py."""
+
+
+def free_base_port(count: int = 5) -> int:
+    """Reserve the ports of `count` nodes for this test module, and return their base port."""
+    return reserve_ports(count, RESERVATIONS)
