@@ -23,8 +23,8 @@ LINEARIZABLE, LEASE, STALE, WAIT, RENEW = 0, 1, 2, 3, 4
 
 A LINEARIZABLE read is confirmed by a quorum, and a LEASE read by the leader's lease. A STALE read
 uses the node's local state without confirmation. WAIT is a stale read that the server holds until
-it has events to report; only a missing space is confirmed by a quorum. RENEW marks a request of
-lease renewals, which the leader serves like a linearizable read.
+it has events to report; before it reports a missing space, the node catches up to a read index.
+RENEW marks a request of lease renewals, which the leader serves like a linearizable read.
 """
 
 SENT, RECEIVED, ROLE_CHANGED = 0, 1, 2

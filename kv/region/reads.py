@@ -167,8 +167,10 @@ class Reads:
             self._queue.on_read_index(message.context, message.read_index, may_overtake)
             return
         for client, request in self._queue.on_refused(message.context):
-            if request.consistency == WAIT:
-                self.watches.cancel(client, request.request_id)
+            if request.consistency == WAIT:  # a placeholder
+                if (watch := self.watches.confirming(client, request)) is None:
+                    continue
+                self.watches.remove(watch)
             if self._region.is_leader:  # Raft has too many pending reads, so clients must back off
                 self._refuse(client, request.request_id, ErrorCode.OVERLOADED)
             else:
@@ -220,7 +222,7 @@ class Reads:
         for client, request_id in self.paused_requests():
             self._refuse(client, request_id, ErrorCode.NOT_LEADER)
         for client, request in self._queue.all():
-            if request.consistency != WAIT:
+            if request.consistency != WAIT:  # a placeholder's poll is redirected below
                 self._refuse(client, request.request_id, ErrorCode.NOT_LEADER)
         for watch in self.watches.oldest(len(self.watches)):
             self._redirect(watch)
@@ -256,8 +258,9 @@ class Reads:
         """Execute a read, send the response, and return the work done, roughly in keys visited."""
         if request.consistency == RENEW:
             return self._region.renewals.serve(client, request, self._now_ms)
-        if request.consistency == WAIT:  # see `_retry_after_read_index`
-            self.watches.confirm(client, request.request_id)
+        if request.consistency == WAIT:  # a placeholder; see `_retry_after_read_index`
+            if watch := self.watches.confirming(client, request):
+                self.watches.confirm(watch)
             return 0
         region, user = self._region, self._host.user_of(client)
         view = self._view(user)
@@ -345,6 +348,8 @@ class Reads:
         if now_ms - self._leader_seen_ms >= LEADERLESS_MS_MAX or not may_authorize:
             self._redirect_watches()
         elif region.machine.applied_index >= self._startup_index:
+            for watch in self.watches.overdue(now_ms):
+                self._redirect(watch)
             self.watches.wake(region.machine, now_ms)
             if self.watches.has_due:
                 self._serve_watches()
@@ -394,24 +399,30 @@ class Reads:
                 self._respond_to_watch(watch, value, size, revision)
 
     def _retry_after_read_index(self, watch: WaitingWatch) -> None:
-        """Run a long poll again once this node is up to date, because its space may be new."""
+        """Run a long poll again once this node is up to date, because its space may be new.
+
+        The poll stays in `watches`. A placeholder request waits in the read queue on its behalf.
+        """
         client, request_id = watch.client, watch.request_id
         if not self._queue.has_capacity(client, is_renewal=False):
             self.watches.remove(watch)
             self._refuse(client, request_id, ErrorCode.OVERLOADED)
             return
-        self.watches.hold(watch)
-        request = ReadRequest(request_id, WAIT, (encode(watch.command),), self._region.id)
-        self._queue.add(WaitingRead(client, request), lease=False)
+        placeholder = ReadRequest(request_id, WAIT, (encode(watch.command),), self._region.id)
+        self.watches.start_confirming(watch, placeholder)
+        self._queue.add(WaitingRead(client, placeholder), lease=False)
         self._request_read_indexes()
 
     def _respond_to_watch(
         self, watch: WaitingWatch, value: tuple[Any, ...], size: int, revision: int
     ) -> None:
         """Send a long poll its result, and keep the poll open for further events if possible."""
-        if value[0] == ErrorCode.SPACE_NOT_FOUND and not (watch.is_confirmed or watch.repeats):
-            self._retry_after_read_index(watch)
-            return
+        if value[0] == ErrorCode.SPACE_NOT_FOUND and not watch.is_confirmed:
+            # A node that is behind the client may have found an older space with the same name.
+            was_dropped = watch.has_found_space and watch.command.after <= revision
+            if not (was_dropped or watch.repeats):
+                self._retry_after_read_index(watch)
+                return
         client, request_id, after = watch.client, watch.request_id, watch.requested_after
         is_small = size < UPDATE_BYTES_MAX
         is_last = not (is_small and self._should_repeat(watch, value))

@@ -9,7 +9,7 @@ from bisect import bisect_left
 from collections import Counter, OrderedDict
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
-from itertools import chain, islice
+from itertools import chain, islice, takewhile
 from typing import TypeVar
 
 from ...messages.access import USERS
@@ -67,7 +67,8 @@ class WaitingWatch:
     account: bytes  # whose share of the node it uses
     user: bytes | None = None  # whose quota it counts against
     repeats: int = 0  # how often it has been kept open after a response
-    is_confirmed: bool = False  # if its space is missing, that is not because this node lags
+    has_found_space: bool = False  # it has been suspended, so a space of that name existed
+    is_confirmed: bool = False  # the node has applied a read index that it requested for this poll
 
     @property
     def space(self) -> bytes:
@@ -88,17 +89,17 @@ OrderedQueue = OrderedDict[WaitingWatch, None]
 class Watches:
     """The long-poll requests of a region's watches.
 
-    A poll is due, suspended or held. A due poll is queued to be checked for new events. A suspended
-    poll found no events, and waits for a watched key to change. A held poll did not find its space,
-    and waits for this node to catch up. Due polls are served round-robin by user or connection, so
-    a client with thousands of watches does not delay others.
+    A poll is due, suspended or confirming. A due poll is queued to be checked for new events. A
+    suspended poll found no events, and waits for a watched key to change. A confirming poll did not
+    find its space, and waits for a read index. Due polls are served round-robin by user or
+    connection, so a client with thousands of watches does not delay others.
     """
 
     def __init__(self) -> None:
         self._by_request: dict[tuple[bytes, int], WaitingWatch] = {}
         self._due: OrderedDict[bytes, OrderedQueue] = OrderedDict()  # by account
         self._suspended: OrderedQueue = OrderedDict()  # oldest first
-        self._held: OrderedSet = {}
+        self._confirming: dict[WaitingWatch, ReadRequest] = {}  # with their placeholders
         self._indexes: dict[bytes, RangeIndex] = {}  # of the suspended polls, by space
         self._count_by_client = Counter[bytes]()
         self._count_by_user = Counter[bytes | None]()
@@ -162,7 +163,7 @@ class Watches:
         if watch in self._suspended:
             del self._suspended[watch]
             self._unindex(watch)
-        self._held.pop(watch, None)
+        self._confirming.pop(watch, None)
         self._count_by_user[watch.user] -= 1
         self._count_by_client[watch.client] -= 1
         if not self._count_by_client[watch.client]:
@@ -172,7 +173,8 @@ class Watches:
         """Dequeue the next watch request (a long poll) to check for new events, or return None.
 
         The requests of `skipped`, a user or connection that is being throttled, stay queued. The
-        caller must pass the returned request to `suspend`, `hold`, `repeat` or `remove`.
+        caller must pass the returned request to `suspend`, `start_confirming`, `repeat` or
+        `remove`.
         """
         for account, watches in self._due.items():
             if account != skipped:
@@ -189,24 +191,29 @@ class Watches:
 
         `revision` is the store's current revision.
         """
-        self._suspended[watch] = None
-        # A node that is behind the client may have found an older space with the same name.
-        watch.is_confirmed |= watch.command.after <= revision
+        self._suspended[watch], watch.has_found_space = None, True
         if (space := watch.space) not in self._indexes:
             self._indexes[space] = RangeIndex(revision)
         self._indexes[space].add(watch)
 
-    def hold(self, watch: WaitingWatch) -> None:
-        """Set aside a long poll that did not find its space, until `confirm` is called."""
-        self._held[watch] = None
+    def start_confirming(self, watch: WaitingWatch, placeholder: ReadRequest) -> None:
+        """Set a long poll aside while `placeholder` waits for a read index on its behalf."""
+        self._confirming[watch] = placeholder
 
-    def confirm(self, client: bytes, request_id: int) -> None:
-        """Queue a held long poll again, if it is still pending, because this node has caught up."""
-        watch = self._by_request.get((client, request_id))
-        if watch and watch in self._held:
-            del self._held[watch]
-            watch.is_confirmed = True
-            self._add_due(watch)
+    def confirming(self, client: bytes, placeholder: ReadRequest) -> WaitingWatch | None:
+        """Return the long poll of a placeholder, or None if it has been removed or replaced."""
+        watch = self._by_request.get((client, placeholder.request_id))
+        return watch if watch and self._confirming.get(watch) is placeholder else None
+
+    def confirm(self, watch: WaitingWatch) -> None:
+        """Queue a long poll again, because its read index has been applied."""
+        del self._confirming[watch]
+        watch.is_confirmed = True
+        self._add_due(watch)
+
+    def overdue(self, now_ms: int) -> list[WaitingWatch]:
+        """Return the oldest long polls that are still confirming after their deadline."""
+        return list(takewhile(lambda watch: watch.deadline_ms <= now_ms, self._confirming))
 
     def may_repeat(self, watch: WaitingWatch, now_ms: int) -> bool:
         """Return whether a watch's long-poll request may stay open after its next response.
@@ -253,9 +260,9 @@ class Watches:
     def oldest(self, count: int) -> list[WaitingWatch]:
         """Return up to `count` pending watch requests (long polls), without removing them.
 
-        Those that are due to be checked for new events are listed before the idle ones.
+        Those that are due to be checked for new events are listed first.
         """
-        return list(islice(chain(*self._due.values(), self._held, self._suspended), count))
+        return list(islice(chain(*self._due.values(), self._confirming, self._suspended), count))
 
     def top_ranges(self) -> tuple[WatchedRange, ...]:
         """Return the most watched ranges, based on a sample if there are very many watches."""

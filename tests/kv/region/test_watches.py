@@ -256,6 +256,34 @@ def test_a_poll_can_be_cancelled_while_it_waits_for_a_read_index(node, writer):
     assert not node.region.reads.watches
 
 
+def test_a_poll_ends_with_its_space_after_a_lagging_node_has_caught_up(node, writer):
+    writer.do(create_space("jobs"))
+    node.send(b"clerk", jobs_poll(1, after=node.machine.revision + 1))
+    writer.do(put("other", ""))
+
+    ((_, result),) = writer.do(drop_space("jobs"))
+
+    assert result.values == ((ErrorCode.SPACE_NOT_FOUND, 0),)
+
+
+@pytest.mark.parametrize("read_index", [None, 0])
+def test_a_read_index_does_not_affect_a_later_poll_with_the_same_id(node, read_index):
+    node.send(b"clerk", jobs_poll(1, after=2))
+    node.send(b"clerk", jobs_poll(1, after=3))
+
+    assert node.confirm_reads(read_index) == []
+    assert len(node.region.reads.watches) == 1
+
+
+def test_a_poll_is_redirected_if_its_read_index_is_not_applied_in_time(node):
+    node.send(b"clerk", jobs_poll(1, after=2))
+    node.confirm_reads(node.machine.applied_index + 1)
+
+    node.now_ms += watches.POLL_MS_MAX
+
+    assert [reply.code for _, reply in node.turn()] == [ErrorCode.NOT_LEADER]
+
+
 def test_a_poll_is_removed_if_its_read_index_is_refused(node):
     node.send(b"clerk", jobs_poll(1, after=2))
 
