@@ -113,7 +113,7 @@ class Cluster:
         """Wait for a leader and return its name. Raises `ClusterFailed` after `timeout` seconds."""
         deadline = time.monotonic() + timeout
         while time.monotonic() < deadline:
-            leader = leadership(report.status for report in self._reports()).leader
+            leader = leadership(report.status for report in self._reports(0.2)).leader
             if leader:
                 return leader
         raise ClusterFailed(f"no leader was elected within {timeout:g} s")
@@ -188,10 +188,10 @@ class Cluster:
                 lambda: all(process.poll() is None for process in self._processes.values()),
             )
 
-    def _reports(self) -> list[NodeReport]:
+    def _reports(self, timeout_s: float) -> list[NodeReport]:
         """Request the status of every node, ignoring responses from other clusters."""
         endpoints = dict(zip(self.names, self.endpoints, strict=True))
-        reports = poll_once(endpoints, 0.2, self._target.encryption).values()
+        reports = poll_once(endpoints, timeout_s, self._target.encryption).values()
         cluster_id = read_cluster_id(self.directory)
         return [report for report in reports if report.status.cluster_id == cluster_id]
 
@@ -208,8 +208,8 @@ class Cluster:
                     return False
                 if exited:
                     raise ClusterFailed(f"{exited[0]} exited: {self._last_log_line(exited[0])}")
-                # If another cluster took a port first, it would serve the read just as well.
-                if len(self._reports()) == self._count:
+                # Check the cluster ID first: another cluster on these ports would also serve reads.
+                if len(self._reports(1.0)) == self._count:
                     with suppress(KvorumError):
                         with suppress(PermissionDenied):  # the config has security.initial_admin
                             clerk.get("ready?")

@@ -8,6 +8,6 @@ RESERVATIONS = ExitStack()
 """Closed after each test module, by a fixture in conftest.py."""
 
 
-def free_base_port(count: int = 5) -> int:
-    """Reserve the ports of `count` nodes for this test module, and return their base port."""
+def reserve_base_port(count: int = 5) -> int:
+    """Reserve the ports of `count` nodes and return their base port."""
     return reserve_ports(count, RESERVATIONS)

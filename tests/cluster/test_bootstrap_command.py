@@ -13,7 +13,7 @@ from kvorum.cli.kvorum.main import main
 from kvorum.client.status import StatusPoller
 from kvorum.messages.access import operator_secret
 from tests.cluster.harness.cluster import until
-from tests.ports import free_base_port
+from tests.ports import reserve_base_port
 
 ORDINARY_NODE = "tests.cluster.harness.ordinary_node"
 
@@ -84,7 +84,7 @@ def test_an_interrupted_bootstrap_leaves_no_permission(make_cluster):
 
 def test_up_does_not_bootstrap_a_directory_that_has_lost_its_nodes(tmp_path, capsys):
     data = ("--data", str(tmp_path))
-    up = ["up", "--detach", "--nodes", "1", "--base-port", str(free_base_port(1)), *data]
+    up = ["up", "--detach", "--nodes", "1", "--base-port", str(reserve_base_port(1)), *data]
     try:
         assert main(up) == main(["down", *data]) == 0
         shutil.rmtree(tmp_path / "node1")

@@ -20,7 +20,7 @@ from kvorum.kv.client.op import raise_revision
 from tests.cluster.harness.cluster import until
 from tests.cluster.stress import turnover
 from tests.cluster.stress.turnover import TurnoverLoad
-from tests.ports import free_base_port
+from tests.ports import reserve_base_port
 from tests.smalldisk import mounted
 
 COMMAND_S = 120.0
@@ -31,7 +31,7 @@ class Deployment:
 
     def __init__(self, directory: Path) -> None:
         self.directory = directory
-        self.base_port = free_base_port()
+        self.base_port = reserve_base_port()
 
     def configure(self, *nodes: int) -> None:
         """Write a config.yaml that lists these nodes."""

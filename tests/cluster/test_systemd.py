@@ -15,7 +15,7 @@ from kvorum.actors.net.keys import make_key
 from kvorum.cli.kvorum import main as launcher
 from kvorum.cluster.testing import LAUNCHER, Cluster
 from tests.cluster.harness.cluster import DEADLINE_S
-from tests.ports import free_base_port
+from tests.ports import reserve_base_port
 
 
 @pytest.fixture
@@ -40,7 +40,7 @@ def run_node(stack: ExitStack, data: Path, base_port: int) -> subprocess.Popen[b
 
 def test_node_is_ready_without_its_peers_and_reports_why_it_waits(tmp_path, manager, monkeypatch):
     monkeypatch.setenv("KVORUM_LOGGING_LEVEL", "error")  # the status does not depend on the level
-    base_port = free_base_port(3)
+    base_port = reserve_base_port(3)
     with ExitStack() as stack:
         node = run_node(stack, tmp_path, base_port)
         assert [manager.recv(1_000) for _ in range(2)] == [b"STATUS=starting", b"READY=1"]
@@ -52,7 +52,7 @@ def test_node_is_ready_without_its_peers_and_reports_why_it_waits(tmp_path, mana
 
 
 def test_node_that_cannot_listen_is_never_ready(tmp_path, manager):
-    base_port = free_base_port(3)
+    base_port = reserve_base_port(3)
     with ExitStack() as stack:
         stack.enter_context(socket.create_server(("127.0.0.1", base_port + 1)))
         assert run_node(stack, tmp_path, base_port).wait(DEADLINE_S) == 2
@@ -61,7 +61,7 @@ def test_node_that_cannot_listen_is_never_ready(tmp_path, manager):
 
 
 def test_supervisor_is_ready_once_its_cluster_serves(tmp_path, manager):
-    options = ["--data", str(tmp_path), "--base-port", str(free_base_port(1)), "--nodes", "1"]
+    options = ["--data", str(tmp_path), "--base-port", str(reserve_base_port(1)), "--nodes", "1"]
     with ExitStack() as stack:
         up = stack.enter_context(subprocess.Popen([sys.executable, str(LAUNCHER), "up", *options]))
         stack.callback(up.kill)

@@ -19,7 +19,7 @@ from kvorum.kv.client.login import Credentials
 from kvorum.messages.access import operator_secret
 from tests.etcd import gateways
 from tests.etcd.gateways import Flags
-from tests.ports import free_base_port
+from tests.ports import reserve_base_port
 
 assert kvorum.actors.node, "imported once here, so that forked nodes start quickly"
 
@@ -37,7 +37,7 @@ class Nodes:
             f"storage: {{quota_bytes: {quota_bytes}}}\n"
             f"limits: {{value_bytes_max: {request_bytes_max}}}\n"
         )
-        self._base_port = free_base_port(size)
+        self._base_port = reserve_base_port(size)
         self.addresses: tuple[NodeAddress, ...] = local_nodes(self._base_port, size)
         self._running: dict[int, int] = {}
 

@@ -20,7 +20,7 @@ from kvorum.cli.kvorum import main as launcher
 from kvorum.client.status import leadership, poll_once
 from tests import ROOT
 from tests.gateways.browser import chromium
-from tests.ports import free_base_port
+from tests.ports import reserve_base_port
 
 PICTURES = ROOT / "docs/pictures"
 WIDTH = 1240
@@ -79,7 +79,7 @@ def main() -> None:
 @contextmanager
 def running_cluster() -> Iterator[str]:
     """Run three nodes under a light load, and yield the URL of a follower's page."""
-    data, base_port = tempfile.mkdtemp(), free_base_port()
+    data, base_port = tempfile.mkdtemp(), reserve_base_port()
     ports = {f"node{number}": base_port + number for number in (1, 2, 3)}
     launcher.main(["up", "--detach", "--nodes=3", f"--base-port={base_port}", f"--data={data}"])
     stop = threading.Event()
@@ -131,7 +131,7 @@ def take_stills(browser: Browser, address: str) -> Frames:
 
 def take_region_map(browser: Browser) -> None:
     """Take a screenshot of a sharded space on five nodes, while one of them is paused."""
-    data, base_port = tempfile.mkdtemp(), free_base_port()
+    data, base_port = tempfile.mkdtemp(), reserve_base_port()
     launcher.main(["up", "--detach", "--nodes=5", f"--base-port={base_port}", f"--data={data}"])
     try:
         page = browser.new_page(viewport={"width": WIDTH, "height": 680}, device_scale_factor=2)

@@ -12,7 +12,7 @@ from playwright.sync_api import Browser, ConsoleMessage, Page, expect
 from kvorum import Clerk
 from kvorum.cli.kvorum import main as launcher
 from tests.gateways.browser import CHROMIUM, chromium
-from tests.ports import free_base_port
+from tests.ports import reserve_base_port
 
 pytestmark = pytest.mark.skipif(CHROMIUM is None, reason="Chromium is not installed")
 
@@ -30,7 +30,7 @@ class BrowserCluster:
     """A supervised cluster and a browser that opens its pages."""
 
     def __init__(self, data: Path, browser: Browser) -> None:
-        self.data, self.base_port = data, free_base_port()
+        self.data, self.base_port = data, reserve_base_port()
         self.browser = browser
         self.errors: list[str] = []
 

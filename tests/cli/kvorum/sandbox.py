@@ -8,7 +8,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 from kvorum.cli.kvorum import main as launcher
-from tests.ports import free_base_port
+from tests.ports import reserve_base_port
 
 FAKE = Path(__file__).with_name("fake_launcher.py")
 DEADLINE_S = 20.0
@@ -27,7 +27,7 @@ class Sandbox:
 
     def __init__(self, data: Path) -> None:
         self.data = data
-        self.base_port = free_base_port()
+        self.base_port = reserve_base_port()
         self.up_arguments = ("--data", str(data), "--base-port", str(self.base_port))
 
     def run(self, *arguments: str) -> int:

@@ -19,7 +19,7 @@ from pathlib import Path
 from threading import Event, Thread
 
 from kvorum.client.clerk import Clerk
-from tests.ports import free_base_port
+from tests.ports import reserve_base_port
 
 LAUNCHER = Path(__file__).parents[3] / "launcher.py"
 
@@ -81,7 +81,7 @@ class Turnover:
     def __init__(self, directory: Path, nodes: int) -> None:
         """Start the cluster."""
         self.data = directory / "data"
-        self.base_port = free_base_port(nodes)
+        self.base_port = reserve_base_port(nodes)
         self.names = [f"node{number}" for number in range(1, nodes + 1)]
         self._last = nodes
         self.do("up", "--detach", "--nodes", str(nodes), "--base-port", str(self.base_port))

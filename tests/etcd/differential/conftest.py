@@ -12,7 +12,7 @@ import pytest
 from kvorum.gateways.etcd.protobuf import etcdserverpb_pb2 as pb
 from tests.cluster.harness.cluster import until
 from tests.etcd.differential.client import EtcdConnection
-from tests.ports import free_base_port
+from tests.ports import reserve_base_port
 
 ETCD = os.environ.get("ETCD", "etcd")
 
@@ -22,7 +22,7 @@ def etcd(tmp_path_factory) -> Iterator[str]:
     """Return the endpoint of a new etcd server."""
     if shutil.which(ETCD) is None:
         pytest.skip("etcd is not installed")
-    directory, port = tmp_path_factory.mktemp("etcd"), free_base_port(2)
+    directory, port = tmp_path_factory.mktemp("etcd"), reserve_base_port(2)
     client, peer = f"http://127.0.0.1:{port}", f"http://127.0.0.1:{port + 1}"
     options = {
         "--data-dir": str(directory / "data"),

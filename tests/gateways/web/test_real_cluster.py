@@ -17,7 +17,7 @@ from kvorum import Clerk
 from kvorum.config import local_nodes
 from tests import ROOT
 from tests.cluster.harness.cluster import until
-from tests.ports import free_base_port
+from tests.ports import reserve_base_port
 
 NODES = 3
 DETECTION_S = 1.0
@@ -66,7 +66,7 @@ def run(*arguments: str) -> str:
 def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[Path, int]]:
     """A supervised cluster: its data directory and base port."""
     tmp_path = tmp_path_factory.mktemp("cluster")
-    base = free_base_port()
+    base = reserve_base_port()
     options = ("--nodes", str(NODES), "--base-port", str(base), "--data", str(tmp_path))
     try:
         assert f"http://127.0.0.1:{base + 201}/" in run("up", "--detach", *options)
