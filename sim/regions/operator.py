@@ -147,8 +147,7 @@ class RegionOperator(Operator):
 
     def _has_quorum(self, record: RegionRecord, lost: Collection[int]) -> bool:
         shards = self._invariants.shards
-        is_replaced = all(shards[child].last_index > 1 for child in record.children)
-        if record.state is RegionState.SEALED and is_replaced:
+        if record.state is RegionState.SEALED and self._is_replaced(record, lost):
             return True
         # A membership change takes effect when it is appended, not when it is committed.
         memberships = [shards[record.id].membership] + [
@@ -161,6 +160,26 @@ class RegionOperator(Operator):
         # A leader with an outdated catalog can still make any of the listed peers voters.
         failed = sum(not self._is_intact(record, peer, lost) for peer in record.peers)
         return 2 * failed < min(map(len, groups))
+
+    def _is_replaced(self, record: RegionRecord, lost: Collection[int]) -> bool:
+        """Return whether the survivors can report that a sealed region is no longer needed.
+
+        Until they do, the controller keeps the peers that missed the seal, because those could be
+        the last copy of the keys. Such a peer needs a quorum to receive the seal.
+        """
+
+        def has_committed(child: RegionRecord, peer: RegionPeer) -> bool:
+            if not self._is_intact(child, peer, lost):
+                return False
+            log = self._roster.disks[peer.node].logs.get(peer.id)
+            return log is not None and log.hard_state.commit_index > 1
+
+        children = filter(None, map(self._invariants.records.get, record.children))
+        return all(
+            child.state is RegionState.SEALED
+            or any(has_committed(child, peer) for peer in child.peers)
+            for child in children
+        )
 
     def _is_intact(self, record: RegionRecord, peer: RegionPeer, lost: Collection[int]) -> bool:
         """Return whether a replica has its data, or can get it without a snapshot from a leader.
