@@ -15,8 +15,7 @@ if missing := [package for package in REQUIRED if find_spec(package) is None]:
 
 from hypothesis import settings  # noqa: E402 - checked above
 
-from tests import ROOT  # noqa: E402
-from tests.ports import RESERVATIONS  # noqa: E402
+from tests import RESERVATIONS, ROOT  # noqa: E402
 
 os.environ["PYTHONPATH"] = str(ROOT / "build/editable")  # for the processes that tests start
 

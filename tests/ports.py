@@ -1,11 +1,7 @@
 """Ports for tests that start clusters through the command line."""
 
-from contextlib import ExitStack
-
 from kvorum.cluster.testing import reserve_ports
-
-RESERVATIONS = ExitStack()
-"""Closed after each test module, by a fixture in conftest.py."""
+from tests import RESERVATIONS
 
 
 def reserve_base_port(count: int = 5) -> int:
