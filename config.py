@@ -44,6 +44,12 @@ The timeout is then at least ELECTION_MS_PER_MIB per MiB of that limit, because 
 unresponsive while it copies and encrypts a value.
 """
 
+DISK_STALL_MS_PER_MIB = 250
+"""Above LARGE_VALUE_BYTES, the least `disk_stall_ms` per MiB of the value size limit.
+
+If writing one value counted as a stall, each new leader would step down at the client's retry.
+"""
+
 LAUNCHER_RECORD = "launcher.json"
 """The file in the data directory in which `kvorum up` records how it started the cluster."""
 
@@ -475,12 +481,13 @@ def raft_config(config: Config) -> RaftConfig:
     needed_ms = ELECTION_MS_PER_MIB * config.limits.value_bytes_max // MIB
     is_large = config.limits.value_bytes_max > LARGE_VALUE_BYTES
     extra_ms = max(0, needed_ms - raft.election_timeout_ms_min) if is_large else 0
+    stall_ms = DISK_STALL_MS_PER_MIB * config.limits.value_bytes_max // MIB if is_large else 0
     return RaftConfig(
         election_ticks_min=ticks(raft.election_timeout_ms_min + extra_ms),
         election_ticks_max=ticks(raft.election_timeout_ms_max + 2 * extra_ms),
         heartbeat_ticks=ticks(raft.heartbeat_ms),
         transfer_ticks_max=ticks(raft.transfer_timeout_ms),
-        disk_stall_ticks_max=ticks(raft.disk_stall_ms),
+        disk_stall_ticks_max=ticks(max(raft.disk_stall_ms, stall_ms)),
         pre_vote=raft.pre_vote,
         check_quorum=raft.check_quorum,
         lease_reads=raft.lease_reads,

@@ -224,11 +224,14 @@ def test_every_accepted_config_passes_the_assertions_of_raft(data):
     raft_config(config).check()
 
 
-@pytest.mark.parametrize(("mebibytes", "timeout_ms"), [(5, 150), (16, 640)])
-def test_election_timeouts_grow_with_very_large_values(mebibytes, timeout_ms):
+@pytest.mark.parametrize(
+    ("mebibytes", "timeout_ms", "stall_ms"), [(5, 150, 1_000), (16, 640, 4_000)]
+)
+def test_timeouts_grow_with_very_large_values(mebibytes, timeout_ms, stall_ms):
     config = _parse(f"limits: {{value_bytes_max: {mebibytes * 2**20}}}", Path())
 
     assert raft_config(config).election_ticks_min * config.raft.tick_ms == timeout_ms
+    assert raft_config(config).disk_stall_ticks_max * config.raft.tick_ms == stall_ms
 
 
 def settings_of(config: Config) -> dict[str, Any]:
