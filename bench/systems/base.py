@@ -240,9 +240,11 @@ class System(ABC):
         self.close()
 
 
-def run_command(*command: str) -> str:
+def run_command(*command: str, env: Mapping[str, str] | None = None) -> str:
     """Run a command and return its standard output."""
-    process = subprocess.run(command, capture_output=True, text=True, check=True)  # noqa: S603
+    process = subprocess.run(  # noqa: S603 - our own command
+        command, capture_output=True, text=True, check=True, env=env
+    )
     return process.stdout.strip()
 
 

@@ -1,14 +1,13 @@
 """Runs Kvorum from this checkout or from another one."""
 
+import json
 import os
 import sys
 from collections.abc import Mapping
 from pathlib import Path
 from subprocess import CalledProcessError
 
-from ...actors.net.curve import WITHOUT_KEY, Encryption
-from ...actors.net.keys import client_port_keys, make_key, read_key
-from ...client.status import leadership, poll_once
+from ...actors.net.keys import make_key
 from ...cluster.bootstrap import bootstrap_new_nodes
 from ...config import NodeAddress, load
 from ..measurements import LoadResult
@@ -36,7 +35,6 @@ class Kvorum(System):
 
     name = "kvorum"
     ops = ALL_OPS
-    encryption = WITHOUT_KEY
     background_s = 6.0  # by default, the state is flushed within 5 s
 
     def __init__(
@@ -59,7 +57,11 @@ class Kvorum(System):
 
     def start_all(self) -> None:
         """Start every node, and bootstrap the cluster if it is new."""
+        is_restart = bool(self._processes)
         super().start_all()
+        # In checkouts that predate `kvorum bootstrap`, the nodes form a cluster automatically.
+        if is_restart or not (self._tree / "cluster/bootstrap.py").exists():
+            return
         config = load(self._config, data=self.directory).with_nodes(self.nodes)
         processes = self._processes.values()
         bootstrap_new_nodes(config, START_S, lambda: all(each.poll() is None for each in processes))
@@ -93,11 +95,14 @@ class Kvorum(System):
 
     def leader(self) -> str:
         """Wait until the nodes agree on a leader, and return its name."""
-        endpoints = {node.name: node.client for node in self.nodes}
 
         def poll() -> str | None:
-            reports = poll_once(endpoints, 0.5, self.encryption)
-            return leadership(report.status for report in reports.values()).leader
+            # Use the checkout's own CLI, because its wire format may differ from this process's.
+            try:
+                output = run_command(*self._launcher("status", "--json"), env=self.environment)
+            except CalledProcessError:
+                return None
+            return str(json.loads(output)["leader"])
 
         return until(poll, "Kvorum elects a leader")
 
@@ -111,7 +116,6 @@ class SecuredKvorum(Kvorum):
         self._config.write_text(
             self._config.read_text() + "security: {client_encryption: always}\n"
         )
-        self.encryption = Encryption("always", client_port_keys(read_key(self.directory)).public)
 
     def run(self, load: Load) -> LoadResult:
         """Run the load generator as an authenticated user.
