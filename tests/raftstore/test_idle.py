@@ -42,11 +42,11 @@ def test_a_leader_wakes_to_check_its_quorum():
     assert idle_ticks(raft) == 2
 
 
-def test_a_follower_sleeps_until_it_would_campaign():
+def test_a_follower_sleeps_until_just_before_it_would_campaign():
     server = Server(1)
     raft = server.raft
     core.step(raft, Heartbeat(0, 2, 1, 0, 0, 0))
-    assert idle_ticks(raft) == raft.election_timeout - 1
+    assert idle_ticks(raft) == raft.election_timeout - 2
 
     after_ticks(raft, raft.election_timeout - 1)
     assert (idle_ticks(raft), raft.role) == (0, Role.FOLLOWER)

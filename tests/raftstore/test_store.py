@@ -151,6 +151,21 @@ def test_the_store_sleeps_only_as_long_as_all_regions_can():
     assert store.idle_ticks() == 0
 
 
+def test_sleeping_through_idle_ticks_does_not_delay_an_election():
+    store = Store([new_store().system.raft], 10, int)
+    raft = store.system.raft
+    store.on_remote([Heartbeat(SYSTEM_REGION, 2, 1, 0, 0, 0)])
+    settle(store)
+    timeout, elapsed = raft.election_timeout, 0
+
+    while raft.leader_id:
+        ticks = store.idle_ticks() + 1
+        advance(store, ticks)
+        elapsed += ticks
+
+    assert elapsed == timeout
+
+
 def test_a_heartbeat_that_waited_during_a_pause_prevents_an_election():
     store = new_store()
     store.on_remote([Heartbeat(region, 2, 1, 1, 0, 0) for region in REGIONS])
