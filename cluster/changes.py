@@ -62,10 +62,7 @@ _REJECTIONS: dict[ErrorCode | None, str] = {
         "region {limit} would have no quorum without {name} (see `kvorum region list`): start the"
         " nodes of its other peers and wait for their repair, or use --force"
     ),
-    ErrorCode.MEMBER_BUSY: (
-        "another membership change is in progress, and together they could cost the quorum: wait"
-        " for it to finish, or for 30 seconds if it was interrupted"
-    ),
+    ErrorCode.MEMBER_BUSY: safety.CHANGE_IN_PROGRESS,
 }
 _TRANSIENT = {ErrorCode.QUORUM_AT_RISK, ErrorCode.REGION_AT_RISK, ErrorCode.MEMBER_BUSY}
 

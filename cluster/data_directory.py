@@ -66,6 +66,17 @@ def acquire_supervisor_lock(data: Path) -> bool:
     return True
 
 
+@contextmanager
+def stop_lock(data: Path) -> Iterator[None]:
+    """Block until no other command is stopping a node of this directory, and then exclude them."""
+    lock = os.open(data, os.O_RDONLY)
+    try:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        yield
+    finally:
+        os.close(lock)
+
+
 def check_recovery_finished(data: Path) -> None:
     """Raise `ConfigError` if the directory is the result of a failed or interrupted recovery."""
     if os.path.lexists(data / RECOVERY_MARKER):

@@ -93,6 +93,12 @@ class MembersSnapshot(NamedTuple):
         return draining_nodes(self.statuses.values())
 
     @property
+    def stopping(self) -> set[int]:
+        """The IDs of the nodes that an accepted move or rebuild is about to stop."""
+        listed = self.statuses[self.leader].members if self.leader else ()
+        return {node for kind, node in listed if kind == "stopping"}
+
+    @property
     def commit_index(self) -> int:
         """The highest commit index that any node reported."""
         return max((status.commit_index for status in self.statuses.values()), default=0)

@@ -77,10 +77,22 @@ def describe_failure(name: str, report: Report) -> str:
     return f"{name} {summary}: {reason}" if reason else f"{name} {summary}"
 
 
-def check_regions_can_spare(cluster: ClusterHandle, name: str) -> None:
-    """Raise `ConfigError` if stopping node `name` would leave a region without a quorum."""
-    if not any(each.status.regions for each in query_running_nodes(cluster).values()):
-        return
+def apply_checked_action(cluster: ClusterHandle, action: str, name: str) -> ChildState:
+    """Stop or restart a node like `apply_action`, unless a region needs it for its quorum.
+
+    Raises:
+        ConfigError: A region would lose its quorum.
+    """
+    has_regions = any(each.status.regions for each in query_running_nodes(cluster).values())
+    if not (has_regions and data_directory.has_supervisor(cluster.data)):
+        return apply_action(cluster, action, name)
+    # Without the lock, two commands could each count on the node that the other is about to stop.
+    with data_directory.stop_lock(cluster.data):
+        _check_regions_can_spare(cluster, name)
+        return apply_action(cluster, action, name)
+
+
+def _check_regions_can_spare(cluster: ClusterHandle, name: str) -> None:
     node_id = cluster.config.node(name).node_id
     with MembersPoller(cluster) as poller, _region_reader(cluster) as regions:
         poller.poll_all()
@@ -108,9 +120,9 @@ def rolling_restart(
     """
     names, checked = _restart_order(cluster, force=force)
     for name in names:
-        if name in checked:  # again, because regions move during the restart
-            check_regions_can_spare(cluster, name)
-        apply_action(cluster, "restart", name)
+        # Check again, because regions move during the restart.
+        apply = apply_checked_action if name in checked else apply_action
+        apply(cluster, "restart", name)
         node = cluster.config.node(name)
         with MembersPoller(cluster) as poller, _region_reader(cluster) as regions:
             has_caught_up = partial(_has_applied, node.node_id, poller.poll_all().commit_index)
@@ -189,7 +201,7 @@ def _restart_order(cluster: ClusterHandle, *, force: bool) -> tuple[list[str], s
             if risk := poller.persistent(partial(safety.restart_risk, node_id=node_id, name=name)):
                 raise ConfigError(risk)
     for name in checked if snapshot.has_regions else ():
-        check_regions_can_spare(cluster, name)
+        _check_regions_can_spare(cluster, name)
     leader = snapshot.nodes[snapshot.leader].name if snapshot.leader else ""
     return sorted(names, key=lambda name: name == leader), set(checked)
 

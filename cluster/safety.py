@@ -8,13 +8,20 @@ from ..client.regions import RegionInfo
 from .members import MembersSnapshot
 from .regions import RegionMap, has_quorum, is_running, name_regions
 
+CHANGE_IN_PROGRESS = (
+    "another node is being moved or rebuilt, so this command could cost a quorum: wait for that"
+    " change to finish, or for 30 seconds if it was interrupted"
+)
+
 
 def restart_risk(snapshot: MembersSnapshot, node_id: int, name: str) -> str:
     """Return a warning if restarting this node would lose the quorum, or "" if it is safe."""
     voters = snapshot.voters
     healthy = voters & snapshot.active - {node_id}
-    if node_id not in voters or 2 * len(healthy) > len(voters):
+    if node_id not in voters or 2 * len(healthy - snapshot.stopping) > len(voters):
         return ""
+    if 2 * len(healthy) > len(voters):
+        return CHANGE_IN_PROGRESS
     if len(healthy) == len(voters) - 1:
         return (
             f"a cluster of {len(voters)} voters has no quorum while {name} restarts: use --force"
@@ -33,14 +40,16 @@ def region_stop_risk(regions: RegionMap, node_id: int, name: str) -> str:
     if regions.hosted_by(node_id) and node_id in regions.members.active - regions.reporting:
         return _unknown_regions(f"{name} did not list its peers")
     others = regions.members.active - {node_id}
-    at_risk = [
+    affected = [
         region
         for region in regions.serving
         if any(peer.node == node_id and is_running(peer) for peer in region.peers)
-        if (region.leader or has_quorum(region)) and not has_quorum(region, others)
+        if region.leader or has_quorum(region)
     ]
+    at_risk = [region for region in affected if not has_quorum(region, others)]
     if not at_risk:
-        return ""
+        staying = others - regions.members.stopping
+        return "" if all(has_quorum(region, staying) for region in affected) else CHANGE_IN_PROGRESS
     return (
         f"{name_regions(at_risk)} would have no quorum while {name} is down (see `kvorum region"
         f" list`): {_remedy(at_risk, name)}, or use --force to accept the downtime"

@@ -253,7 +253,7 @@ class Status(NamedTuple):
     pid: int
     cluster_id: str = ""  # unique, unlike the cluster's name
     reason: str = ""  # why the node is not participating; empty if it is
-    members: CounterList = ()  # ("voter", "learner" or "draining", node ID), as this node knows
+    members: CounterList = ()  # ("voter", "learner", "draining" or "stopping", node ID)
     regions: int = 0  # in this node's catalog; 0 unless a sharded space exists
     size: int = 0  # the bytes of the region's current keys and values, without users and roles
     keys: int = 0  # the number of those keys

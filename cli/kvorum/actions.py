@@ -7,7 +7,7 @@ from collections.abc import Callable
 
 from ...cluster.handle import ClusterHandle, Selector
 from ...cluster.members import CatchUpProgress
-from ...cluster.operations import apply_action, check_regions_can_spare, rolling_restart
+from ...cluster.operations import apply_action, apply_checked_action, rolling_restart
 from ...cluster.regions import RegionProgress
 from ..output import report, warn
 from ..progress import spinner, status_bar
@@ -44,9 +44,8 @@ def run_action(selector: Selector, action: str, name: str, *, is_checked: bool =
     cluster = ClusterHandle.select(selector)
     node = cluster.config.node(name)
     with spinner(f"Waiting to {action} {name}"):
-        if is_checked:
-            check_regions_can_spare(cluster, name)
-        state = apply_action(cluster, action, name)
+        apply = apply_checked_action if is_checked else apply_action
+        state = apply(cluster, action, name)
     was_killed = action in {"kill", "crash"}
     report_node(f"{name} was killed" if was_killed else f"{name} is {state.value}", node)
 

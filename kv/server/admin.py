@@ -214,8 +214,6 @@ class Admin:
         learner_ids = sorted({*membership.learners, *membership.learners_next})
         learners = [("learner", node_of(server)) for server in learner_ids]
         catalog = self._system.machine.catalog
-        removed = {node for node, member in catalog.members.items() if member is None}
-        draining = sorted(removed & catalog.regions.nodes()) if removed else ()
         spaces = (each for each in region.machine.catalog.spaces.values() if each.name != USERS)
         keyspaces = [region.machine.keyspaces[space.database] for space in spaces]
         return Status(
@@ -234,11 +232,24 @@ class Admin:
             pid=info.pid,
             cluster_id=info.cluster_id,
             reason=self._why_not_participating(),
-            members=(*voters, *learners, *(("draining", node) for node in draining)),
+            members=(*voters, *learners, *self._changing_members()),
             regions=len(catalog.regions.regions),
             size=sum(keyspace.live_bytes for keyspace in keyspaces),
             keys=sum(keyspace.live_keys for keyspace in keyspaces),
         )
+
+    def _changing_members(self) -> list[tuple[str, int]]:
+        """Return a `(kind, node ID)` pair for each node that is draining or about to stop."""
+        system = self._system
+        machine, catalog = system.machine, system.machine.catalog
+        removed = {node for node, member in catalog.members.items() if member is None}
+        draining = sorted(removed & catalog.regions.nodes()) if removed else ()
+        changing = [("draining", node) for node in draining]
+        if system.is_leader:  # only the leader's clock advances between log entries
+            reserved = catalog.reserved_servers(machine.sessions.clock_ms + system.unlogged_ms)
+            stopping = sorted(reserved & machine.membership.servers())
+            changing += [("stopping", node_of(server)) for server in stopping]
+        return changing
 
     def _why_not_participating(self) -> str:
         """Return why this node is not an active member, or "" if it is."""

@@ -222,7 +222,7 @@ def test_a_reserved_outage_holds_for_commands_and_clients_on_any_machine(deploym
         deployment.wait_for_voters(3)
         clerk.admin.set_outage(2, active=True, force=True)
 
-        assert "another membership change" in deployment.run("member", "rebuild", "node3", code=2)
+        assert "being moved or rebuilt" in deployment.run("member", "rebuild", "node3", code=2)
         with pytest.raises(MembershipRejected):
             clerk.txn([], [op.remove_member(3)])
 

@@ -117,6 +117,23 @@ def test_the_cluster_rejects_an_outage_that_a_region_would_not_survive(sharded):
         clerk.admin.set_outage(3, active=True)  # it hosts no peer
 
 
+def test_a_stop_does_not_count_on_a_node_that_is_about_to_stop(sharded):
+    sharded.fill("orders", replicas=3)
+    with sharded.clerk() as clerk:
+        until(lambda: clerk.admin.regions("orders")[0].is_settled, COMMAND_S)
+        clerk.admin.set_outage(3, active=True, force=True)  # as a rebuild does before its stop
+        assert "being moved or rebuilt" in sharded.run("node", "stop", "node1", code=2)
+        clerk.admin.set_outage(3, active=False)
+
+    command = [sys.executable, "-m", "kvorum.launcher", "node", "stop"]
+    with (
+        subprocess.Popen([*command, "node1"], cwd=sharded.directory) as first,
+        subprocess.Popen([*command, "node2"], cwd=sharded.directory) as second,
+    ):
+        assert {first.wait(COMMAND_S), second.wait(COMMAND_S)} == {0, 2}
+    assert sharded.read("orders") == VALUES
+
+
 @pytest.mark.parametrize("sharded", [1], indirect=True)
 def test_a_rolling_restart_checks_the_regions_on_the_learners_of_a_single_voter(sharded):
     sharded.fill("single", replicas=1)
