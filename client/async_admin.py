@@ -464,9 +464,9 @@ class AsyncAdmin:
         never gets.
 
         Args:
-            region: The ID of the region. If it was created by a split while `node` was down, `node`
-                has only the region from before the split, so pass that region's ID. All regions
-                that resulted from the split are then discarded.
+            region: The ID of the region. If `node` has only its parent, for example because it was
+                down during the split, pass the parent's ID. All regions that resulted from the
+                split are then discarded.
             node: The node whose replica provides the keys.
             empty: Create the new region on `node` without any keys. Use this if no replica is left.
             timeout: How long to wait until the new region serves requests, in seconds.

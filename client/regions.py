@@ -103,14 +103,18 @@ class RegionInfo(NamedTuple):
         return self.state == "active" and self.leader != 0 and are_voters
 
 
-def survives_in_descendants(regions: Sequence[RegionInfo], region: int) -> bool:
-    """Return whether a region created by splitting `region` has a running replica with data.
+def descendants(regions: Sequence[RegionInfo], region: int) -> list[RegionInfo]:
+    """Return the regions that replace `region` after any number of splits and recoveries."""
+    by_id = {each.id: each for each in regions}
+    family = [by_id[region]] if region in by_id else []
+    for member in family:
+        family += filter(None, map(by_id.get, member.children))
+    return family[1:]
 
-    This includes the regions that were in turn split from those.
-    """
-    children = [each for each in regions if each.parent == region]
-    has_keys = any(peer.applied_index for child in children for peer in child.peers)
-    return has_keys or any(survives_in_descendants(regions, child.id) for child in children)
+
+def survives_in_descendants(regions: Sequence[RegionInfo], region: int) -> bool:
+    """Return whether any region that replaces `region` has a running replica with data."""
+    return any(peer.applied_index for each in descendants(regions, region) for peer in each.peers)
 
 
 def describe_region(

@@ -3,7 +3,7 @@
 from contextlib import suppress
 
 from ..client import Admin, NotApplied
-from ..client.regions import RegionInfo, survives_in_descendants
+from ..client.regions import RegionInfo, descendants, survives_in_descendants
 from .regions import RegionMap, client_address, has_quorum, is_running, show_range
 
 LogEnd = tuple[int, int]
@@ -16,27 +16,27 @@ def survivors(region: RegionInfo) -> list[int]:
     return sorted(node for node, peer in oldest.items() if is_running(peer) and peer.applied_index)
 
 
-def missed_parent(regions: RegionMap, region: RegionInfo) -> RegionInfo | None:
+def surviving_ancestor(regions: RegionMap, region: RegionInfo) -> RegionInfo | None:
     """Return the ancestor region that holds the only surviving copy of `region`'s keys, or None.
 
-    Regions are created by splitting a parent. If the surviving node was down during that split, it
-    still has the keys in its replica of the parent, which must be recovered instead.
+    A node can have a replica of a parent but of none of its children, if it was down during the
+    split or the children have since moved. The parent must then be recovered instead.
     """
     parent = regions.find(region.parent) if region.parent else None
     if parent is None or survives_in_descendants(regions.regions, parent.id):
         return None
-    return parent if survivors(parent) else missed_parent(regions, parent)
+    return parent if survivors(parent) else surviving_ancestor(regions, parent)
 
 
 def recovery_obstacle(regions: RegionMap, region: RegionInfo, node: int, *, is_empty: bool) -> str:
     """Return why a region must not be recovered on `node`, or "" if it may be."""
-    if region.leader or has_quorum(region):
+    if not needs_recovery(regions, region):
         return (
             f"region {region.id} does not need recovery: a majority of its peers is running, and"
             " the cluster replaces the others by itself"
         )
     # Two returning peers could elect a leader, and accept writes that the new region never sees.
-    silent = {peer.node for peer in region.peers} - regions.reporting - regions.members.draining
+    silent = _silent_nodes(regions, region) - regions.members.draining
     if names := [regions.name(each) for each in sorted(silent)]:
         return (
             f"{' and '.join(names)} may still have the latest writes of region {region.id}: start"
@@ -47,10 +47,10 @@ def recovery_obstacle(regions: RegionMap, region: RegionInfo, node: int, *, is_e
     names = list(map(regions.name, left))
     if left and (is_empty or node not in left):
         return f"the keys of region {region.id} survive on {' and '.join(names)}: recover it there"
-    if not left and (parent := missed_parent(regions, region)):
+    if not left and (parent := surviving_ancestor(regions, region)):
         return (
-            f"{regions.name(survivors(parent)[0])} missed the split that made region {region.id},"
-            f" and has its keys in region {parent.id}: recover that region instead"
+            f"region {region.id} has no peer with data, but {regions.name(survivors(parent)[0])}"
+            f" has an older copy of its keys in region {parent.id}: recover that region instead"
         )
     if not (left or is_empty):
         return (
@@ -62,13 +62,31 @@ def recovery_obstacle(regions: RegionMap, region: RegionInfo, node: int, *, is_e
     return ""
 
 
+def needs_recovery(regions: RegionMap, region: RegionInfo) -> bool:
+    """Return whether a region's keys stay unavailable with the peers that are running."""
+    if region.is_serving:
+        return not (region.leader or has_quorum(region))
+    # The catalog drops a sealed region's lost peers, but its Raft group still counts their votes.
+    voters = max(len(region.peers), region.replicas)
+    can_seal = bool(region.leader) or 2 * sum(peer.votes for peer in region.peers) > voters
+    children = filter(None, map(regions.find, region.children))
+    unbuilt = {peer.node for child in children for peer in child.peers if peer.state == "down"}
+    return not can_seal or unbuilt.isdisjoint(survivors(region))
+
+
+def _silent_nodes(regions: RegionMap, region: RegionInfo) -> set[int]:
+    """Return the unresponsive nodes that have a replica which the recovery would discard."""
+    discarded = [region, *descendants(regions.regions, region.id)]
+    return {peer.node for each in discarded for peer in each.peers} - regions.reporting
+
+
 def describe_fencing(regions: RegionMap, region: RegionInfo) -> str:
     """Return a warning that tells the operator to stop a region's unresponsive nodes.
 
     Such a node may only be partitioned, and could accept writes that the recovery then loses.
     Return "" if all of the region's nodes respond.
     """
-    silent = sorted({peer.node for peer in region.peers} - regions.reporting)
+    silent = sorted(_silent_nodes(regions, region))
     if not silent:
         return ""
     return (

@@ -18,8 +18,9 @@ from ...cluster.region_recovery import (
     describe_fencing,
     describe_loss,
     log_ends,
-    missed_parent,
+    needs_recovery,
     recovery_obstacle,
+    surviving_ancestor,
     survivors,
 )
 from ...cluster.regions import (
@@ -242,13 +243,14 @@ def recover(
     while True:  # a node that has just started may not run its peers yet
         regions = cluster.read_to_change()
         node = _node_id(regions, name)
-        if successor := _successor(regions, region_id):
+        ancestors = filter(None, (surviving_ancestor(regions, each) for each in regions.serving))
+        ancestor = next((each for each in ancestors if each.id == region_id), None)
+        is_last_copy = ancestor is not None and needs_recovery(regions, ancestor)
+        if not is_last_copy and (successor := _successor(regions, region_id)):
             _wait_for_leader(cluster, successor, timeout)
             report(f"region {region_id} was recovered as region {successor}", region=successor)
             return
-        parents = filter(None, (missed_parent(regions, each) for each in regions.serving))
-        missed = next((each for each in parents if each.id == region_id), None)
-        info = missed or _serving_region(regions, region_id, "use `kvorum recover`")
+        info = ancestor or _serving_region(regions, region_id, "use `kvorum recover`")
         if obstacle := recovery_obstacle(regions, info, node, is_empty=empty):
             raise ConfigError(obstacle)
         if not yes or time.monotonic() >= deadline:

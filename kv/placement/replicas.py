@@ -266,7 +266,9 @@ class Replicas:
         # An older record may list the children of a split that was abandoned before the seal.
         is_decided = record.state >= RegionState.SEALING
         is_seal_flushed = is_decided and 0 < sealed_index <= region.state.applied_index
-        if shard and not any(child.initial for child in local.copy):
+        # A recovery gives a sealed region a new child, which needs another copy.
+        is_copied = any(child.initial and child.region in record.children for child in local.copy)
+        if shard and not is_copied:
             self._copy(catalog, record, local, region.machine if is_seal_flushed else None)
         if is_seal_flushed or record.state is RegionState.ACTIVE:
             del self._splitting[peer]

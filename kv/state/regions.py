@@ -293,8 +293,8 @@ class CatalogEditor:
         """Replace a region that has lost its quorum with a new one, and return the new ID.
 
         The new region has one replica, on `node`. It gets the keys of that node's old replica, or
-        no keys if `is_empty` is set. If the region was split but `node` missed the split, the
-        regions that resulted from it are discarded, along with their writes.
+        no keys if `is_empty` is set. If the region has already been split or recovered, the regions
+        that resulted from it are discarded, along with their writes.
 
         The old replica must normally be in the node's current data directory. `is_copy` skips
         that check, for a directory that `kvorum recover` has copied.
@@ -312,7 +312,9 @@ class CatalogEditor:
             raise Rejected(ErrorCode.REGION_GONE)
         if not (survivors or is_empty):
             raise Rejected(ErrorCode.INVALID_MOVE)
-        self._remove([each.id for each in self.catalog.descendants(region)])
+        discarded = self.catalog.descendants(region)
+        self._remove([each.id for each in discarded])
+        skip = max(skip, sum(each.revision_offset for each in discarded))  # of earlier recoveries
         keys = record.space, record.start, record.end
         if is_empty:
             revision = self.catalog.next_revision

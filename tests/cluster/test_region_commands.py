@@ -204,7 +204,7 @@ def test_a_survivor_that_missed_a_split_is_recovered_and_removed_nodes_stay_out(
 
     monkeypatch.setattr(region_command, "GRACE_S", 0)
     refusal = sharded.run("region", "recover", str(child), "node1", "--empty", "--yes", code=2)
-    assert f"has its keys in region {parent}" in refusal
+    assert f"in region {parent}" in refusal
     sharded.run("region", "recover", parent, "node1", "--yes")
 
     assert [(each["start"], each["end"]) for each in sharded.regions("orders")] == [("", "")]
@@ -219,6 +219,35 @@ def test_a_survivor_that_missed_a_split_is_recovered_and_removed_nodes_stay_out(
 
     with sharded.clerk() as clerk:
         assert clerk.space("orders").put("z/new", "") > lost_revision
+
+
+def test_children_that_moved_and_were_lost_are_recovered_from_their_parent(sharded, monkeypatch):
+    sharded.fill("single", replicas=1)
+    parent = sharded.place("single", "node1")
+    sharded.run("region", "split", "single", "m/")
+    monkeypatch.setattr(region_command, "GRACE_S", 0)
+
+    for lost in ("node2", "node3"):  # the second time, the recovered region is lost
+        children = [str(each["id"]) for each in sharded.regions("single")]
+        for child in children:
+            sharded.run("region", "move", child, "node1", lost)
+        with sharded.clerk() as clerk:
+            lost_revision = clerk.space("single").put("z/lost", "")
+            sharded.run("fault", "crash", lost)
+            clerk.put("key", "")  # waits for a leader
+        refusal = sharded.run("region", "recover", children[0], "node1", "--yes", code=2)
+        assert f"{lost} may still have" in refusal
+        shutil.rmtree(sharded.directory / "data" / lost)
+        sharded.run("node", "start", lost)
+        sharded.run("member", "add", lost)  # waits until it has rejoined
+
+        refusal = sharded.run("region", "recover", children[0], "node1", "--yes", code=2)
+        assert f"in region {parent}" in refusal
+        sharded.run("region", "recover", parent, "node1", "--yes", "--timeout", str(COMMAND_S))
+
+        assert sharded.read("single") == VALUES
+        with sharded.clerk() as clerk:
+            assert clerk.space("single").put("z/new", "") > lost_revision
 
 
 def has_stopped(region: int, endpoint: str) -> bool:

@@ -10,7 +10,12 @@ from kvorum.cli.kvorum import region_status
 from kvorum.cli.kvorum.main import main
 from kvorum.client.regions import PeerInfo, PeerState, RegionInfo, describe_region
 from kvorum.cluster import safety
-from kvorum.cluster.region_recovery import describe_fencing, describe_loss, recovery_obstacle
+from kvorum.cluster.region_recovery import (
+    describe_fencing,
+    describe_loss,
+    recovery_obstacle,
+    surviving_ancestor,
+)
 from kvorum.cluster.regions import RegionMap, RegionProgress, wait_for_regions
 from kvorum.messages.regions import RegionRecord, RegionState, ShardedSpace, Sharding
 from tests.cli.kvorum.test_members import snapshot
@@ -124,6 +129,41 @@ NONE = region("damaged", "down", "down", leader=0)
 def test_recovery_is_the_last_resort(regions, node, is_empty, obstacle):
     found = recovery_obstacle(regions, regions.regions[0], node, is_empty=is_empty)
     assert obstacle in found and bool(found) is bool(obstacle)
+
+
+def after_split(parent: RegionInfo, child_nodes, down=(), draining=()) -> RegionMap:
+    """Build a cluster in which region 7 is sealed, and no peer of its two children is running."""
+    peers = tuple(PeerInfo(node, "down") for node in child_nodes)
+    children = (parent._replace(id=child, parent=7, leader=0, peers=peers) for child in (8, 9))
+    sealed = parent._replace(state="sealed", children=(8, 9))
+    return cluster_with(sealed, down, draining)._replace(regions=(sealed, *children))
+
+
+@pytest.mark.parametrize(
+    ("regions", "obstacle"),
+    [
+        (after_split(region("voter", leader=0), (1, 2, 3)), ""),
+        (after_split(region("voter", "voter", leader=0), (1, 2, 3)), "does not need"),
+        (after_split(region("voter", "voter", "voter"), (4, 5, 6)), ""),
+        (after_split(LAST, (1, 4, 5), down=(4, 5), draining=(5,)), "node4 may still have"),
+    ],
+    ids=["lost peers dropped", "will build children", "children moved", "a child may return"],
+)
+def test_a_split_region_is_recovered_only_if_its_children_cannot_return(regions, obstacle):
+    message = recovery_obstacle(regions, regions.regions[0], 1, is_empty=False)
+    assert obstacle in message and bool(message) is bool(obstacle)
+
+
+def test_a_child_that_was_recreated_empty_is_not_discarded_to_recover_its_sibling():
+    regions = after_split(LAST, (1, 2, 3))
+    parent, first, second = regions.regions
+    assert surviving_ancestor(regions, second) == parent
+
+    first = first._replace(state="sealed", peers=(), children=(10,))
+    recreated = region("voter")._replace(id=10)  # it has no parent, because it copies no keys
+    regions = regions._replace(regions=(parent, first, second, recreated))
+
+    assert surviving_ancestor(regions, second) is None
 
 
 def test_recovery_names_the_nodes_that_may_still_be_running():
