@@ -63,7 +63,7 @@ from .errors import (
     OutcomeUnknown,
     RegionBusy,
 )
-from .regions import RegionInfo, describe_region, survives_in_descendants
+from .regions import RegionInfo, describe_region, pending_successor, survives_in_descendants
 from .status import leadership
 
 T = TypeVar("T")
@@ -483,12 +483,15 @@ class AsyncAdmin:
                 f"node {node} has no running replica of region {region}, or its replica has no data"
                 " yet: choose another node from `kvorum region list`"
             )
-        if survives_in_descendants(await self.regions(include_sealed=True), region):
+        regions = await self.regions(include_sealed=True)
+        if survives_in_descendants(regions, region):
             raise NotApplied(
                 f"region {region} cannot be recovered: it has been replaced by regions that are"
                 " running and hold its keys; see `kvorum region list`"
             )
-        successor: int = await self._change_region(Request(command), deadline)
+        # After a timeout, a retry must wait for the same copy of the keys, and not restart it.
+        successor = 0 if empty else pending_successor(regions, region, command.node)
+        successor = successor or await self._change_region(Request(command), deadline)
         while (info := await self._region(successor)) and not (info.is_serving and info.leader):
             await self._pause(deadline, "the recovery")
         return successor

@@ -117,6 +117,13 @@ def survives_in_descendants(regions: Sequence[RegionInfo], region: int) -> bool:
     return any(peer.applied_index for each in descendants(regions, region) for peer in each.peers)
 
 
+def pending_successor(regions: Sequence[RegionInfo], region: int, node: int) -> int:
+    """Return the ID of the region that a recovery of `region` is building on `node`, or 0."""
+    successors = descendants(regions, region)
+    is_building = [each.peers for each in successors] == [(PeerInfo(node, "down"),)]
+    return successors[0].id if is_building else 0
+
+
 def describe_region(
     record: RegionRecord, space: ShardedSpace, reports: Mapping[int, PeerReport]
 ) -> RegionInfo:

@@ -68,7 +68,7 @@ def acquire_supervisor_lock(data: Path) -> bool:
 
 @contextmanager
 def stop_lock(data: Path) -> Iterator[None]:
-    """Block until no other command is stopping a node of this directory, and then exclude them."""
+    """Hold an exclusive lock that serializes the stops and restarts of this directory's nodes."""
     lock = os.open(data, os.O_RDONLY)
     try:
         fcntl.flock(lock, fcntl.LOCK_EX)

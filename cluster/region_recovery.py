@@ -4,7 +4,7 @@ from contextlib import suppress
 
 from ..client import Admin, NotApplied
 from ..client.regions import RegionInfo, descendants, survives_in_descendants
-from .regions import RegionMap, client_address, has_quorum, is_running, show_range
+from .regions import RegionMap, client_address, has_quorum, is_running, name_regions, show_range
 
 LogEnd = tuple[int, int]
 """The term and the index of a log's last entry. A greater tuple means a more up-to-date log."""
@@ -22,39 +22,50 @@ def surviving_ancestor(regions: RegionMap, region: RegionInfo) -> RegionInfo | N
     A node can have a replica of a parent but of none of its children, if it was down during the
     split or the children have since moved. The parent must then be recovered instead.
     """
+    return next(filter(survivors, _recoverable_ancestors(regions, region)), None)
+
+
+def _recoverable_ancestors(regions: RegionMap, region: RegionInfo) -> list[RegionInfo]:
+    """Return the ancestors whose recovery would discard no running replica, nearest first."""
     parent = regions.find(region.parent) if region.parent else None
     if parent is None or survives_in_descendants(regions.regions, parent.id):
-        return None
-    return parent if survivors(parent) else surviving_ancestor(regions, parent)
+        return []
+    return [parent, *_recoverable_ancestors(regions, parent)]
 
 
 def recovery_obstacle(regions: RegionMap, region: RegionInfo, node: int, *, is_empty: bool) -> str:
     """Return why a region must not be recovered on `node`, or "" if it may be."""
     if not needs_recovery(regions, region):
-        return (
-            f"region {region.id} does not need recovery: a majority of its peers is running, and"
-            " the cluster replaces the others by itself"
+        reason = (
+            "a majority of its peers is running, and the cluster replaces the others by itself"
+            if region.is_serving
+            else "its keys are still being copied to its child regions"
         )
+        return f"region {region.id} does not need recovery: {reason}"
+    left = survivors(region)
+    ancestor = None if left else surviving_ancestor(regions, region)
     # Two returning peers could elect a leader, and accept writes that the new region never sees.
-    silent = _silent_nodes(regions, region) - regions.members.draining
+    sources = _discarded(regions, region)
+    if not (left or ancestor):  # an ancestor's peer could return with the last copy of the keys
+        sources += _recoverable_ancestors(regions, region)
+    silent = _silent_nodes(regions, sources) - regions.members.draining
     if names := [regions.name(each) for each in sorted(silent)]:
         return (
-            f"{' and '.join(names)} may still have the latest writes of region {region.id}: start"
+            f"{' and '.join(names)} may still have writes to the keys of region {region.id}: start"
             f" {'them' if names[1:] else 'it'}, or run `kvorum member remove` for each node that is"
             " permanently lost"
         )
-    left = survivors(region)
     names = list(map(regions.name, left))
     if left and (is_empty or node not in left):
         return f"the keys of region {region.id} survive on {' and '.join(names)}: recover it there"
-    if not left and (parent := surviving_ancestor(regions, region)):
+    if ancestor:
         return (
-            f"region {region.id} has no peer with data, but {regions.name(survivors(parent)[0])}"
-            f" has an older copy of its keys in region {parent.id}: recover that region instead"
+            f"region {region.id} has no peer with data, but {regions.name(survivors(ancestor)[0])}"
+            f" has an older copy of its keys in region {ancestor.id}: recover that region instead"
         )
     if not (left or is_empty):
         return (
-            f"no running node has the keys of region {region.id}: add --empty to replace it with an"
+            f"region {region.id} has no running peer with data: add --empty to replace it with an"
             " empty region, and then restore the keys with `kvorum backup restore --region`"
         )
     if node not in regions.reporting:
@@ -66,18 +77,23 @@ def needs_recovery(regions: RegionMap, region: RegionInfo) -> bool:
     """Return whether a region's keys stay unavailable with the peers that are running."""
     if region.is_serving:
         return not (region.leader or has_quorum(region))
-    # The catalog drops a sealed region's lost peers, but its Raft group still counts their votes.
-    voters = max(len(region.peers), region.replicas)
-    can_seal = bool(region.leader) or 2 * sum(peer.votes for peer in region.peers) > voters
+    # A survivor builds its peers of the children once it has the seal, which may take a quorum.
     children = filter(None, map(regions.find, region.children))
-    unbuilt = {peer.node for child in children for peer in child.peers if peer.state == "down"}
-    return not can_seal or unbuilt.isdisjoint(survivors(region))
+    waiting_nodes = {peer.node for each in children for peer in each.peers if peer.state == "down"}
+    if waiting_nodes.isdisjoint(survivors(region)):
+        return True
+    # The catalog drops a sealed region's lost peers, but its Raft group still counts their votes.
+    was_recovered = len(region.children) == 1
+    voters = 1 if was_recovered else max(len(region.peers), region.replicas)
+    return not region.leader and 2 * sum(peer.votes for peer in region.peers) <= voters
 
 
-def _silent_nodes(regions: RegionMap, region: RegionInfo) -> set[int]:
-    """Return the unresponsive nodes that have a replica which the recovery would discard."""
-    discarded = [region, *descendants(regions.regions, region.id)]
-    return {peer.node for each in discarded for peer in each.peers} - regions.reporting
+def _discarded(regions: RegionMap, region: RegionInfo) -> list[RegionInfo]:
+    return [region, *descendants(regions.regions, region.id)]
+
+
+def _silent_nodes(regions: RegionMap, hosted: list[RegionInfo]) -> set[int]:
+    return {peer.node for each in hosted for peer in each.peers} - regions.reporting
 
 
 def describe_fencing(regions: RegionMap, region: RegionInfo) -> str:
@@ -86,7 +102,7 @@ def describe_fencing(regions: RegionMap, region: RegionInfo) -> str:
     Such a node may only be partitioned, and could accept writes that the recovery then loses.
     Return "" if all of the region's nodes respond.
     """
-    silent = sorted(_silent_nodes(regions, region))
+    silent = sorted(_silent_nodes(regions, _discarded(regions, region)))
     if not silent:
         return ""
     return (
@@ -125,11 +141,14 @@ def describe_loss(
         f"the log of region {region.id} on {regions.name(node)} ends at index {index} in term"
         f" {term}, and any later writes to {keys} are lost, even if they were acknowledged"
     )
+    if not region.is_serving:
+        discarded = name_regions(descendants(regions.regions, region.id))
+        loss += f". That includes every write to {discarded}, which replaced it"
     best = max(ends, key=ends.__getitem__)
     if ends[best] > ends[node]:
         term, index = ends[best]
         loss += (
             f". {regions.name(best)} is further ahead, at index {index} in term {term}, so a"
-            " recovery there loses less"
+            " recovery there may lose less"
         )
     return loss

@@ -9,7 +9,7 @@ from .members import MembersSnapshot
 from .regions import RegionMap, has_quorum, is_running, name_regions
 
 CHANGE_IN_PROGRESS = (
-    "another node is being moved or rebuilt, so this command could cost a quorum: wait for that"
+    "another node is being moved or rebuilt, so this command could lose a quorum: wait for that"
     " change to finish, or for 30 seconds if it was interrupted"
 )
 

@@ -504,7 +504,7 @@ def idle_ticks(raft: Raft) -> int:
     if raft.role is LEADER and not _waits_for_followers(raft):
         return max(0, _ticks_until_heartbeat(raft) - 1)
     if raft.role is Role.FOLLOWER and not raft.forwarded and not raft.reads_to_forward:
-        # Wake one tick early, or `Store.tick` would take the sleep for a process pause, and
+        # Wake one tick early, or `Store.tick` would mistake the sleep for a process pause, and
         # postpone the election.
         return max(0, raft.election_timeout - raft.election_elapsed - 2)
     return 0

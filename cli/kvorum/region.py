@@ -245,8 +245,8 @@ def recover(
         node = _node_id(regions, name)
         ancestors = filter(None, (surviving_ancestor(regions, each) for each in regions.serving))
         ancestor = next((each for each in ancestors if each.id == region_id), None)
-        is_last_copy = ancestor is not None and needs_recovery(regions, ancestor)
-        if not is_last_copy and (successor := _successor(regions, region_id)):
+        has_lost_children = ancestor is not None and needs_recovery(regions, ancestor)
+        if not has_lost_children and (successor := _successor(regions, region_id)):
             _wait_for_leader(cluster, successor, timeout)
             report(f"region {region_id} was recovered as region {successor}", region=successor)
             return

@@ -314,7 +314,9 @@ class CatalogEditor:
             raise Rejected(ErrorCode.INVALID_MOVE)
         discarded = self.catalog.descendants(region)
         self._remove([each.id for each in discarded])
-        skip = max(skip, sum(each.revision_offset for each in discarded))  # of earlier recoveries
+        # Earlier recoveries among the discarded regions have jumped ahead by up to this much.
+        if skipped := sum(each.revision_offset for each in discarded):
+            self._change(next_revision=self.catalog.next_revision + skipped)
         keys = record.space, record.start, record.end
         if is_empty:
             revision = self.catalog.next_revision
@@ -331,7 +333,7 @@ class CatalogEditor:
             [store],
             parent=region,
             preferred_leader=node,
-            revision_offset=RECOVERY_REVISIONS + skip,
+            revision_offset=skipped + RECOVERY_REVISIONS + skip,
         )
         self._update(
             record,

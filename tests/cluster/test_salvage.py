@@ -72,6 +72,20 @@ def test_split_is_undone_if_the_node_has_only_the_sealed_parent():
         editor.recover(1, 1, is_empty=True)
 
 
+def test_revisions_increase_through_any_sequence_of_recoveries():
+    editor = new_catalog()
+    editor.split(b"1", b"m/", 0)
+    editor.advance(1, 0, RegionState.SEALING)
+    editor.advance(1, 0, RegionState.SEALED)
+    offsets = []
+
+    for region, is_empty in ((2, True), (3, True), (1, False), (1, False), (1, True)):
+        successor = editor.recover(region, 1, is_empty=is_empty)
+        offsets.append(editor.catalog.regions[successor].revision_offset)
+
+    assert offsets == sorted(set(offsets))
+
+
 def test_replacement_of_a_damaged_peer_is_the_one_that_is_kept():
     editor = new_catalog()
     record = editor.catalog.regions[1]

@@ -8,7 +8,13 @@ import pytest
 from kvorum import Cluster
 from kvorum.cli.kvorum import region_status
 from kvorum.cli.kvorum.main import main
-from kvorum.client.regions import PeerInfo, PeerState, RegionInfo, describe_region
+from kvorum.client.regions import (
+    PeerInfo,
+    PeerState,
+    RegionInfo,
+    describe_region,
+    pending_successor,
+)
 from kvorum.cluster import safety
 from kvorum.cluster.region_recovery import (
     describe_fencing,
@@ -152,6 +158,27 @@ def after_split(parent: RegionInfo, child_nodes, down=(), draining=()) -> Region
 def test_a_split_region_is_recovered_only_if_its_children_cannot_return(regions, obstacle):
     message = recovery_obstacle(regions, regions.regions[0], 1, is_empty=False)
     assert obstacle in message and bool(message) is bool(obstacle)
+
+
+def test_a_child_is_not_emptied_while_its_parent_may_return():
+    regions = after_split(region("down", leader=0), (2,), down=(1,))
+
+    assert "node1 may still" in recovery_obstacle(regions, regions.regions[1], 3, is_empty=True)
+
+
+def test_recovering_a_parent_warns_of_the_writes_to_its_children():
+    regions = after_split(LAST, (1, 2, 3))
+
+    assert "write to regions 8, 9" in describe_loss(regions, regions.regions[0], 1, {1: (3, 90)})
+
+
+def test_a_recovery_that_is_still_copying_is_not_repeated():
+    regions = after_split(region("voter", leader=0), (1,))
+    parent = regions.regions[0]._replace(children=(8,))
+    regions = regions._replace(regions=(parent, regions.regions[1]))
+
+    assert "does not need" in recovery_obstacle(regions, parent, 1, is_empty=False)
+    assert [pending_successor(regions.regions, 7, node) for node in (1, 2)] == [8, 0]
 
 
 def test_a_child_that_was_recreated_empty_is_not_discarded_to_recover_its_sibling():
