@@ -216,7 +216,7 @@ MUTANTS = (
         "sleeps-through-its-timeout",
         "§5.2",
         "raftstore/store.py",
-        "return max(0, raft.election_timeout - raft.election_elapsed - 1)",
+        "return max(0, raft.election_timeout - raft.election_elapsed - 2)",
         "return max(0, raft.election_timeout - raft.election_elapsed)",
         "A follower sleeps past its election timeout, and campaigns one tick late.",
         SIMULATION,
