@@ -78,7 +78,7 @@ class Router:
             self._completed,
             observer or Observer(),
             watch_lost_s,
-            self.shards.on_unknown_region,
+            self.shards.check_route,
         )
         self._has_unsent_follow_ups = False
         self._sessions: dict[int, Session] = {}  # by region
@@ -210,6 +210,11 @@ class Router:
         """End the pending calls to a region that does not exist."""
         if region in self._sessions:
             self._sessions[region].fail_all(ErrorCode.REGION_GONE)
+
+    def reroute(self, region: int) -> None:
+        """End the pending calls to a sealed region that can safely go to its children instead."""
+        if region in self._sessions:
+            self._sessions[region].reroute()
 
     def retire(self, region: int) -> None:
         """Discard the session with a split or dropped region, once it has no pending calls."""

@@ -95,6 +95,12 @@ AVOID_UNREACHABLE_S, AVOID_SILENT_S = 0.05, 2.0
 REDIRECTS_MAX = 4
 """Two servers may briefly redirect to each other, so pause after this many redirects in a row."""
 
+ROUTE_CHECK_S = 1.0
+"""How long a client tries servers without a result before it checks that the region still serves.
+
+Normally a region's peers report that it has been split, but they may all be down.
+"""
+
 ENDPOINTS_MAX = 128
 
 PROBE_S = 5.0
@@ -206,7 +212,7 @@ class SharedState(NamedTuple):
     completed: list[Completion]  # sessions append, the router drains
     observer: Observer
     watch_lost_s: float
-    on_unknown_region: Callable[[int, float], None]  # takes the region and the time
+    check_route: Callable[[int, float], None]  # takes the region and the time
 
 
 class FlowControl:
@@ -294,6 +300,7 @@ class ServerSelector:
         self._cursor = self.endpoints.index(self.endpoint)
         self._resend_s, self._silence_s = RESEND_S, 2 * SILENCE_S
         self._redirects = 0
+        self._route_check_at = NEVER
         self._avoid_until: dict[str, float] = {}
         self.reset_timers(now)
 
@@ -309,7 +316,15 @@ class ServerSelector:
     def on_result(self, now: float) -> None:
         self._result_at = now
         self._redirects = 0
+        self._route_check_at = NEVER
         self._resend_s, self._silence_s = RESEND_S, 2 * SILENCE_S
+
+    def take_route_check(self, now: float) -> bool:
+        """Record a switch, and return True once per ROUTE_CHECK_S of switching without a result."""
+        is_due = now >= self._route_check_at
+        if is_due or self._route_check_at == NEVER:
+            self._route_check_at = now + ROUTE_CHECK_S
+        return is_due
 
     def on_silence(self, now: float) -> None:
         """Avoid the current server, which has stopped responding, and double the silence timeout.
@@ -704,6 +719,15 @@ class Session:
         self._writer.fail_all(code)
         self._completed += self._reads.fail_all(code) + self._watches.fail_all(code)
 
+    def reroute(self) -> None:
+        """Fail calls with REGION_SEALED, so that they are sent to the region's children.
+
+        The writes of an open session keep waiting, because only a peer knows if they were executed.
+        """
+        self._reroute_unsent_writes()
+        for queue in (self._reads, self._watches):
+            self._completed += queue.fail_all(ErrorCode.REGION_SEALED)
+
     def on_reply(self, endpoint: str, reply: ClientReply, now: float) -> None:
         self._now = now
         self._selector.on_message(endpoint, now)
@@ -978,21 +1002,24 @@ class Session:
         not on that node. Returns False if `reply` is some other error.
         """
         if reply.code == ErrorCode.REGION_NOT_FOUND and not reply.leader:
-            self._shared.on_unknown_region(self._region, self._now)
+            self._shared.check_route(self._region, self._now)
         if reply.code == ErrorCode.REGION_GONE:
             self._completed += self._reads.fail_all(ErrorCode.REGION_GONE)
             self._completed += self._watches.fail_all(ErrorCode.REGION_GONE)
             self._writer.on_region_gone(endpoint, reply)
         elif reply.code == ErrorCode.REGION_SEALED:  # it refuses to open a session
-            if not self._writes.session:
-                self._writer.fail_all(ErrorCode.REGION_SEALED)
-                self._writer.resend_all()
+            self._reroute_unsent_writes()
         elif reply.code == ErrorCode.REGION_NOT_FOUND and not reply.session:
             if endpoint == self.endpoint and reply.number >= self._first_id:
                 self._redirect("the region is not on this node", reply.leader)
         else:
             return False
         return True
+
+    def _reroute_unsent_writes(self) -> None:
+        if not self._writes.session:
+            self._writer.fail_all(ErrorCode.REGION_SEALED)
+            self._writer.resend_all()
 
     def _log_in(self, endpoint: str) -> None:
         if self._shared.authenticator.require():
@@ -1028,6 +1055,8 @@ class Session:
         """
         if self.has_work:
             self._shared.observer.on_retry(self.endpoint, cause)
+            if self._region and self._selector.take_route_check(self._now):
+                self._shared.check_route(self._region, self._now)
         if leader is None:
             self._selector.try_next(self._now)
         else:

@@ -22,6 +22,7 @@ from ...messages.history import KeyRange
 from ...messages.peer import SYSTEM_REGION
 from ...messages.regions import (
     RegionRecord,
+    RegionState,
     ShardedSpace,
     decode_record,
     decode_space,
@@ -116,7 +117,7 @@ class _Listing:
     space: bytes
     is_stale: bool  # regions keep serving while the system region has no quorum
     records: dict[int, RegionRecord] = field(default_factory=dict)
-    unknown_region: int = 0  # one that a node has not heard of
+    unreachable_region: int = 0  # one whose peers cannot be found
 
 
 ROUTED_TOKENS = RoutedCall, _FanOut, _Listing
@@ -138,6 +139,9 @@ class Sessions(Protocol):
 
     def abandon(self, region: int, /) -> None:
         """End the pending calls to a region that does not exist."""
+
+    def reroute(self, region: int, /) -> None:
+        """End the pending calls to a sealed region that can safely go to its children instead."""
 
     def retire(self, region: int, /) -> None:
         """Discard the client's session with a region, once that session has no pending calls."""
@@ -210,16 +214,17 @@ class ShardRouter:
             if len(token.outcomes) == token.parts:
                 self._finish(token.call, _combine(token.call.operation, token.outcomes))
 
-    def on_unknown_region(self, region: int, now: float) -> None:
-        """Check whether a region exists, because a node knows of no store that hosts it.
+    def check_route(self, region: int, now: float) -> None:
+        """Check whether a region still serves its keys, because none of its peers can be found.
 
-        Either that node is lagging, or the cluster was restored from a backup with other regions.
+        It may have been split before its peers went down, or the cluster may have been restored
+        from a backup with other regions.
         """
         for space, routes in self._spaces.items():
             is_used = any(route.region == region for route in routes.all)
             if is_used and not routes.is_listing and now >= routes.list_at:
                 routes.is_listing = True
-                self._list(_Listing(space, is_stale=False, unknown_region=region), now)
+                self._list(_Listing(space, is_stale=False, unreachable_region=region), now)
 
     def turn(self, now: float) -> None:
         """Refresh the key-to-region maps that calls are waiting for, and time out overdue calls."""
@@ -387,9 +392,17 @@ class ShardRouter:
             return
         if listing.is_stale and max(listing.records, default=0) < routes.newest_region:
             return  # the node's catalog is older than this client's routes
-        if listing.unknown_region and listing.unknown_region not in listing.records:
-            self._sessions.abandon(listing.unknown_region)
+        if region := listing.unreachable_region:
+            self._leave_if_replaced(routes, region, listing.records.get(region))
         self._update(routes, decode_space(spaces[0]) if spaces else None, listing)
+
+    def _leave_if_replaced(self, routes: Routes, region: int, record: RegionRecord | None) -> None:
+        route = next((each for each in routes.all if each.region == region), None)
+        if record is None:
+            self._sessions.abandon(region)
+        elif route and record.state is RegionState.SEALED:
+            route.is_closed = True
+            self._sessions.reroute(region)
 
     def _update(self, routes: Routes, space: ShardedSpace | None, listing: _Listing) -> None:
         replaced = routes.update(space, listing.records)
