@@ -389,17 +389,30 @@ class Reads:
             if value[0] == ErrorCode.REGION_SEALED and watch.requested_after < watch.command.after:
                 # The client must skip the revisions without events, which may be compacted.
                 value = _OK, watch.command.after, (), (), 0
-            is_lagging = value[0] == ErrorCode.FUTURE_REVISION
             is_idle = value == (_OK, revision, (), (), 0) and not watch.command.offset
-            if watch.deadline_ms > self._now_ms and (is_lagging or is_idle) and not is_sealed:
+            if value[0] == ErrorCode.FUTURE_REVISION:
+                self._on_future_revision(watch, revision)
+            elif is_idle and watch.deadline_ms > self._now_ms and not is_sealed:
                 self.watches.suspend(watch, revision)
-            elif is_lagging:  # this node is still behind the client after a whole timeout
-                self._redirect(watch)
             else:
                 self._respond_to_watch(watch, value, size, revision)
 
+    def _on_future_revision(self, watch: WaitingWatch, revision: int) -> None:
+        """Handle a long poll that starts after `revision`, the latest one on this node."""
+        machine = self._region.machine
+        if watch.deadline_ms <= self._now_ms or machine.is_sealed:
+            self._redirect(watch)
+        elif machine.shard or not watch.may_predate_space:
+            self.watches.suspend(watch, revision)
+        elif not watch.is_confirmed:
+            self._retry_after_read_index(watch)
+        else:  # this node is not lagging, so the revision is from a dropped sharded space
+            oldest = machine.oldest_retained(machine.catalog.spaces[watch.space])
+            value = ErrorCode.COMPACTED, oldest + 1
+            self._respond_to_watch(watch, value, approximate_size(value), revision)
+
     def _retry_after_read_index(self, watch: WaitingWatch) -> None:
-        """Run a long poll again once this node is up to date, because its space may be new.
+        """Run a long poll again once this node is up to date. Its space or revision may be new.
 
         The poll stays in `watches`. A placeholder request waits in the read queue on its behalf.
         """

@@ -18,6 +18,7 @@ from ...messages.codec import CodecError
 from ...messages.history import KeyRange, position_of
 from ...messages.meta import Space
 from ..commands import OPCODES, decode
+from ..commands.scan import PINNED
 from ..commands.watch import ESTABLISHED, Changes
 from ..state.machine import StateMachine
 from ..state.system import Revisions
@@ -75,6 +76,12 @@ class WaitingWatch:
         """The name of the watched keyspace."""
         return self.command.space or b""
 
+    @property
+    def may_predate_space(self) -> bool:
+        """Whether its revision may have come from an earlier space with the same name."""
+        is_from_server = self.command.options & (ESTABLISHED | PINNED)
+        return bool(is_from_server) and self.space not in (b"", USERS)
+
 
 OrderedSet = dict[WaitingWatch, None]
 """A set that iterates in insertion order, which keeps simulations deterministic.
@@ -91,8 +98,8 @@ class Watches:
 
     A poll is due, suspended or confirming. A due poll is queued to be checked for new events. A
     suspended poll found no events, and waits for a watched key to change. A confirming poll did not
-    find its space, and waits for a read index. Due polls are served round-robin by user or
-    connection, so a client with thousands of watches does not delay others.
+    find its space or revision, and waits for a read index. Due polls are served round-robin by user
+    or connection, so a client with thousands of watches does not delay others.
     """
 
     def __init__(self) -> None:

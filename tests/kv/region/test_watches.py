@@ -22,6 +22,8 @@ from kvorum.kv.client.op import (
 )
 from kvorum.kv.client.watch import WatchLoop
 from kvorum.kv.commands import encode
+from kvorum.kv.commands.command import Bound, Name
+from kvorum.kv.commands.watch import ESTABLISHED, Changes
 from kvorum.kv.region import reads, watches
 from kvorum.kv.region.contention import COOLDOWN_FACTOR
 from kvorum.kv.region.region import PARKED_MS_MAX
@@ -243,6 +245,18 @@ def test_a_lagging_node_does_not_end_a_poll_when_it_drops_an_older_space_of_that
 
     assert writer.do(drop_space("jobs")) + writer.do(create_space("jobs")) == []
     assert node.confirm_reads(node.machine.applied_index) == []
+
+    assert keys_of(writer.do(in_space(b"jobs", put("k", "")))) == [(b"clerk", b"k")]
+
+
+def test_a_lagging_node_does_not_end_an_established_watch_that_is_ahead_of_it(node, writer):
+    writer.do(create_space("jobs"))
+    command = Changes(
+        Bound(b""), Bound(b""), node.machine.revision + 1, ESTABLISHED, 0, Name(b"jobs")
+    )
+    assert node.send(b"clerk", ReadRequest(1, WAIT, (encode(command),))) == []
+
+    assert node.confirm_reads(node.machine.applied_index + 1) + writer.do(put("other", "")) == []
 
     assert keys_of(writer.do(in_space(b"jobs", put("k", "")))) == [(b"clerk", b"k")]
 
