@@ -64,7 +64,12 @@ def warnings(regions: RegionMap) -> Iterator[Text]:
 
 def node_fields(regions: RegionMap, node: int) -> dict[str, int | None]:
     """Return a node's JSON fields: how many regions it hosts and leads, and the bytes it hosts."""
-    hosted = [each for each in regions.hosted_by(node) if each.is_serving]
+    hosted = [
+        each
+        for each in regions.regions
+        if each.is_serving
+        if any(peer.node == node and not regions.is_lost(peer) for peer in each.peers)
+    ]
     fields = {
         "regions": len(hosted),
         "leaders": sum(region.leader == node for region in hosted),
