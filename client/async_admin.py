@@ -63,7 +63,7 @@ from .errors import (
     OutcomeUnknown,
     RegionBusy,
 )
-from .regions import RegionInfo, describe_region, pending_successor, survives_in_descendants
+from .regions import RegionInfo, describe_region, pending_successor, recovery_refusal
 from .status import leadership
 
 T = TypeVar("T")
@@ -472,8 +472,8 @@ class AsyncAdmin:
             timeout: How long to wait until the new region serves requests, in seconds.
 
         Raises:
-            NotApplied: `node` has no data for the region, or a region that would be discarded still
-                has a running replica with data.
+            NotApplied: The region has a quorum, `node` has no data for it, or a region that would
+                be discarded still has a running replica with data.
         """
         deadline = time.monotonic() + timeout
         command = RecoverRegion(region, await self._node_id(node), int(empty))
@@ -484,14 +484,12 @@ class AsyncAdmin:
                 " yet: choose another node from `kvorum region list`"
             )
         regions = await self.regions(include_sealed=True)
-        if survives_in_descendants(regions, region):
-            raise NotApplied(
-                f"region {region} cannot be recovered: it has been replaced by regions that are"
-                " running and hold its keys; see `kvorum region list`"
-            )
         # After a timeout, a retry must wait for the same copy of the keys, and not restart it.
         successor = 0 if empty else pending_successor(regions, region, command.node)
-        successor = successor or await self._change_region(Request(command), deadline)
+        if not successor:
+            if refusal := recovery_refusal(regions, region, is_empty=empty):
+                raise NotApplied(f"region {region} {refusal}; see `kvorum region list`")
+            successor = await self._change_region(Request(command), deadline)
         while (info := await self._region(successor)) and not (info.is_serving and info.leader):
             await self._pause(deadline, "the recovery")
         return successor

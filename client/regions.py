@@ -4,7 +4,7 @@ It combines the cluster's list of regions (the catalog) with each node's report 
 """
 
 from collections import defaultdict
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from typing import Literal, NamedTuple
 
 from ..messages.regions import (
@@ -103,6 +103,28 @@ class RegionInfo(NamedTuple):
         return self.state == "active" and self.leader != 0 and are_voters
 
 
+def is_running(peer: PeerInfo) -> bool:
+    """Return whether a peer takes part in its Raft group."""
+    return peer.state not in ("down", "damaged")
+
+
+def has_quorum(region: RegionInfo, among: Collection[int] | None = None) -> bool:
+    """Return whether a majority of a region's voters is running.
+
+    If `among` is given, only peers on those nodes count as running. A peer that is down is assumed
+    to be a voter, because its role cannot be queried.
+    """
+    voters = [peer for peer in region.peers if peer.votes or not is_running(peer)]
+    running = [peer for peer in voters if peer.votes and (among is None or peer.node in among)]
+    return 2 * len(running) > len(voters)
+
+
+def survivors(region: RegionInfo) -> list[int]:
+    """Return the IDs of the nodes that have a running, non-empty replica of the region."""
+    oldest = {peer.node: peer for peer in reversed(region.peers)}  # recovery uses the oldest peer
+    return sorted(node for node, peer in oldest.items() if is_running(peer) and peer.applied_index)
+
+
 def descendants(regions: Sequence[RegionInfo], region: int) -> list[RegionInfo]:
     """Return the regions that replace `region` after any number of splits and recoveries."""
     by_id = {each.id: each for each in regions}
@@ -122,6 +144,18 @@ def pending_successor(regions: Sequence[RegionInfo], region: int, node: int) -> 
     successors = descendants(regions, region)
     is_building = [each.peers for each in successors] == [(PeerInfo(node, "down"),)]
     return successors[0].id if is_building else 0
+
+
+def recovery_refusal(regions: Sequence[RegionInfo], region: int, *, is_empty: bool) -> str:
+    """Return why recovering a region would needlessly discard data, or "" if it would not."""
+    info = next((each for each in regions if each.id == region), None)
+    if survives_in_descendants(regions, region):
+        return "has been replaced by regions that are running and hold its keys"
+    if info and info.is_serving and (info.leader or has_quorum(info)):
+        return "does not need recovery, because a majority of its peers is running"
+    if info and is_empty and (nodes := survivors(info)):
+        return f"still has its keys on node {nodes[0]}, so recover it there without `empty`"
+    return ""
 
 
 def describe_region(

@@ -3,17 +3,18 @@
 from contextlib import suppress
 
 from ..client import Admin, NotApplied
-from ..client.regions import RegionInfo, descendants, survives_in_descendants
-from .regions import RegionMap, client_address, has_quorum, is_running, name_regions, show_range
+from ..client.regions import (
+    RegionInfo,
+    descendants,
+    has_quorum,
+    is_running,
+    survives_in_descendants,
+    survivors,
+)
+from .regions import RegionMap, client_address, name_regions, show_range
 
 LogEnd = tuple[int, int]
 """The term and the index of a log's last entry. A greater tuple means a more up-to-date log."""
-
-
-def survivors(region: RegionInfo) -> list[int]:
-    """Return the IDs of the nodes that have a running, non-empty replica of the region."""
-    oldest = {peer.node: peer for peer in reversed(region.peers)}  # recovery uses the oldest peer
-    return sorted(node for node, peer in oldest.items() if is_running(peer) and peer.applied_index)
 
 
 def surviving_ancestor(regions: RegionMap, region: RegionInfo) -> RegionInfo | None:

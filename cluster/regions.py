@@ -6,7 +6,7 @@ from contextlib import suppress
 from typing import NamedTuple, Self
 
 from ..client import Clerk, Consistency, NotApplied, PermissionDenied, Target, op
-from ..client.regions import PeerInfo, RegionInfo, describe_region
+from ..client.regions import PeerInfo, RegionInfo, describe_region, has_quorum
 from ..config import ConfigError
 from ..messages.errors import ErrorCode
 from ..messages.regions import PeerReport, RegionRecord, ShardedSpace
@@ -91,25 +91,9 @@ def _is_related(region: RegionInfo) -> bool:
     return bool(region.parent or region.children or region.state == "sealed")
 
 
-def has_quorum(region: RegionInfo, among: Collection[int] | None = None) -> bool:
-    """Return whether a majority of a region's voters is running.
-
-    If `among` is given, only peers on those nodes count as running. A peer that is down is assumed
-    to be a voter, because its role cannot be queried.
-    """
-    voters = [peer for peer in region.peers if peer.votes or not is_running(peer)]
-    running = [peer for peer in voters if peer.votes and (among is None or peer.node in among)]
-    return 2 * len(running) > len(voters)
-
-
 def has_lost_quorum(region: RegionInfo) -> bool:
     """Return whether a serving region has no leader, and too few running voters to elect one."""
     return region.is_serving and not region.leader and not has_quorum(region)
-
-
-def is_running(peer: PeerInfo) -> bool:
-    """Return whether a peer takes part in its Raft group."""
-    return peer.state not in ("down", "damaged")
 
 
 def name_regions(regions: Collection[RegionInfo]) -> str:

@@ -11,7 +11,7 @@ import click
 
 from ...client import Clerk, Target
 from ...client.async_admin import REGION_TIMEOUT_S
-from ...client.regions import PeerInfo, RegionInfo
+from ...client.regions import PeerInfo, RegionInfo, survivors
 from ...cluster.handle import OperationError, Selector
 from ...cluster.members import GRACE_S
 from ...cluster.region_recovery import (
@@ -21,7 +21,6 @@ from ...cluster.region_recovery import (
     needs_recovery,
     recovery_obstacle,
     surviving_ancestor,
-    survivors,
 )
 from ...cluster.regions import (
     READ_INTERVAL_S,

@@ -4,7 +4,8 @@ from itertools import permutations
 
 import pytest
 
-from kvorum import Cluster, CrossShard, NoSuchSpace, NotApplied, op
+from kvorum import Cluster, Compacted, CrossShard, NoSuchSpace, NotApplied, op
+from tests.cluster.harness.cluster import until
 
 KEYS = [b"%04d/k" % number for number in range(2_500)]
 
@@ -121,6 +122,32 @@ def test_a_parent_is_not_recovered_while_its_children_are_running(clerk):
 
     with pytest.raises(NotApplied, match="replaced by regions that are running"):
         clerk.admin.recover_region(parent.id, 1)
+
+
+@pytest.mark.parametrize("empty", [False, True])
+def test_a_healthy_region_is_not_recovered(clerk, empty):
+    until(lambda: clerk.admin.regions("sharded")[0].is_settled)
+    (region,) = clerk.admin.regions("sharded")
+
+    with pytest.raises(NotApplied, match="does not need recovery"):
+        clerk.admin.recover_region(region.id, 1, empty=empty)
+
+
+@pytest.mark.parametrize("prefix", ["", "a/"])
+def test_a_watch_ends_if_its_space_is_recreated_without_sharding(clerk, prefix):
+    space = clerk.space("sharded")
+    space.batch(op.put(key, "") for key in KEYS)  # its revision is now ahead of the cluster's
+    with space.watch(prefix) as watch:
+        space.put_many({"a/1": "", "a/2": ""})
+        next(watch)  # the watch does not poll again while an event is buffered
+
+        clerk.drop_space("sharded")
+        clerk.create_space("sharded")
+        space.put("a/3", "")
+
+        assert next(watch).key == b"a/2"
+        with pytest.raises(Compacted):
+            watch.poll(20)
 
 
 def test_raise_revision_in_a_named_space_leaves_the_other_spaces_alone(clerk):
