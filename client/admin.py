@@ -467,7 +467,7 @@ class Admin:
 
         Raises:
             NotApplied: The region has a quorum, `node` has no data for it, or a region that would
-                be discarded still has a running replica with data.
+                be discarded (with `empty`, this one) still has a running replica with data.
         """
         deadline = time.monotonic() + timeout
         command = RecoverRegion(region, self._node_id(node), int(empty))

@@ -211,10 +211,10 @@ class Router:
         if region in self._sessions:
             self._sessions[region].fail_all(ErrorCode.REGION_GONE)
 
-    def reroute(self, region: int) -> None:
-        """End the pending calls to a sealed region that can safely go to its children instead."""
+    def on_region_sealed(self, region: int, *, keep_reads: bool) -> None:
+        """Fail the pending calls that can safely be resent to a sealed region's children."""
         if region in self._sessions:
-            self._sessions[region].reroute()
+            self._sessions[region].on_region_sealed(keep_reads=keep_reads)
 
     def retire(self, region: int) -> None:
         """Discard the session with a split or dropped region, once it has no pending calls."""

@@ -20,7 +20,7 @@ ALL_KEYS = b"", b""
 class Route:
     """Maps one key range to the region that serves it.
 
-    A route is *closed* once its region has responded that it no longer serves the range, such as
+    A route is *closed* once its region is known to have stopped serving the range, such as
     after a split. New calls are then queued in `held` until the writes in flight have been answered
     and the client knows which regions now serve the range.
     """
@@ -45,6 +45,7 @@ class Routes:
         unconfirmed_errors: Calls that are invalid under the cached `sharding` or routes, each with
             its error. They fail only after the regions have been fetched again, in case the space
             was recreated or restored.
+        unreachable: The regions whose peers could not be found since the last fetch.
         list_at: The earliest time at which to fetch the list of the space's regions again.
         is_listing: Whether that list is being fetched.
         has_failed: Whether the last attempt to fetch it failed.
@@ -54,6 +55,7 @@ class Routes:
         self.sharding: Sharding | None = None
         self.all = [Route(SYSTEM_REGION, ALL_KEYS)]
         self.unconfirmed_errors: list[tuple[RoutedCall, ErrorCode]] = []
+        self.unreachable: set[int] = set()
         self.list_at = 0.0
         self.is_listing = self.has_failed = False
         self._starts = [b""]

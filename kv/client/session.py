@@ -319,8 +319,8 @@ class ServerSelector:
         self._route_check_at = NEVER
         self._resend_s, self._silence_s = RESEND_S, 2 * SILENCE_S
 
-    def take_route_check(self, now: float) -> bool:
-        """Record a switch, and return True once per ROUTE_CHECK_S of switching without a result."""
+    def record_switch(self, now: float) -> bool:
+        """Return whether the route is due for a check, after ROUTE_CHECK_S without a result."""
         is_due = now >= self._route_check_at
         if is_due or self._route_check_at == NEVER:
             self._route_check_at = now + ROUTE_CHECK_S
@@ -719,14 +719,15 @@ class Session:
         self._writer.fail_all(code)
         self._completed += self._reads.fail_all(code) + self._watches.fail_all(code)
 
-    def reroute(self) -> None:
+    def on_region_sealed(self, *, keep_reads: bool) -> None:
         """Fail calls with REGION_SEALED, so that they are sent to the region's children.
 
         The writes of an open session keep waiting, because only a peer knows if they were executed.
         """
-        self._reroute_unsent_writes()
-        for queue in (self._reads, self._watches):
-            self._completed += queue.fail_all(ErrorCode.REGION_SEALED)
+        self._fail_writes_without_session()
+        self._completed += self._watches.fail_all(ErrorCode.REGION_SEALED)
+        if not keep_reads:
+            self._completed += self._reads.fail_all(ErrorCode.REGION_SEALED)
 
     def on_reply(self, endpoint: str, reply: ClientReply, now: float) -> None:
         self._now = now
@@ -1008,7 +1009,7 @@ class Session:
             self._completed += self._watches.fail_all(ErrorCode.REGION_GONE)
             self._writer.on_region_gone(endpoint, reply)
         elif reply.code == ErrorCode.REGION_SEALED:  # it refuses to open a session
-            self._reroute_unsent_writes()
+            self._fail_writes_without_session()
         elif reply.code == ErrorCode.REGION_NOT_FOUND and not reply.session:
             if endpoint == self.endpoint and reply.number >= self._first_id:
                 self._redirect("the region is not on this node", reply.leader)
@@ -1016,10 +1017,10 @@ class Session:
             return False
         return True
 
-    def _reroute_unsent_writes(self) -> None:
+    def _fail_writes_without_session(self) -> None:
         if not self._writes.session:
             self._writer.fail_all(ErrorCode.REGION_SEALED)
-            self._writer.resend_all()
+            self._writer.resend_all()  # forgets the OpenSession in flight
 
     def _log_in(self, endpoint: str) -> None:
         if self._shared.authenticator.require():
@@ -1055,7 +1056,7 @@ class Session:
         """
         if self.has_work:
             self._shared.observer.on_retry(self.endpoint, cause)
-            if self._region and self._selector.take_route_check(self._now):
+            if self._region and self._selector.record_switch(self._now):
                 self._shared.check_route(self._region, self._now)
         if leader is None:
             self._selector.try_next(self._now)

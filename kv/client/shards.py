@@ -117,7 +117,6 @@ class _Listing:
     space: bytes
     is_stale: bool  # regions keep serving while the system region has no quorum
     records: dict[int, RegionRecord] = field(default_factory=dict)
-    unreachable_region: int = 0  # one whose peers cannot be found
 
 
 ROUTED_TOKENS = RoutedCall, _FanOut, _Listing
@@ -140,8 +139,8 @@ class Sessions(Protocol):
     def abandon(self, region: int, /) -> None:
         """End the pending calls to a region that does not exist."""
 
-    def reroute(self, region: int, /) -> None:
-        """End the pending calls to a sealed region that can safely go to its children instead."""
+    def on_region_sealed(self, region: int, /, *, keep_reads: bool) -> None:
+        """Fail the pending calls that can safely be resent to a sealed region's children."""
 
     def retire(self, region: int, /) -> None:
         """Discard the client's session with a region, once that session has no pending calls."""
@@ -221,10 +220,11 @@ class ShardRouter:
         from a backup with other regions.
         """
         for space, routes in self._spaces.items():
-            is_used = any(route.region == region for route in routes.all)
-            if is_used and not routes.is_listing and now >= routes.list_at:
-                routes.is_listing = True
-                self._list(_Listing(space, is_stale=False, unreachable_region=region), now)
+            if any(route.region == region for route in routes.all):
+                routes.unreachable.add(region)
+                if not routes.is_listing and now >= routes.list_at:
+                    routes.is_listing = True
+                    self._list(_Listing(space, routes.has_failed), now)
 
     def turn(self, now: float) -> None:
         """Refresh the key-to-region maps that calls are waiting for, and time out overdue calls."""
@@ -392,17 +392,20 @@ class ShardRouter:
             return
         if listing.is_stale and max(listing.records, default=0) < routes.newest_region:
             return  # the node's catalog is older than this client's routes
-        if region := listing.unreachable_region:
-            self._leave_if_replaced(routes, region, listing.records.get(region))
+        self._check_unreachable(routes, listing)
         self._update(routes, decode_space(spaces[0]) if spaces else None, listing)
 
-    def _leave_if_replaced(self, routes: Routes, region: int, record: RegionRecord | None) -> None:
-        route = next((each for each in routes.all if each.region == region), None)
-        if record is None:
-            self._sessions.abandon(region)
-        elif route and record.state is RegionState.SEALED:
-            route.is_closed = True
-            self._sessions.reroute(region)
+    def _check_unreachable(self, routes: Routes, listing: _Listing) -> None:
+        """Stop waiting for the unreachable regions that `listing` shows to be sealed or gone."""
+        for route in (each for each in routes.all if each.region in routes.unreachable):
+            record = listing.records.get(route.region)
+            if record is None and not listing.is_stale:
+                self._sessions.abandon(route.region)
+            elif record and record.state is RegionState.SEALED:
+                route.is_closed = True
+                # A committed transaction may still be reading its results from this region.
+                self._sessions.on_region_sealed(route.region, keep_reads=route.writes > 0)
+        routes.unreachable.clear()
 
     def _update(self, routes: Routes, space: ShardedSpace | None, listing: _Listing) -> None:
         replaced = routes.update(space, listing.records)

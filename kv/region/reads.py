@@ -412,7 +412,7 @@ class Reads:
             self._respond_to_watch(watch, value, approximate_size(value), revision)
 
     def _retry_after_read_index(self, watch: WaitingWatch) -> None:
-        """Run a long poll again once this node is up to date. Its space or revision may be new.
+        """Run a long poll again once this node is up to date.
 
         The poll stays in `watches`. A placeholder request waits in the read queue on its behalf.
         """

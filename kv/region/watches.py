@@ -79,8 +79,8 @@ class WaitingWatch:
     @property
     def may_predate_space(self) -> bool:
         """Whether its revision may have come from an earlier space with the same name."""
-        is_from_server = self.command.options & (ESTABLISHED | PINNED)
-        return bool(is_from_server) and self.space not in (b"", USERS)
+        is_resumed = self.command.options & (ESTABLISHED | PINNED)
+        return bool(is_resumed) and self.space not in (b"", USERS)
 
 
 OrderedSet = dict[WaitingWatch, None]

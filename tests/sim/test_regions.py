@@ -137,15 +137,20 @@ def test_a_clerk_with_outdated_routes_does_not_read_from_the_sealed_parent(monke
     assert scenario.outcome(scenario.user.get(b"a/log")).value == b"new"
 
 
-@pytest.mark.parametrize("is_write", [False, True], ids=["read", "write"])
-def test_a_clerk_finds_the_children_if_no_peer_of_the_parent_responds(monkeypatch, is_write):
-    scenario = Scenario(monkeypatch, replicas=1)
+def lose_parent(scenario):
+    """Split a region with one replica, move its children away, and stop its node."""
     (source,) = scenario.invariants.catalog.regions.nodes()
     scenario.split(b"b/")
     for child in scenario.invariants.records[FIRST_REGION].children:
         scenario.succeed(scenario.other.call(MovePeer(child, 0, source, source % 3 + 1)))
     scenario.healing.settle()
     scenario.cluster.keep_down(source)
+
+
+@pytest.mark.parametrize("is_write", [False, True], ids=["read", "write"])
+def test_a_clerk_finds_the_children_if_no_peer_of_the_parent_responds(monkeypatch, is_write):
+    scenario = Scenario(monkeypatch, replicas=1)
+    lose_parent(scenario)
 
     if is_write:  # the first write may have reached the parent, so it must not be resubmitted
         monkeypatch.setattr(scenario.user, "_deadline", lambda: scenario.user._now() + 5)
@@ -154,6 +159,14 @@ def test_a_clerk_finds_the_children_if_no_peer_of_the_parent_responds(monkeypatc
         assert scenario.outcome(scenario.user.write(op.increment("a/n"))).value == 1
     else:
         assert scenario.outcome(scenario.user.get(b"a/log")).value == b"old"
+
+
+def test_a_clerk_finds_the_children_of_a_silent_parent_without_a_system_quorum(monkeypatch):
+    scenario = Scenario(monkeypatch, replicas=1)
+    lose_parent(scenario)
+    scenario.cluster.network.start_region_fault(RegionFault(SYSTEM_REGION, None))
+
+    assert scenario.outcome(scenario.user.get(b"a/log")).value == b"old"
 
 
 def test_a_write_in_doubt_is_not_repeated_after_its_region_is_dropped(monkeypatch):
