@@ -58,6 +58,7 @@ class Routes:
         self.unreachable: set[int] = set()
         self.list_at = 0.0
         self.is_listing = self.has_failed = False
+        self._is_replacing = False
         self._starts = [b""]
         self._records: Mapping[int, RegionRecord] = {}
 
@@ -106,7 +107,8 @@ class Routes:
         )
         if not _covers_all_keys(current):
             return []  # the space has no peers yet, or it changed between two pages
-        if space.sharding != self.sharding or not all(map(self._is_inside_a_route, current)):
+        fits = space.sharding == self.sharding and all(map(self._is_inside_a_route, current))
+        if self._is_replacing or not fits:
             return self._replace_all(space.sharding, current)
         replaced, routes = [], []
         for route in self.all:
@@ -135,7 +137,9 @@ class Routes:
         """
         for route in self.all:
             route.is_closed = True
-        if any(route.writes for route in self.all):
+        # Even if the next list fits again, the routes must be replaced, or they would stay closed.
+        self._is_replacing = any(route.writes for route in self.all)
+        if self._is_replacing:
             return []
         replaced, self.sharding = self.all, sharding
         self._set(routes)
