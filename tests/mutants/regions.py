@@ -84,7 +84,7 @@ MUTANTS = (
         "kv/placement/replicas.py",
         "is_seal_flushed = is_decided and ",
         "is_seal_flushed = ",
-        "A store with an outdated catalog builds the wrong children, and never the right ones.",
+        "A store with an outdated catalog starts the children of a split that was abandoned.",
         f"{TESTS}test_a_store_that_missed_the_end_of_one_split_builds_the_children_of_the_next",
     ),
     Mutant(

@@ -25,7 +25,10 @@ IGNORED = shutil.ignore_patterns("__pycache__", "mutants")
 
 OPTIONS = ("-x", "-q", "-p", "no:cacheprovider")
 WITHOUT_PLUGINS = {"PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"}  # loading them takes longer than a test
-TESTS = ("tests/paper", "tests/raft", "tests/messages", "tests/sim", "tests/scenarios")
+TESTS = (
+    *("tests/paper", "tests/raft", "tests/messages", "tests/sim", "tests/scenarios"),
+    "--ignore=tests/sim/test_seeds.py",  # it runs this harness
+)
 TEST_SECONDS_MAX = 180
 SEED_SECONDS_MAX = 5
 

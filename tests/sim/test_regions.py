@@ -355,6 +355,8 @@ def test_a_store_that_missed_the_end_of_one_split_builds_the_children_of_the_nex
     scenario.start_split(b"c/")
     scenario.healing.wait("the seal", lambda: records()[FIRST_REGION].state is RegionState.SEALED)
     scenario.timeline.run(20 * TICK)
+    assert lagging.server.regions[FIRST_REGION].machine.is_sealed
+    assert lagging.server.regions.keys() == {SYSTEM_REGION, FIRST_REGION}
 
     scenario.cluster.network.end_region_fault(fault)
     scenario.healing.settle()
