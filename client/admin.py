@@ -416,7 +416,8 @@ class Admin:
         while (info := self._region(region)) and any(
             peer.node == command.source for peer in info.peers
         ):
-            if len(info.peers) == 1:
+            states = {peer.node: peer.state for peer in info.peers}
+            if states[command.source] == "voter" and command.target not in states:
                 raise NotApplied(
                     f"the move was cancelled because node {target} is down or being removed;"
                     f" region {region} stays on node {source}"

@@ -155,6 +155,16 @@ class RegionRecord(NamedTuple):
         return [peer for peer in self.peers if not peer.is_leaving]
 
     @property
+    def retainable_peers(self) -> list[RegionPeer]:
+        """The leaving peers that could stay, because their nodes have no newer peer."""
+        return [
+            peer
+            for peer in self.peers
+            if peer.is_leaving
+            if not any(other.node == peer.node and other.id > peer.id for other in self.peers)
+        ]
+
+    @property
     def is_changing(self) -> bool:
         """Whether the region is being created, split or moved."""
         is_steady = self.state in (RegionState.ACTIVE, RegionState.SEALED)
@@ -254,7 +264,7 @@ class PeerReport(NamedTuple):
     size: int = 0  # the bytes of its current keys and values
     keys: int = 0
     load: int = 0  # operations per second
-    removed: tuple[int, ...] = ()  # the leaving peers that its Raft group has removed
+    removed: tuple[int, ...] = ()  # the catalog's peers that its Raft group has removed
     split_key: bytes = b""  # where to split it, if it leads a region that is too large or too busy
 
 

@@ -99,6 +99,10 @@ def next_peer_changes(raft: Raft, desired: DesiredPeers) -> list[Change]:
     leaving replica that never joined is added and then removed, so that its ID is barred too.
     """
     membership = raft.membership
+    # A move has raced with its cancellation, and `desired` describes the outcome that lost.
+    # Following it would remove both the source and the target, so wait for a newer catalog.
+    if any(server in membership.removed for server in desired.voters):
+        return []
     missing = {*desired.voters, *desired.leaving} - membership.servers() - set(membership.removed)
     if missing:
         return [Change(Action.ADD_LEARNER, server) for server in sorted(missing)]

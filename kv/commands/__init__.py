@@ -22,6 +22,7 @@ from .members import MoveLeader, RemoveMember, SetLearner, SetMember, SetOutage
 from .put import Append, Put, PutWithOptions
 from .regions import (
     AdvanceRegion,
+    CancelMove,
     CreateShardedSpace,
     DropPeer,
     DropRegion,
@@ -128,6 +129,7 @@ COMMANDS: dict[int, Spec] = {
     45: Spec(RecordRestore, Kind.WRITE, needs_admin=True),
     46: Spec(GetBackupRecord, Kind.READ, on_full_disk=True),
     47: Spec(SetOutage, Kind.WRITE, on_full_disk=True, needs_admin=True),
+    48: Spec(CancelMove, Kind.WRITE, on_full_disk=True, needs_admin=True),
 }
 """All commands by opcode. Opcodes are part of the wire and log formats: never reuse one."""
 

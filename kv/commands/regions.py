@@ -103,6 +103,19 @@ class MovePeer(NamedTuple):
             return catalog.move(*self)
 
 
+class CancelMove(NamedTuple):
+    """Keep a region's leaving replica on node `source`, and remove the one on `failed` instead."""
+
+    region: int
+    generation: int
+    source: int
+    failed: int
+
+    def apply(self, txn: Txn) -> None:
+        with txn.admin().edit_regions() as catalog:
+            catalog.cancel_move(*self)
+
+
 class SetRegionLeader(NamedTuple):
     """Choose the node that should lead a region."""
 

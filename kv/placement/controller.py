@@ -34,6 +34,7 @@ from ...messages.regions import (
 from ..commands.command import Command, Key, Name
 from ..commands.regions import (
     AdvanceRegion,
+    CancelMove,
     DropPeer,
     DropRegion,
     MovePeer,
@@ -241,7 +242,8 @@ class _Decision:
         is_dropping = self._cluster.catalog.spaces[record.space].is_dropping
         region, generation = record.id, record.generation
         removed = {peer for report in self._region_reports[region] for peer in report.removed}
-        if departed := [peer for peer in record.peers if peer.is_leaving and peer.id in removed]:
+        departed = [peer for peer in record.peers if peer.id in removed]
+        if departed and not record.is_recovering:  # a recovery may start from a removed peer
             yield from (DropPeer(region, peer.id) for peer in departed)
         elif record.state is RegionState.PENDING:
             if not record.peers:
@@ -304,18 +306,14 @@ class _Decision:
         leader, desired = self._leaders[record.id], record.desired_peers
         if leader is None or self._awaits_reports():
             return
-        region, generation, replicas = record.id, record.generation, self._replicas(record)
-        # A store runs one peer per region, so a node can replace only a peer whose data is gone.
-        occupied = {peer.node for peer in record.peers if not self._is_gone(peer)}
-        failed = sorted(filter(self._must_leave, desired), key=lambda peer: not self._is_gone(peer))
-        source = failed[0].node if failed else 0
-        others = [peer.node for peer in desired if peer.node != source]
-        if len(others) >= replicas or (failed and self._blocks_move(record, failed[0], occupied)):
-            if failed and (others or self._can_cancel_move(record)):
-                yield MovePeer(region, generation, source, 0)
-                return
-        elif target := self._take_store(record, others, occupied):
-            yield MovePeer(region, generation, source, target)
+        failed = min(
+            filter(self._must_leave, desired),
+            key=lambda peer: not self._is_gone(peer),
+            default=None,
+        )
+        others = [peer.node for peer in desired if peer != failed]
+        if command := self._replace_peer(record, failed, others):
+            yield command
             return
         node = node_of(leader.peer)
         is_up = any(
@@ -323,26 +321,32 @@ class _Decision:
             for peer in desired
         )
         if not is_up and node in others:
-            yield SetRegionLeader(region, generation, node)
+            yield SetRegionLeader(record.id, record.generation, node)
 
-    def _blocks_move(self, record: RegionRecord, failed: RegionPeer, occupied: set[int]) -> bool:
-        """Return whether `failed` holds up a move, and so must be removed without a replacement.
+    def _replace_peer(
+        self, record: RegionRecord, failed: RegionPeer | None, others: list[int]
+    ) -> Command | None:
+        """Return a command that replaces `failed` or adds a missing replica, if one is possible.
 
-        A move finishes only once the new replica has caught up, which `failed` may never do. It
-        cannot be replaced either if all usable nodes are `occupied` by replicas of this region.
+        `others` lists the nodes of the replicas that stay.
         """
-        is_leaving = any(peer.is_leaving and peer.node in self._stores for peer in record.peers)
-        is_down = failed.store not in self._free_bytes or self._is_gone(failed)
-        return is_leaving and is_down and self._stores.keys() <= occupied
-
-    def _can_cancel_move(self, record: RegionRecord) -> bool:
-        """Return whether a region's only replica is being moved, a move that may be canceled.
-
-        Canceling marks the new replica for removal, in addition to the old one. This loses no data,
-        because Raft never removes its last voter, so one of the two remains.
-        """
-        replicas = self._cluster.catalog.spaces[record.space].replicas
-        return replicas == 1 and [peer.is_leaving for peer in record.peers] == [True, False]
+        region, generation = record.id, record.generation
+        if len(others) >= self._replicas(record):
+            return MovePeer(region, generation, failed.node, 0) if failed and others else None
+        # A store runs one peer per region, so a node can replace only a peer whose data is gone.
+        occupied = {peer.node for peer in record.peers if not self._is_gone(peer)}
+        if target := self._take_store(record, others, occupied):
+            return MovePeer(region, generation, failed.node if failed else 0, target)
+        if failed is None or (failed.store in self._free_bytes and not self._is_gone(failed)):
+            return None
+        # A move finishes only once all new replicas have caught up, which `failed` may never do.
+        for peer in record.retainable_peers:
+            if peer.node in self._stores and not self._is_gone(peer):
+                return CancelMove(region, generation, peer.node, failed.node)
+        # The replacement of a lost replica cannot be cancelled, so it proceeds without `failed`.
+        is_replacing = any(peer.is_leaving and peer.node in self._stores for peer in record.peers)
+        is_blocked = is_replacing and others and self._stores.keys() <= occupied
+        return MovePeer(region, generation, failed.node, 0) if is_blocked else None
 
     def _after_preparing(self, record: RegionRecord) -> RegionState | None:
         """Return the next state of a region whose replicas are copying their data for a split.

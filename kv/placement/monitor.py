@@ -22,6 +22,7 @@ from ...messages.regions import (
 from ..commands.command import Command
 from ..commands.regions import (
     AdvanceRegion,
+    CancelMove,
     DropPeer,
     DropRegion,
     MovePeer,
@@ -109,7 +110,13 @@ class ClusterReports:
             return self._describe_split(command)
         assert isinstance(
             command,
-            PlaceRegion | MovePeer | SetRegionLeader | AdvanceRegion | DropPeer | DropRegion,
+            PlaceRegion
+            | MovePeer
+            | CancelMove
+            | SetRegionLeader
+            | AdvanceRegion
+            | DropPeer
+            | DropRegion,
         )
         record = self._cluster.catalog.regions[command.region]
         return record.id, *self._describe_step(command, record)
@@ -128,6 +135,9 @@ class ClusterReports:
             return f"create it on nodes {_join(sorted(command.nodes))}", "its space is new"
         if isinstance(command, MovePeer):
             return self._describe_move(command, record)
+        if isinstance(command, CancelMove):
+            change = f"keep its peer on node {command.source} instead of node {command.failed}"
+            return change, self._failure(record, command.failed)
         if isinstance(command, SetRegionLeader):
             reason = self._failure(record, record.preferred_leader) or "that evens out the leaders"
             return f"make node {command.node} its leader", reason

@@ -178,9 +178,7 @@ class MemberEditor:
         # No peer reports VOTES during joint consensus, when the newest may already be a voter.
         may_be_joint = not any(self._flags(peer) & VOTES for peer in older)
         is_learner = self._peer_flags.get(newest.id) == 0 and not may_be_joint
-        # If the move of an only replica is canceled, both peers are leaving. A leader with an
-        # outdated catalog may still finish the move, and make the newest peer the only voter.
-        return [older if is_learner else record.peers, record.desired_peers or [newest]]
+        return [older if is_learner else record.peers, record.desired_peers]
 
     def _check_region(self, region: int, voters: Sequence[RegionPeer], node: int) -> None:
         """Reject an outage of `node` unless the region's other healthy voters are a quorum."""

@@ -83,6 +83,18 @@ def initial_state(
     return InitialState(snapshot, encode_meta(meta), revision)
 
 
+def _mark_leaving(peers: Iterable[RegionPeer], node: int) -> tuple[RegionPeer, ...]:
+    return tuple(peer._replace(is_leaving=True) if peer.node == node else peer for peer in peers)
+
+
+def _retain(record: RegionRecord, peer: RegionPeer, *, instead_of: int) -> RegionRecord:
+    """Clear a peer's leaving mark, so that it replaces the peer on node `instead_of`."""
+    # It goes last, like the target of a move: quorum checks count all earlier peers as voters.
+    peers = (*(each for each in record.peers if each != peer), peer._replace(is_leaving=False))
+    leader = peer.node if record.preferred_leader == instead_of else record.preferred_leader
+    return record._replace(peers=peers, preferred_leader=leader)
+
+
 class CatalogEditor:
     """Applies one command to the catalog, the cluster's metadata about its regions.
 
@@ -228,8 +240,7 @@ class CatalogEditor:
     def move(self, region: int, generation: int, source: int, target: int) -> bool:
         """Start moving a region's replica from node `source` to node `target`.
 
-        A `source` of 0 only adds a replica, and a `target` of 0 only removes one. If a region's
-        only replica is being moved, removing the new replica cancels the move.
+        A `source` of 0 only adds a replica, and a `target` of 0 only removes one.
 
         `generation` is the version of the region's record that automatic placement based the move
         on, or 0 if an operator requested it. Returns False if the replica has already been moved.
@@ -240,15 +251,11 @@ class CatalogEditor:
             return False
         remaining = nodes - {source}
         is_taken = target in (remaining if generation else nodes)  # only a repair may reuse a node
-        if generation and not remaining:  # the controller may fall back on a leaving peer
-            remaining = {peer.node for peer in record.peers if peer.is_leaving}
         if (source and source not in nodes) or is_taken or not (remaining or target):
             raise Rejected(ErrorCode.INVALID_MOVE)
         if not generation and record.peers != tuple(record.desired_peers):
             raise Rejected(ErrorCode.REGION_BUSY)
-        peers = tuple(
-            peer._replace(is_leaving=True) if peer.node == source else peer for peer in record.peers
-        )
+        peers = _mark_leaving(record.peers, source)
         peers += self._new_peers([self._store_of(target)] if target else [])
         if not target and any(
             each.store in self._reserved and not each.is_leaving for each in peers
@@ -262,23 +269,34 @@ class CatalogEditor:
         self._update(record, by_operator=not generation, peers=peers, preferred_leader=leader)
         return True
 
+    def cancel_move(self, region: int, generation: int, source: int, failed: int) -> None:
+        """Keep the leaving replica on node `source`, and remove the one on node `failed` instead.
+
+        A leader with an outdated catalog may still finish the move. `drop_peer` handles that.
+        """
+        record = self._record(region, generation, ACTIVE)
+        retained = [peer for peer in record.retainable_peers if peer.node == source]
+        if not retained or all(peer.node != failed for peer in record.desired_peers):
+            raise Rejected(ErrorCode.INVALID_MOVE)
+        record = record._replace(peers=_mark_leaving(record.peers, failed))
+        self._update(_retain(record, retained[0], instead_of=failed))
+
     def drop_peer(self, region: int, peer: int) -> None:
         """Remove one of a region's replicas (peers) from the cluster's catalog of regions.
 
-        The replica must be marked as leaving, unless the region is sealed (permanently closed to
-        writes by a split or a deletion). If an unsealed region is left with only a leaving replica,
-        that mark is cleared, which cancels the replica's move to another node.
+        The region's Raft group must have removed the replica, unless the region is sealed
+        (permanently closed to writes by a split or a deletion). If the replica was not marked as
+        leaving, a move has finished despite being cancelled, so a leaving replica stays instead.
         """
         record = self._record(region, 0, *RegionState)
-        kept = tuple(each for each in record.peers if each.id != peer)
-        if record.state is not SEALED and any(each.id == peer for each in record.desired_peers):
-            raise Rejected(ErrorCode.REGION_BUSY)
-        if record.state is not SEALED and len(kept) == 1 and kept[0].is_leaving:
-            # Until Raft had removed the other peer, a leader with an outdated catalog could still
-            # finish the move, so the mark could not be cleared any earlier.
-            kept = (kept[0]._replace(is_leaving=False),)
-            record = record._replace(preferred_leader=kept[0].node)
-        self._update(record, peers=kept)
+        is_desired = any(each.id == peer for each in record.desired_peers)
+        record = record._replace(peers=tuple(each for each in record.peers if each.id != peer))
+        if record.state is not SEALED and is_desired:
+            if retainable := record.retainable_peers:
+                record = _retain(record, retainable[-1], instead_of=node_of(peer))
+            if not record.peers:  # the region was sealed when this was proposed, but is recovering
+                raise Rejected(ErrorCode.REGION_BUSY)
+        self._update(record)
 
     def set_leader(self, region: int, generation: int, node: int) -> None:
         """Choose the node that should lead a region."""

@@ -88,6 +88,15 @@ MUTANTS = (
         f"{TESTS}test_a_store_that_missed_the_end_of_one_split_builds_the_children_of_the_next",
     ),
     Mutant(
+        "cancelled-move-removes-both-peers",
+        "placement",
+        "raftstore/reconcile.py",
+        "if any(server in membership.removed for server in desired.voters):",
+        "if False:",
+        "A leader with an outdated catalog removes both the source and the target of a move.",
+        "tests/raftstore/test_regions.py::test_a_move_and_its_cancellation_do_not_both_remove_a_peer",
+    ),
+    Mutant(
         "space-placed-on-a-minority",
         "placement",
         "kv/placement/controller.py",

@@ -238,6 +238,16 @@ def test_an_outdated_catalog_cannot_undo_a_move(cluster):
     assert cluster.raft(1).membership == Membership((A, B, D), removed=(C,))
 
 
+@pytest.mark.parametrize(("kept", "removed"), [(C, D), (D, C)], ids=["cancelled", "finished"])
+def test_a_move_and_its_cancellation_do_not_both_remove_a_peer(cluster, kept, removed):
+    move_to_node_4(cluster, removed, 1)
+
+    cluster.deliver(DesiredPeers(REGION, (A, B, removed), (kept,), 1))
+    cluster.run(10 * TIMEOUT)
+
+    assert cluster.raft(1).membership == Membership((A, B, kept), removed=(removed,))
+
+
 def test_a_peer_that_leaves_before_it_has_joined_can_never_join(cluster):
     cluster.deliver(DesiredPeers(REGION, (A, B, C), (D,), 1))
     cluster.run(TIMEOUT)

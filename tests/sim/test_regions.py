@@ -243,32 +243,43 @@ def test_a_node_whose_joining_peer_is_damaged_can_be_removed(monkeypatch):
     scenario.healing.wait("removal", lambda: target in scenario.invariants.membership.removed)
 
 
+@pytest.mark.parametrize("replicas", [1, 3])
 @pytest.mark.parametrize("may_finish", [False, True], ids=["dead", "returns"])
-def test_a_move_of_the_only_peer_is_cancelled_if_no_other_node_can_take_it(monkeypatch, may_finish):
+def test_a_cancelled_move_never_shrinks_the_region(monkeypatch, replicas, may_finish):
     """If the move finishes despite its cancellation, the target must keep the region instead."""
-    scenario = Scenario(monkeypatch, nodes=2, replicas=1)
-    source, target = scenario.leader(SYSTEM_REGION), scenario.follower()
+    scenario = Scenario(monkeypatch, nodes=replicas + 1, replicas=replicas)
     network, record = scenario.cluster.network, lambda: scenario.invariants.records[FIRST_REGION]
-    scenario.succeed(scenario.other.call(MovePeer(FIRST_REGION, 0, target.number, source.number)))
+    source, target = scenario.leader(SYSTEM_REGION), scenario.follower()
+    for free in scenario.cluster.disks.keys() - {target.number, *(p.node for p in record().peers)}:
+        scenario.succeed(scenario.other.call(MovePeer(FIRST_REGION, 0, target.number, free)))
     scenario.healing.settle()
-    # The target keeps voting in the system region, which would otherwise have no quorum.
-    network.start_region_fault(RegionFault(SYSTEM_REGION, None, only_reports=True))
-    network.start_region_fault(RegionFault(FIRST_REGION, None))
+    # The target keeps voting in the system region, which may otherwise have no quorum.
+    controller = source.server.placement._controller
+    report, silent = controller.on_report, {target.number}
+    monkeypatch.setattr(
+        controller, "on_report", lambda store, *args: store not in silent and report(store, *args)
+    )
+    network.start_region_fault(RegionFault(FIRST_REGION, None, target.number))
     scenario.succeed(scenario.other.call(MovePeer(FIRST_REGION, 0, source.number, target.number)))
     scenario.timeline.run(10 * TICK)
+    peers = {peer.node: peer.id for peer in record().peers}
     if may_finish:  # the region's leader learns of the cancellation too late
         monkeypatch.setitem(peer_module._HANDLERS, DesiredPeers, lambda *_: None)
-    controller = source.server.placement._controller
     controller.settings = controller.settings._replace(store_timeout_ms=200)
 
-    scenario.healing.wait("cancellation", lambda: not record().desired_peers)
-    if may_finish:
-        network.heal_all()
-    scenario.healing.wait("end of the move", lambda: not record().is_changing)
-
-    assert [peer.node for peer in record().peers] == [(target if may_finish else source).number]
+    scenario.healing.wait(
+        "cancellation", lambda: all(peer.node != target.number for peer in record().desired_peers)
+    )
+    if not may_finish:
+        scenario.healing.wait("end of the move", lambda: not record().is_changing)
+    silent.clear()
     network.heal_all()
-    scenario.healing.settle()
+    scenario.healing.wait("end of the move", lambda: not record().is_changing)
+    scenario.timeline.run(20 * TICK)
+
+    del peers[(source if may_finish else target).number]
+    assert {peer.id for peer in record().desired_peers} == set(peers.values())
+    assert set(scenario.invariants.shards[FIRST_REGION].membership.voters) == set(peers.values())
     scenario.succeed(scenario.user.write(op.append("a/log", " new")))
     assert scenario.outcome(scenario.user.get(b"a/log")).value == b"old new"
 

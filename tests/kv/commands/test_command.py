@@ -78,6 +78,7 @@ GOLDEN = [
     (op.record_restore(5, 7, is_finished=True), (45, 5, 7, 1)),
     (op.backup_record(), (46,)),
     (op.set_outage(4, active=True), (47, 4, 1, 0)),
+    (op.Request(regions.CancelMove(7, 5, 1, 2)), (48, 7, 5, 1, 2)),
 ]
 """An example of every command. Logs on disk and clients in other languages rely on this format."""
 

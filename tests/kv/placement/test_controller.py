@@ -14,6 +14,8 @@ import pytest
 from kvorum.kv.commands.command import Key, Name, Rejected
 from kvorum.kv.commands.regions import (
     AdvanceRegion,
+    CancelMove,
+    DropPeer,
     MovePeer,
     RecoverRegion,
     SetRegionLeader,
@@ -303,6 +305,39 @@ def test_a_new_peer_that_never_catches_up_is_replaced():
     assert [peer.node for peer in stores.serving()[0].desired_peers] == [1, 2, 5]
 
 
+@pytest.mark.parametrize(("failed", "nodes"), [(4, {1, 2, 3}), (2, {1, 3, 4})])
+def test_a_leaving_peer_replaces_a_failed_one_if_no_other_store_has_space(failed, nodes):
+    stores = Stores(5)
+    stores.is_frozen, stores.full = True, {5}
+    stores.apply(MovePeer(1, 0, 3, 4))
+    stores.down.add(failed)
+
+    stores.run(70)
+
+    assert {peer.node for peer in stores.serving()[0].desired_peers} == nodes
+    assert stores.catalog.last_serial == 4
+
+
+def test_a_dead_target_does_not_block_the_replacement_of_a_damaged_peer():
+    stores = Stores(6, replicas=5)
+    stores.is_frozen = True
+    stores.apply(MovePeer(1, 0, 5, 6))
+    stores.flags[next(peer.id for peer in stores.serving()[0].peers if peer.node == 4)] = DAMAGED
+    stores.down |= {5, 6}
+
+    stores.run(70)
+
+    assert {peer.node for peer in stores.serving()[0].desired_peers} == {1, 2, 3, 4}
+
+
+def test_a_delayed_command_cannot_drop_the_peer_that_a_recovery_copies():
+    stores = Stores()
+    stores.apply(RecoverRegion(1, 2))
+    (survivor,) = stores.catalog.regions[1].peers
+
+    assert error_of(lambda: stores.apply(DropPeer(1, survivor.id))) == ErrorCode.REGION_BUSY
+
+
 def test_a_store_receives_only_a_few_peers_at_a_time():
     stores = Stores(3).split(8)
     stores.servers.append(4)
@@ -449,6 +484,7 @@ def test_the_space_quota_counts_all_regions():
         (MovePeer(1, 0, 1, 2), ErrorCode.INVALID_MOVE),
         (MovePeer(1, 0, 1, 1), ErrorCode.INVALID_MOVE),
         (MovePeer(1, 0, 1, 99), ErrorCode.INVALID_MOVE),
+        (CancelMove(1, 0, 1, 2), ErrorCode.INVALID_MOVE),
         (SetRegionLeader(1, 0, 4), ErrorCode.INVALID_MOVE),
         (SplitRegion(Name(b"unsharded"), Key(b"k")), ErrorCode.NOT_SPLITTABLE),
         (AdvanceRegion(1, 0, RegionState.SEALED), ErrorCode.REGION_BUSY),

@@ -4,7 +4,7 @@ import pytest
 
 from kvorum.kv.client.op import Request, remove_member, set_learner, set_member, set_outage
 from kvorum.kv.commands import encode
-from kvorum.kv.commands.regions import MovePeer
+from kvorum.kv.commands.regions import CancelMove, MovePeer
 from kvorum.kv.state.machine import StateMachine
 from kvorum.messages.codec import INTEGER_MAX
 from kvorum.messages.errors import ErrorCode
@@ -105,6 +105,10 @@ def place_region(machine, peers):
     return [(peer, flags[word[1]]) for peer, word in words.items() if word[1] != "-"]
 
 
+def cancel_move(source, failed):
+    return Request(CancelMove(7, 0, source, failed), None)
+
+
 def move_peer(source, target):
     return Request(MovePeer(7, 0, source, target), None)
 
@@ -127,11 +131,13 @@ def move_peer(source, target):
         ("+++", "8-", [rebuild(8), set_learner(8, "", "", "host8:3")], [REGION, OK]),
         # A move is in progress, so the voters before and after it both need a quorum.
         ("+++++", "1+> 2?", [rebuild(2), rebuild(1)], [REGION, REGION]),
-        ("+++++", "1+> 2?>", [rebuild(2)], [REGION]),
         ("+++++", "1+ 2+ 3+> 4?", [rebuild(1), rebuild(3)], [REGION, OK]),
         ("+++++", "1+ 2+ 3x> 4?", [rebuild(1), rebuild(4)], [REGION, OK]),
         ("+++++", "1? 2? 3?> 4?", [rebuild(3)], [REGION]),
         ("+-+++", "1+ 2- 3?", [rebuild(3)], [REGION]),
+        # A leader with an outdated catalog may still finish a cancelled move.
+        ("+++++", "1+> 2?", [cancel_move(1, 2), rebuild(2)], [OK, REGION]),
+        ("+-+++", "1+ 2- 3+> 4?", [cancel_move(3, 2), rebuild(4)], [OK, REGION]),
         # A move and an outage are checked against each other, in either order.
         ("+++++", "1+", [move_peer(1, 2), rebuild(2)], [OK, REGION]),
         ("+++++", "1+", [rebuild(2), move_peer(1, 2), move_peer(1, 3)], [OK, REGION_BUSY, OK]),
