@@ -63,8 +63,8 @@ from .errors import (
     OutcomeUnknown,
     RegionBusy,
 )
-from .regions import RegionInfo, describe_region, pending_successor, recovery_refusal
-from .status import leadership
+from .regions import RegionInfo, descendants, describe_region, pending_successor, recovery_refusal
+from .status import draining_nodes, leadership
 
 T = TypeVar("T")
 
@@ -405,8 +405,8 @@ class Admin:
 
         Raises:
             NotApplied: The region does not exist, `source` has no replica of it, or `target`
-                already has one too. Also raised if the move was cancelled because `target` failed
-                and no other node could take the replica.
+                already has one too. Also raised if a node failed during the move, so that the
+                replica stayed on `source` or moved to a node other than `target`.
             OutcomeUnknown: The move has not finished after `timeout` seconds. It continues in the
                 background.
         """
@@ -416,13 +416,21 @@ class Admin:
         while (info := self._region(region)) and any(
             peer.node == command.source for peer in info.peers
         ):
-            states = {peer.node: peer.state for peer in info.peers}
-            if states[command.source] == "voter" and command.target not in states:
+            is_kept = any(
+                peer.node == command.source and peer.state == "voter" for peer in info.peers
+            )
+            # Until the surplus replica is gone, a cancelled move may still finish.
+            if is_kept and len(info.peers) <= info.replicas:
                 raise NotApplied(
-                    f"the move was cancelled because node {target} is down or being removed;"
-                    f" region {region} stays on node {source}"
+                    f"the move to node {target} was cancelled because a node failed or is being"
+                    f" removed; region {region} stays on node {source}"
                 )
             self._pause(deadline, "the move")
+        if info and all(peer.node != command.target for peer in info.peers):
+            raise NotApplied(
+                f"node {target} failed or is being removed, so the replica of region {region} moved"
+                " to another node; see `kvorum region list`"
+            )
         return is_new
 
     def transfer_region(
@@ -468,7 +476,8 @@ class Admin:
 
         Raises:
             NotApplied: The region has a quorum, `node` has no data for it, or a region that would
-                be discarded (with `empty`, this one) still has a running replica with data.
+                be discarded (with `empty`, this one) still has a running replica with data. Also
+                raised if another replica's node is down, but has not been removed.
         """
         deadline = time.monotonic() + timeout
         command = RecoverRegion(region, self._node_id(node), int(empty))
@@ -484,10 +493,24 @@ class Admin:
         if not successor:
             if refusal := recovery_refusal(regions, region, is_empty=empty):
                 raise NotApplied(f"region {region} {refusal}; see `kvorum region list`")
+            discarded = [each for each in regions if each.id == region]
+            if silent := self._silent_members(discarded + descendants(regions, region)):
+                raise NotApplied(
+                    f"node {silent[0]} may still have writes to the keys of region {region}: start"
+                    " it, or remove it from the cluster if it is permanently lost"
+                )
             successor = self._change_region(Request(command), deadline)
         while (info := self._region(successor)) and not (info.is_serving and info.leader):
             self._pause(deadline, "the recovery")
         return successor
+
+    def _silent_members(self, regions: list[RegionInfo]) -> list[int]:
+        """Return the IDs of the regions' nodes that neither respond nor have been removed."""
+        nodes = {peer.node for each in regions for peer in each.peers if peer.state == "down"}
+        members = self.members()
+        statuses = self.statuses([each.client for each in members if each.client])
+        silent = {each.node for each in members if not statuses.get(each.client)}
+        return sorted((nodes & silent) - draining_nodes(filter(None, statuses.values())))
 
     def _change_region(self, request: Request[T], deadline: float) -> T:
         while True:

@@ -11,6 +11,7 @@ __all__ = [
     "Leadership",
     "NodeReport",
     "StatusPoller",
+    "draining_nodes",
     "is_from",
     "latest_members",
     "leadership",
@@ -61,3 +62,12 @@ def status_fields(status: Status | None) -> dict[str, object]:
         "last": status.last_index if status else None,
         "reason": (status.reason or None) if status else None,
     }
+
+
+def draining_nodes(statuses: Iterable[Status]) -> set[int]:
+    """Return the IDs of the nodes that are being removed but still host region replicas.
+
+    The answer is taken from the status with the highest applied index.
+    """
+    latest = max(statuses, key=lambda status: status.applied_index, default=None)
+    return {node for kind, node in latest.members if kind == "draining"} if latest else set()

@@ -2,7 +2,7 @@
 
 import shutil
 import time
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
 from typing import NamedTuple, Self
 
@@ -12,6 +12,7 @@ from ..client import Clerk, NotApplied, Target
 from ..client.status import (
     NodeReport,
     StatusPoller,
+    draining_nodes,
     is_from,
     latest_members,
     leadership,
@@ -110,15 +111,6 @@ class MembersSnapshot(NamedTuple):
     def is_member(self, node: int) -> bool:
         """Return whether the node is a voter, a learner or joining."""
         return self.kind(node) not in {"", "removed"}
-
-
-def draining_nodes(statuses: Iterable[Status]) -> set[int]:
-    """Return the IDs of the nodes that are being removed but still host region replicas.
-
-    The answer is taken from the status with the highest applied index.
-    """
-    latest = max(statuses, key=lambda status: status.applied_index, default=None)
-    return {node for kind, node in latest.members if kind == "draining"} if latest else set()
 
 
 class CatchUpProgress(NamedTuple):

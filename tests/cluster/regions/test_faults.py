@@ -4,7 +4,7 @@ import logging
 
 import pytest
 
-from kvorum import Clerk, OutcomeUnknown, PermissionDenied, op
+from kvorum import Clerk, NotApplied, OutcomeUnknown, PermissionDenied, op
 from kvorum.client import Credentials
 from tests.cluster.harness.cluster import DEADLINE_S, until
 from tests.cluster.harness.regions import ShardedSpace, nodes_of, shard
@@ -83,6 +83,31 @@ def test_the_peers_of_a_dead_store_are_replaced(make_cluster):
         cluster.kill(min(nodes_of(regions[0])))
         workload.wait_for(WRITES)
         space.check(workload)
+
+
+@pytest.mark.parametrize(("nodes", "outcome"), [(4, "stays on node"), (5, "moved to another node")])
+def test_a_move_to_a_dead_store_reports_where_the_peer_is(make_cluster, nodes, outcome):
+    cluster = make_cluster(nodes, store_timeout_ms=1_000, balance=False)
+    with ShardedSpace(cluster) as space:
+        (region,) = space.settled()
+        dead = min(set(cluster.ids) - nodes_of(region))
+        cluster.kill(dead)
+
+        with pytest.raises(NotApplied, match=outcome):
+            space.admin.move_region(region.id, region.leader, dead, timeout=DEADLINE_S)
+
+
+def test_a_region_is_not_discarded_until_its_dead_store_has_been_removed(make_space):
+    space = make_space(3, replicas=1, balance=False)
+    (region,) = space.settled()
+    other = region.leader % 3 + 1
+    space.cluster.kill(region.leader)
+
+    with pytest.raises(NotApplied, match=f"node {region.leader} may still have writes"):
+        space.admin.recover_region(region.id, other, empty=True)
+
+    space.admin.remove_member(region.leader)
+    assert space.admin.recover_region(region.id, other, empty=True, timeout=DEADLINE_S) > region.id
 
 
 def test_a_revoked_role_is_not_honored_by_any_node(make_cluster, monkeypatch, caplog):
