@@ -407,26 +407,28 @@ class Admin:
             NotApplied: The region does not exist, `source` has no replica of it, or `target`
                 already has one too. Also raised if a node failed during the move, so that the
                 replica stayed on `source` or moved to a node other than `target`.
-            OutcomeUnknown: The move has not finished after `timeout` seconds. It continues in the
-                background.
+            OutcomeUnknown: The move has not finished after `timeout` seconds, and continues in the
+                background. Also raised if the region was deleted during the move.
         """
         deadline = time.monotonic() + timeout
         command = MovePeer(region, 0, self._node_id(source), self._node_id(target))
         is_new: bool = self._change_region(Request(command), deadline)
-        while (info := self._region(region)) and any(
-            peer.node == command.source for peer in info.peers
-        ):
-            is_kept = any(
-                peer.node == command.source and peer.state == "voter" for peer in info.peers
-            )
-            # Until the surplus replica is gone, a cancelled move may still finish.
-            if is_kept and len(info.peers) <= info.replicas:
-                raise NotApplied(
-                    f"the move to node {target} was cancelled because a node failed or is being"
-                    f" removed; region {region} stays on node {source}"
-                )
+        while True:
+            page = self._call(op.regions(after=region - 1))
+            record = next((each for each in page.regions if each.id == region), None)
+            if record is None:
+                raise OutcomeUnknown(f"region {region} no longer exists; see `kvorum region list`")
+            nodes = {peer.node for peer in record.peers}
+            # As long as any peer is leaving, even a cancelled move may still finish.
+            if command.source not in nodes or not any(peer.is_leaving for peer in record.peers):
+                break
             self._pause(deadline, "the move")
-        if info and all(peer.node != command.target for peer in info.peers):
+        if command.source in nodes:
+            raise NotApplied(
+                f"the move to node {target} was cancelled because a node failed or is being"
+                f" removed; region {region} stays on node {source}"
+            )
+        if command.target not in nodes:
             raise NotApplied(
                 f"node {target} failed or is being removed, so the replica of region {region} moved"
                 " to another node; see `kvorum region list`"
