@@ -273,6 +273,14 @@ class _Decision:
     def _replicas(self, record: RegionRecord) -> int:
         return min(self._cluster.catalog.spaces[record.space].replicas, len(self._nodes))
 
+    def _stores_with_space(self, record: RegionRecord, excluded: set[int]) -> list[balance.Store]:
+        return [
+            store
+            for node, store in self._stores.items()
+            if node not in excluded
+            if store.peers < STORE_PEERS_MAX and store.free_bytes > self._sizes[record.id]
+        ]
+
     def _take_store(
         self, record: RegionRecord, others: Collection[int], excluded: Collection[int] = ()
     ) -> int:
@@ -282,12 +290,7 @@ class _Decision:
         `others` lists the nodes of the region's other replicas. Neither they nor `excluded` nodes
         are chosen.
         """
-        candidates = [
-            store
-            for node, store in self._stores.items()
-            if node not in others and node not in excluded
-            if store.peers < STORE_PEERS_MAX and store.free_bytes > self._sizes[record.id]
-        ]
+        candidates = self._stores_with_space(record, {*others, *excluded})
         store = balance.best_store(candidates, [self._host(node) for node in others])
         if store is None or (record.peers and self._changes[store.node] >= CHANGES_PER_STORE_MAX):
             return 0
@@ -306,9 +309,10 @@ class _Decision:
         leader, desired = self._leaders[record.id], record.desired_peers
         if leader is None or self._awaits_reports():
             return
+        # Lost peers come first, then those that may be learners, which hold up all other changes.
         failed = min(
             filter(self._must_leave, desired),
-            key=lambda peer: not self._is_gone(peer),
+            key=lambda peer: (not self._is_gone(peer), self._has_flag(peer, VOTES), -peer.id),
             default=None,
         )
         others = [peer.node for peer in desired if peer != failed]
@@ -337,16 +341,28 @@ class _Decision:
         occupied = {peer.node for peer in record.peers if not self._is_gone(peer)}
         if target := self._take_store(record, others, occupied):
             return MovePeer(region, generation, failed.node if failed else 0, target)
-        if failed is None or (failed.store in self._free_bytes and not self._is_gone(failed)):
+        if failed is None or self._stores_with_space(record, {*others, *occupied}):
+            return None  # a store that is only busy can take the replica later
+        return self._unblock_move(record, failed)
+
+    def _unblock_move(self, record: RegionRecord, failed: RegionPeer) -> Command | None:
+        """Return a command that ends a move's wait for `failed`, which no store can replace.
+
+        A move finishes only once all new replicas have caught up, which `failed` may never do.
+        """
+        if self._has_flag(failed, VOTES):
             return None
-        # A move finishes only once all new replicas have caught up, which `failed` may never do.
-        for peer in record.retainable_peers:
-            if peer.node in self._stores and not self._is_gone(peer):
-                return CancelMove(region, generation, peer.node, failed.node)
+        for peer in filterfalse(self._is_gone, record.retainable_peers):
+            is_draining_voter = peer.node in self._cluster.draining and self._has_flag(peer, VOTES)
+            if peer.node in self._stores or is_draining_voter:
+                return CancelMove(record.id, record.generation, peer.node, failed.node)
         # The replacement of a lost replica cannot be cancelled, so it proceeds without `failed`.
         is_replacing = any(peer.is_leaving and peer.node in self._stores for peer in record.peers)
-        is_blocked = is_replacing and others and self._stores.keys() <= occupied
-        return MovePeer(region, generation, failed.node, 0) if is_blocked else None
+        is_down = failed.store not in self._free_bytes or self._is_gone(failed)
+        may_be_learner = failed.id not in record.initial_peers
+        if is_replacing and is_down and may_be_learner and len(record.desired_peers) > 1:
+            return MovePeer(record.id, record.generation, failed.node, 0)
+        return None
 
     def _after_preparing(self, record: RegionRecord) -> RegionState | None:
         """Return the next state of a region whose replicas are copying their data for a split.

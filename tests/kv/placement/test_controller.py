@@ -305,22 +305,43 @@ def test_a_new_peer_that_never_catches_up_is_replaced():
     assert [peer.node for peer in stores.serving()[0].desired_peers] == [1, 2, 5]
 
 
-@pytest.mark.parametrize(("failed", "nodes"), [(4, {1, 2, 3}), (2, {1, 3, 4})])
-def test_a_leaving_peer_replaces_a_failed_one_if_no_other_store_has_space(failed, nodes):
+@pytest.mark.parametrize(
+    ("down", "draining", "nodes"),
+    [
+        ({4}, set(), {1, 2, 3}),
+        ({2}, set(), {1, 3, 4}),
+        ({2, 4}, set(), {1, 2, 3}),
+        ({4}, {2}, {1, 2, 3}),
+        ({4}, {3}, {1, 2, 3}),
+        (set(), {4}, {1, 2, 3}),
+    ],
+    ids=str,
+)
+def test_a_leaving_peer_replaces_a_failed_one_if_no_other_store_has_space(down, draining, nodes):
     stores = Stores(5)
     stores.is_frozen, stores.full = True, {5}
     stores.apply(MovePeer(1, 0, 3, 4))
-    stores.down.add(failed)
+    stores.down, stores.draining = down, draining
 
-    stores.run(70)
+    commands = stores.run(70)
 
     assert {peer.node for peer in stores.serving()[0].desired_peers} == nodes
-    assert stores.catalog.last_serial == 4
+    assert [type(each) for each in commands] == [CancelMove]
+
+
+def test_a_move_whose_target_is_dead_waits_for_a_store_that_is_only_busy():
+    stores = Stores(settings=SETTINGS._replace(balance=False)).split(3)
+    stores.servers += [4, 5]
+    stores.is_frozen, stores.down = True, {4}
+    for record, target in zip(stores.serving(), (4, 5, 5), strict=True):
+        stores.apply(MovePeer(record.id, 0, 1, target))
+
+    assert CancelMove not in map(type, stores.run(70))
 
 
 def test_a_dead_target_does_not_block_the_replacement_of_a_damaged_peer():
-    stores = Stores(6, replicas=5)
-    stores.is_frozen = True
+    stores = Stores(7, replicas=5)
+    stores.is_frozen, stores.full = True, {7}
     stores.apply(MovePeer(1, 0, 5, 6))
     stores.flags[next(peer.id for peer in stores.serving()[0].peers if peer.node == 4)] = DAMAGED
     stores.down |= {5, 6}
