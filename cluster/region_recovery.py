@@ -78,7 +78,7 @@ def needs_recovery(regions: RegionMap, region: RegionInfo) -> bool:
     """Return whether a region's keys stay unavailable with the peers that are running."""
     if region.is_serving:
         return not (region.leader or has_quorum(region))
-    # A survivor builds its peers of the children once it has the seal, which may take a quorum.
+    # A node creates its child peers only after applying the Seal entry, which may need a quorum.
     children = filter(None, map(regions.find, region.children))
     waiting_nodes = {peer.node for each in children for peer in each.peers if peer.state == "down"}
     if waiting_nodes.isdisjoint(survivors(region)):

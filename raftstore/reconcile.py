@@ -99,7 +99,7 @@ def next_peer_changes(raft: Raft, desired: DesiredPeers) -> list[Change]:
     leaving replica that never joined is added and then removed, so that its ID is barred too.
     """
     membership = raft.membership
-    # A move has raced with its cancellation, and `desired` describes the outcome that lost.
+    # If a desired voter has been removed, a move raced with its cancellation: `desired` is stale.
     # Following it would remove both the source and the target, so wait for a newer catalog.
     if any(server in membership.removed for server in desired.voters):
         return []

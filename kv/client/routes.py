@@ -137,7 +137,7 @@ class Routes:
         """
         for route in self.all:
             route.is_closed = True
-        # Even if the next list fits again, the routes must be replaced, or they would stay closed.
+        # Replace the routes even if the next region listing matches them, or they stay closed.
         self._is_replacing = any(route.writes for route in self.all)
         if self._is_replacing:
             return []

@@ -320,7 +320,7 @@ class ServerSelector:
         self._resend_s, self._silence_s = RESEND_S, 2 * SILENCE_S
 
     def record_switch(self, now: float) -> bool:
-        """Return whether the route is due for a check, after ROUTE_CHECK_S without a result."""
+        """Record a switch to another server, and return whether a route check is due."""
         is_due = now >= self._route_check_at
         if is_due or self._route_check_at == NEVER:
             self._route_check_at = now + ROUTE_CHECK_S

@@ -286,7 +286,8 @@ class CatalogEditor:
 
         The region's Raft group must have removed the replica, unless the region is sealed
         (permanently closed to writes by a split or a deletion). If the replica was not marked as
-        leaving, a move has finished despite being cancelled, so a leaving replica stays instead.
+        leaving, a leader with an outdated catalog has finished a cancelled move. A leaving replica
+        is then kept in its place, if possible.
         """
         record = self._record(region, 0, *RegionState)
         is_desired = any(each.id == peer for each in record.desired_peers)
@@ -294,7 +295,7 @@ class CatalogEditor:
         if record.state is not SEALED and is_desired:
             if retainable := record.retainable_peers:
                 record = _retain(record, retainable[-1], instead_of=node_of(peer))
-            if not record.peers:  # the region was sealed when this was proposed, but is recovering
+            if not record.peers:  # a delayed command must not drop the peer that a recovery copies
                 raise Rejected(ErrorCode.REGION_BUSY)
         self._update(record)
 
@@ -332,7 +333,7 @@ class CatalogEditor:
             raise Rejected(ErrorCode.INVALID_MOVE)
         discarded = self.catalog.descendants(region)
         self._remove([each.id for each in discarded])
-        # Earlier recoveries among the discarded regions have jumped ahead by up to this much.
+        # Earlier recoveries advanced the discarded regions' revisions by up to this much.
         if skipped := sum(each.revision_offset for each in discarded):
             self._change(next_revision=self.catalog.next_revision + skipped)
         keys = record.space, record.start, record.end
