@@ -72,6 +72,12 @@ def test_a_leaving_peer_is_still_hosted_but_no_longer_desired():
     assert RECORD.desired_peers == [PEERS[0]] and RECORD.is_changing
 
 
+def test_a_leaving_peer_cannot_stay_once_its_node_has_a_newer_peer():
+    replaced = RECORD._replace(peers=(*PEERS, RegionPeer(peer_id(2, 3), 2)))
+
+    assert (RECORD.retainable_peers, replaced.retainable_peers) == ([PEERS[1]], [])
+
+
 def test_a_store_status_round_trips():
     status = StoreStatus(5, (PeerReport(7, 9, 3, removed=(8,), split_key=b"k"),))
 
