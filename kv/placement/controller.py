@@ -130,9 +130,11 @@ class _Decision:
         self._now_ms = now_ms
         self._free_bytes: dict[int, int] = {}  # by store, for those that are up
         self._reports: dict[int, PeerReport] = {}  # by peer, from those stores
+        self._reported_at_ms: dict[int, int] = {}  # by node, for those stores
         for store, (status, at_ms) in controller.statuses.items():
             if now_ms - at_ms < DOWN_REPORTS * settings.report_ms:
                 self._free_bytes[store] = status.free_bytes
+                self._reported_at_ms[node_of(store)] = at_ms
                 own = (each for each in status.peers if node_of(each.peer) == node_of(store))
                 self._reports |= {report.peer: report for report in own}
         silent = [store for store in cluster.servers if store not in self._free_bytes]
@@ -265,6 +267,10 @@ class _Decision:
         nodes: list[int] = []
         while len(nodes) < self._replicas(record) and (node := self._take_store(record, nodes)):
             nodes.append(node)
+        # Without a peer to spare, a store that died after its last report would cost the quorum.
+        pending_since_ms = self._now_ms - self._duration_ms("pending", record.id)
+        if len(nodes) < self._replicas(record):
+            nodes = [node for node in nodes if self._reported_at_ms[node] > pending_since_ms]
         # With fewer peers, the region would acknowledge writes that a minority of stores can lose.
         if 2 * len(nodes) > self._replicas(record):
             leaders = self._leader_counts()

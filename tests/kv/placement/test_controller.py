@@ -229,6 +229,22 @@ def test_a_space_gets_its_replicas_once_the_cluster_has_enough_nodes():
     assert len(stores.nodes()) == 3
 
 
+def test_a_new_space_does_not_depend_on_a_store_that_has_just_died():
+    stores = Stores(4)
+    stores.down = {2, 4}
+    stores.run()
+    stores.down.add(1)
+    with stores.edit_regions() as catalog:
+        catalog.create_space(ShardedSpace(b"new", 9, 9, Sharding(b"/"), 3), 0)
+    stores.catalog = stores.catalog._replace(regions={2: stores.catalog.regions[2]})
+    assert stores.run() == []
+
+    stores.down.remove(2)
+    stores.run()
+
+    assert stores.nodes() == [2, 3]
+
+
 def test_a_silent_store_loses_its_leaders_soon_and_its_peers_after_the_timeout():
     # TestRegionChangeLeader3C
     stores = Stores(4)
