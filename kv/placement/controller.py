@@ -187,7 +187,7 @@ class _Decision:
         return peer.id in self._reports and bool(self._reports[peer.id].flags & flag)
 
     def _is_gone(self, peer: RegionPeer) -> bool:
-        """Return whether a replica is damaged, or its host is no longer a member of the cluster."""
+        """Return whether a replica is damaged, or its store is no longer a cluster member."""
         return peer.store not in self._cluster.servers or self._has_flag(peer, DAMAGED)
 
     def _must_leave(self, peer: RegionPeer) -> bool:
