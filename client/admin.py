@@ -50,6 +50,7 @@ from ..messages.client import (
     TraceRow,
 )
 from ..messages.codec import INTEGER_MAX
+from ..messages.errors import ErrorCode
 from ..messages.meta import Alarm
 from ..messages.peer import SYSTEM_REGION
 from ..messages.regions import REPORT_NUMBERS, PeerReport, RegionRecord, ShardedSpace
@@ -377,6 +378,7 @@ class Admin:
             True, or False if there already was a region boundary at that point.
 
         Raises:
+            NoSuchSpace: The space does not exist, or was dropped during the split.
             NotApplied: The space is not sharded, or was created with `splittable=False`.
             OutcomeUnknown: The split has not finished after `timeout` seconds. It continues.
         """
@@ -385,8 +387,12 @@ class Admin:
         is_new = False
         while True:  # a split is abandoned if a peer fails before the region is sealed
             is_new |= self._change_region(Request(command), deadline)
-            (sharded,) = (self._call(op.regions(name))).spaces
-            start = sharded.sharding.shard_key(command.key)
+            spaces = (self._call(op.regions(name))).spaces
+            if not spaces:
+                raise NoSuchSpace(
+                    "the space was dropped during the split", code=ErrorCode.SPACE_NOT_FOUND
+                )
+            start = spaces[0].sharding.shard_key(command.key)
             regions = self.regions(name)
             if any(each.start == start and each.is_serving and each.leader for each in regions):
                 return is_new
@@ -444,7 +450,8 @@ class Admin:
 
         Raises:
             NotApplied: The region does not exist, or has no peer on the node.
-            OutcomeUnknown: The node is not the leader after `timeout` seconds, or is down.
+            OutcomeUnknown: The node is not the leader after `timeout` seconds, or is down. Also
+                raised if the region was split or deleted during the transfer.
         """
         deadline = time.monotonic() + timeout
         command = SetRegionLeader(region, 0, self._node_id(node))
@@ -456,6 +463,8 @@ class Admin:
                     f" {node}; check that the node is running, and retry"
                 )
             self._pause(deadline, "the transfer")
+        if info is None:
+            raise OutcomeUnknown(f"region {region} was split or deleted; see `kvorum region list`")
 
     def recover_region(
         self, region: int, node: Node, *, empty: bool = False, timeout: float = REGION_TIMEOUT_S

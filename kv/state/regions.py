@@ -107,6 +107,7 @@ class CatalogEditor:
         membership: The cluster's members, which can host replicas of the regions.
         reserved: The server IDs of the members that are about to be restarted or wiped.
         leaving: The IDs of the nodes that are being removed from the cluster.
+        unsharded: The names of the unsharded spaces.
 
     Attributes:
         catalog: The catalog with the changes so far.
@@ -118,12 +119,14 @@ class CatalogEditor:
         membership: Membership,
         reserved: Collection[int] = (),
         leaving: Collection[int] = (),
+        unsharded: Collection[bytes] = (),
     ) -> None:
         self.catalog = catalog
         self._members = membership.servers()
         self._removed = membership.removed
         self._reserved = reserved
         self._leaving = leaving
+        self._unsharded = unsharded
 
     def create_space(self, space: ShardedSpace, revision_min: int) -> None:
         """Add a sharded keyspace with one region, which has no replicas yet.
@@ -178,7 +181,10 @@ class CatalogEditor:
         version of the region's record, or 0 to accept any version.
         """
         space = self.catalog.spaces.get(name)
-        if space is None or space.is_dropping or not space.sharding.splittable:
+        exists = name in self._unsharded if space is None else not space.is_dropping
+        if not exists:
+            raise Rejected(ErrorCode.SPACE_NOT_FOUND)
+        if space is None or not space.sharding.splittable:
             raise Rejected(ErrorCode.NOT_SPLITTABLE)
         key = space.sharding.shard_key(key)
         records = [each for each in self.catalog.regions.values() if each.space == name]

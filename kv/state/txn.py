@@ -634,7 +634,9 @@ class AdminWriter:
     def edit_regions(self) -> Iterator[CatalogEditor]:
         reserved = self._txn.catalog.reserved_servers(self._txn.now_ms)
         leaving = [node for node, member in self._txn.catalog.members.items() if member is None]
-        editor = CatalogEditor(self._txn.regions, self._machine.membership, reserved, leaving)
+        editor = CatalogEditor(
+            self._txn.regions, self._machine.membership, reserved, leaving, self._txn.catalog.spaces
+        )
         yield editor
         self._txn.update_catalog(self._txn.catalog._replace(regions=editor.catalog))
 

@@ -327,7 +327,8 @@ class Model:
 
     @contextmanager
     def edit_regions(self) -> Iterator[CatalogEditor]:
-        editor = CatalogEditor(self.regions, Membership())  # the model has no stores
+        # The model has no stores.
+        editor = CatalogEditor(self.regions, Membership(), unsharded=self.spaces)
         yield editor
         self.contents.regions = editor.catalog
 

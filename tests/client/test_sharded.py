@@ -4,7 +4,7 @@ from itertools import permutations
 
 import pytest
 
-from kvorum import Cluster, Compacted, CrossShard, NoSuchSpace, NotApplied, op
+from kvorum import Cluster, Compacted, CrossShard, NoSuchSpace, NotApplied, OutcomeUnknown, op
 from tests.cluster.harness.cluster import until
 
 KEYS = [b"%04d/k" % number for number in range(2_500)]
@@ -180,3 +180,35 @@ def test_a_cursor_resumes_a_watch_only_in_its_own_space(clerk):
         clerk.space(name).put("resumed", "")
         with clerk.space(name).watch(cursor=cursor) as watch:
             assert next(watch).key == b"resumed"
+
+
+def test_a_split_distinguishes_a_missing_space_from_an_unsharded_one(clerk):
+    with pytest.raises(NoSuchSpace):
+        clerk.admin.split_region("plain", "m")
+    clerk.create_space("plain")
+    with pytest.raises(NotApplied, match="only a sharded space"):
+        clerk.admin.split_region("plain", "m")
+
+
+@pytest.mark.parametrize(
+    ("change", "error"),
+    [
+        (lambda admin, _: admin.split_region("sharded", "m"), NoSuchSpace),
+        (lambda admin, region: admin.transfer_region(region, 1), OutcomeUnknown),
+    ],
+    ids=["split", "transfer"],
+)
+def test_a_region_change_fails_if_its_space_is_dropped_meanwhile(clerk, monkeypatch, change, error):
+    clerk.space("sharded").put("k", "")
+    admin = clerk.admin
+    (region,) = admin.regions("sharded")
+    submit = admin._change_region
+
+    def submit_and_drop(request, deadline):
+        result = submit(request, deadline)
+        clerk.drop_space("sharded")
+        return result
+
+    monkeypatch.setattr(admin, "_change_region", submit_and_drop)
+    with pytest.raises(error):
+        change(admin, region.id)

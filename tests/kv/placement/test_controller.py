@@ -523,7 +523,7 @@ def test_the_space_quota_counts_all_regions():
         (MovePeer(1, 0, 1, 99), ErrorCode.INVALID_MOVE),
         (CancelMove(1, 0, 1, 2), ErrorCode.INVALID_MOVE),
         (SetRegionLeader(1, 0, 4), ErrorCode.INVALID_MOVE),
-        (SplitRegion(Name(b"unsharded"), Key(b"k")), ErrorCode.NOT_SPLITTABLE),
+        (SplitRegion(Name(b"missing"), Key(b"k")), ErrorCode.SPACE_NOT_FOUND),
         (AdvanceRegion(1, 0, RegionState.SEALED), ErrorCode.REGION_BUSY),
     ],
     ids=str,
