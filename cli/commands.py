@@ -4,7 +4,7 @@ import difflib
 import os
 import re
 import sys
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from importlib import import_module
 from io import StringIO
 from itertools import pairwise, takewhile
@@ -161,14 +161,17 @@ def completion_command(program: str) -> click.Command:
 
 
 def run(
-    root: click.Command, argv: Sequence[str] | None, failures: tuple[type[Exception], ...]
+    root: click.Command,
+    argv: Sequence[str] | None,
+    failure_types: Callable[[], tuple[type[Exception], ...]] = lambda: (),
 ) -> int:
     """Run a command line, report any error as one sentence, and return the exit code.
 
     Args:
         root: The program's top-level group.
         argv: The arguments, or None for `sys.argv`.
-        failures: The exception types to report as a failed operation, with `ExitCode.FAILED`.
+        failure_types: Returns the exception types to report with `ExitCode.FAILED`. It is called
+            only after an error, so it can import them on demand.
     """
     program, args = str(root.name), list(sys.argv[1:] if argv is None else argv)
     if instruction := os.environ.get(completion_variable(program)):
@@ -176,7 +179,6 @@ def run(
         click.echo(completion_script(root, shell) if action == "source" else complete(root, shell))
         return ExitCode.OK
     as_json = _requests_json(args)  # parsing may fail before click has seen the flag
-    expected: tuple[type[Exception], ...] = (*failures, ConfigError, OSError)
     try:
         with root.make_context(program, args) as ctx:
             root.invoke(ctx)
@@ -196,9 +198,12 @@ def run(
         return ExitCode.INTERRUPTED
     except BrokenPipeError:  # the reader exited early, as `head` does
         os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
-    except expected as error:
+    except Exception as error:
+        has_failed = isinstance(error, failure_types())
+        if not (has_failed or isinstance(error, ConfigError | OSError)):
+            raise
         _report_error(program, describe_error(error), as_json=as_json)
-        return ExitCode.FAILED if isinstance(error, failures) else ExitCode.INVALID
+        return ExitCode.FAILED if has_failed else ExitCode.INVALID
     return ExitCode.OK
 
 

@@ -4,11 +4,11 @@ All nodes share one CURVE key pair on their client ports (decision 0035). Its pu
 client tell a node from an impostor. Clients authenticate separately, by logging in.
 """
 
+import sys
 from collections.abc import Iterable, Sequence
 from typing import NamedTuple
 
 import zmq
-from zmq.utils.monitor import parse_monitor_message
 
 from ...config import Config, ConfigError, NodeAddress, is_loopback, parse_public_key
 from ...messages.errors import ErrorCode
@@ -134,7 +134,8 @@ class ConnectionAttempt:
         """Return why this connection attempt failed, or None if it has not failed so far."""
         if not self._monitor.poll(0):
             return ErrorCode.UNKNOWN_HOST if is_unknown(self._endpoint) else None
-        event = parse_monitor_message(self._monitor.recv_multipart())["event"]
+        # The message starts with a 16-bit event number. pyzmq's parser would import asyncio.
+        event = int.from_bytes(self._monitor.recv_multipart()[0][:2], sys.byteorder)
         # A retry without a preceding CLOSED event means that the address is invalid.
         if event == zmq.EVENT_CONNECT_RETRIED:
             return ErrorCode.UNKNOWN_HOST

@@ -56,7 +56,7 @@ def main(argv: Sequence[str] | None = None) -> int:
     """Run a command line and return its exit code."""
     if isinstance(sys.stdin, TextIOWrapper):
         sys.stdin.reconfigure(errors="surrogateescape")  # keys need not be valid UTF-8
-    return run(root, argv, failures=())
+    return run(root, argv)
 
 
 if __name__ == "__main__":

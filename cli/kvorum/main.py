@@ -6,7 +6,6 @@ from collections.abc import Sequence
 import click
 
 from ... import __version__
-from ...client.errors import KvorumError
 from ...cluster.handle import OperationError
 from ..commands import CONTEXT_SETTINGS, Group, completion_command, run
 from ..interrupt import raise_on_interrupt
@@ -60,4 +59,10 @@ root.add_command(completion_command("kvorum"))
 
 def main(argv: Sequence[str] | None = None) -> int:
     """Run a command line and return its exit code."""
-    return run(root, argv, failures=(OperationError, KvorumError))
+    return run(root, argv, _failure_types)
+
+
+def _failure_types() -> tuple[type[Exception], ...]:
+    from ...client.errors import KvorumError  # noqa: PLC0415 - loads the whole client
+
+    return OperationError, KvorumError

@@ -102,10 +102,12 @@ def test_etcd_gateway_without_its_extra_is_one_sentence(sandbox, monkeypatch, ca
         assert capsys.readouterr().err == expected
 
 
-def test_node_imports_neither_the_terminal_ui_nor_the_etcd_extra():
-    program = "import sys, kvorum.cli.kvorum.main, kvorum.cli.kvorum.node; print(*sys.modules)"
+def test_node_imports_no_client_terminal_ui_or_etcd_extra():
+    imports = "kvorum.cli.kvorum.main, kvorum.cli.kvorum.node, kvorum.actors.node"
+    program = f"import sys, {imports}; print(*sys.modules)"
     modules = subprocess.check_output([sys.executable, "-c", program], text=True).split()
     assert not {"rich", "ngh2", "cryptography", "google.protobuf", "h11"} & set(modules)
+    assert not {"kvorum.client", "asyncio"} & set(modules)
 
 
 def test_status_and_member_list_work_with_only_endpoints(remote, capsys):
