@@ -303,8 +303,8 @@ class Table:
             self._store_all(list(self._cut(start, end, keys, values)))
 
     def delete(self, keys: Sequence[bytes]) -> None:
-        """Delete the rows with these keys. Missing keys are ignored."""
-        keys = sorted(set(self._stored(keys)))
+        """Delete the rows with these keys. Missing and repeated keys are ignored."""
+        keys = sorted(self._stored(keys))
         first = 0
         while first < len(keys):  # one segment at a time, because its values may be large
             start, end, totals = self._segment_of(keys[first])
