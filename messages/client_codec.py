@@ -222,9 +222,11 @@ def _read_batches(value: object) -> tuple[BatchResult, ...]:
 
 
 def _read_batch(value: object) -> BatchResult:
-    last_sequence, revision, raw_results = _read_array(value, 3)
-    results = tuple(map(_read_result, _read_array(raw_results)))
-    return BatchResult(_read_integer(last_sequence), _read_integer(revision), results)
+    last_sequence, revision, results = _read_array(value, 3)
+    if results != ():
+        results = tuple(map(_read_result, _read_array(results)))
+    fields = _read_integer(last_sequence), _read_integer(revision), results
+    return tuple.__new__(BatchResult, fields)
 
 
 def _read_result(value: object) -> Result:

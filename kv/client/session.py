@@ -773,15 +773,15 @@ class Session:
 
     def due(self, now: float) -> float:
         """Return the time of the next timeout or retry, when the caller must call `turn()`."""
-        due = min(self._writer.acknowledge_at, self._watches.unclaimed_at)
-        if not self.has_work:
-            return due
         writes, reads, watches = self._writes, self._reads, self._watches
-        due = min(due, writes.due, reads.due, watches.due, watches.lost_at)
+        ack_at, unclaimed_at = self._writer.acknowledge_at, watches.unclaimed_at
+        if not self.has_work:
+            return min(ack_at, unclaimed_at)
         if writes.pending or reads.pending or self._handshake.is_unanswered or watches.has_unsent:
-            due = min(due, self._selector.due(now))
+            due = self._selector.due(now)
         else:
-            due = min(due, self._handshake.probe_at)
+            due = self._handshake.probe_at
+        due = min(due, ack_at, unclaimed_at, writes.due, reads.due, watches.due, watches.lost_at)
         for resume_at in (self._writer.flow_control.not_before, self._read_flow_control.not_before):
             if now < resume_at < due:
                 due = resume_at

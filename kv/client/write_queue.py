@@ -9,6 +9,7 @@ from collections import deque
 from collections.abc import Sequence
 from dataclasses import dataclass
 from itertools import islice
+from operator import attrgetter
 from typing import NamedTuple
 
 from ...messages.client import BatchResult, Operation, Result, WriteRequest
@@ -32,6 +33,7 @@ that request may have been executed.
 NOOP = encode(Noop())
 
 _LIGHT, _HEAVY = Cost.LIGHT, Cost.HEAVY
+_RESULTS = attrgetter("results")
 _FIXED_COSTS = {opcode: spec.cost for opcode, spec in COMMANDS.items() if opcode != TRANSACTION}
 
 
@@ -153,9 +155,8 @@ class WriteQueue:
                 self._ever_sent = self.in_flight
             self._remember(Transmission(endpoint, first, self._first + self.in_flight - 1, calls))
             operations = tuple([call.operation for call in calls])
-            requests.append(
-                WriteRequest(self.session, first, self._first, operations, self._region)
-            )
+            fields = self.session, first, self._first, operations, self._region
+            requests.append(tuple.__new__(WriteRequest, fields))  # faster than calling the class
         return requests
 
     def resend_all(self) -> None:
@@ -190,7 +191,7 @@ class WriteQueue:
 
         `through` is inclusive, and `executed` holds the results of the writes.
         """
-        self._servers_keep_results = any(batch.results for batch in executed)
+        self._servers_keep_results = any(map(_RESULTS, executed))
         count = min(through + 1 - self._first, self._ever_sent)
         outcomes = _outcomes(executed, self._first, self._first + count - 1)
         if count <= 0 or len(outcomes) != count:

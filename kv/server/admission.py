@@ -130,9 +130,10 @@ class Admission:
         size += len(user or b"")  # the log entry includes the user's name
         cost = size + OPERATION_COST * len(operations)
         size += OPERATION_OVERHEAD_BYTES * len(operations)
-        write = SessionWrite(session, first_sequence, acknowledged_below, operations, user)
+        fields = session, first_sequence, acknowledged_below, operations, user
+        write = tuple.__new__(SessionWrite, fields)  # twice as fast as calling the class
         account = b"" if user is None else self._user_account(user)
-        pending = Pending(client, session, first_sequence, size, cost, account)
+        pending = tuple.__new__(Pending, (client, session, first_sequence, size, cost, account))
         region.submit(pending, write, changes_members=self._write_validator.changes_members)
         return True
 

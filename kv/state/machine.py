@@ -571,7 +571,8 @@ class StateMachine:
                 # OVERLOADED would wrongly promise that no part of the request was executed.
                 return ErrorResponse(session_id, resume_at, ErrorCode.OUT_OF_ORDER, "")
         results = tuple(session.results) if operations else ()  # else it only acknowledges
-        return WriteResponse(session_id, session.last_sequence, self.revision, results)
+        fields = session_id, session.last_sequence, self.revision, results
+        return tuple.__new__(WriteResponse, fields)  # twice as fast as calling the class
 
     def _execute(
         self,
@@ -653,7 +654,7 @@ class StateMachine:
         Empty `results` mean that each write succeeded and advanced the revision by one.
         """
         self.operations_executed += count
-        batch = BatchResult(session.last_sequence + count, self.revision, results)
+        batch = tuple.__new__(BatchResult, (session.last_sequence + count, self.revision, results))
         self.sessions.record(session, batch)
 
     def _apply_plain_puts(self, operations: tuple[Operation, ...], user: bytes | None) -> int:

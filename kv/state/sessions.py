@@ -157,7 +157,7 @@ class Sessions:
 
     def record(self, session: Session, batch: BatchResult) -> None:
         """Store the results of a request until the client acknowledges them."""
-        size = _size(batch)
+        size = _size(batch) if batch.results else RESULT_OVERHEAD_BYTES
         session.results.append(batch)
         session.last_sequence = batch.last_sequence
         session.result_bytes += size
