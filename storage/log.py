@@ -9,8 +9,8 @@ The hard state and the compaction base are in the root database, which every com
 """
 
 import struct
-from collections import defaultdict
 from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
+from itertools import groupby
 from struct import Struct
 from typing import NamedTuple
 from zlib import crc32
@@ -116,21 +116,20 @@ class LogStore:
 
     def load_all(self) -> dict[int, LoadedLog]:
         """Read all Raft logs, and return them by log ID. Raises `Damaged` if any is corrupt."""
-        logs = {}
+        logs: dict[int, LoadedLog] = {}
         try:
             with self._environment.begin() as txn:
                 root = dict(_checked_rows(txn, None, {IDENTITY_KEY, TAIL_KEY, _ENTRIES}))
-                rows: defaultdict[int, list[tuple[bytes, bytes]]] = defaultdict(list)
-                for row in _checked_rows(txn, self._entries):
-                    rows[int.from_bytes(row[0][:8])].append(row)
-            for region in sorted({int.from_bytes(key[-8:]) for key in root} | rows.keys()):
-                base = _decode_base(root.get(_root_key(b"base", region)))
-                hard_state = _decode_hard_state(root.get(_root_key(b"hard_state", region)))
-                entries = _decode_entries(rows.pop(region, ()), region, base, hard_state[0])
-                logs[region] = LoadedLog(hard_state, base, tuple(entries))
+                all_rows = _checked_rows(txn, self._entries)
+                for region, rows in groupby(all_rows, lambda row: int.from_bytes(row[0][:8])):
+                    if region in logs:
+                        raise Damaged(LOG, f"the entries of region {region} are out of order")
+                    logs[region] = _decode_log(region, root, rows)
+            for region in {int.from_bytes(key[-8:]) for key in root} - logs.keys():
+                logs[region] = _decode_log(region, root, ())
         except (ValueError, struct.error, CodecError, lmdb.Error) as error:
             raise Damaged(LOG, error) from error
-        return logs
+        return dict(sorted(logs.items()))
 
     def write(
         self,
@@ -383,15 +382,24 @@ def _checked_rows(
         raise ValueError(f"{count} rows are readable, but {expected} were written")
 
 
+def _decode_log(
+    region: int, root: Mapping[bytes, bytes], rows: Iterable[tuple[bytes, bytes]]
+) -> LoadedLog:
+    base = _decode_base(root.get(_root_key(b"base", region)))
+    hard_state = _decode_hard_state(root.get(_root_key(b"hard_state", region)))
+    entries = _decode_entries(rows, region, base, hard_state.current_term)
+    return LoadedLog(hard_state, base, tuple(entries))
+
+
 def _decode_entries(
     rows: Iterable[tuple[bytes, bytes]], region: int, base: Snapshot, last_term: int
 ) -> Iterator[Entry]:
     """Yield a region's entries after `base`. Raise ValueError at a missing or invalid one."""
     index, term_min = base.last_included_index, base.last_included_term
-    first, end = _KEY.pack(region, index + 1), _KEY.pack(region + 1, 0)
+    first = _KEY.pack(region, index + 1)
     for key, body in rows:
-        if not first <= key < end:
-            continue
+        if key < first:
+            continue  # compacted, but not yet deleted
         index += 1
         if key != _KEY.pack(region, index):
             raise ValueError(f"entry {index} of region {region} is missing")

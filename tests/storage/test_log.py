@@ -1,5 +1,6 @@
 """The log loads what was written, refuses damage, and allows one write at a time."""
 
+import tracemalloc
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from random import Random
@@ -53,6 +54,22 @@ def test_load_returns_what_was_written(log):
     log.write(0, HardState(2, 3, 4), position(0, 0), 1, entries)
 
     assert log.load(0) == LoadedLog(HardState(2, 3, 4), position(0, 0), tuple(entries))
+
+
+def test_loading_keeps_one_copy_of_each_entry_in_memory(environment):
+    log = LogStore(environment)
+    entries = tuple(commands(1, *[bytes(10_000)] * 100))
+    log.write_all([LogWrite(region, HARD_STATE, None, 1, entries) for region in (0, 7)])
+
+    tracemalloc.start()
+    try:
+        logs = log.load_all()
+        retained_bytes, peak_bytes = tracemalloc.get_traced_memory()
+    finally:
+        tracemalloc.stop()
+
+    assert logs[0].entries == logs[7].entries == entries
+    assert peak_bytes < 1.1 * retained_bytes
 
 
 def test_a_conflict_replaces_all_later_entries(log):
