@@ -15,6 +15,13 @@ from .net.sockets import INPROC_STATEWRITER, Context, Socket, local_router
 BUSY_CPU_SHARE = 0.1
 """The node counts as busy while its other threads use more than this share of a core."""
 
+STARTUP_S = 1.0
+"""A node counts as busy for this long after it starts.
+
+It uses little CPU while it waits for an election, but a full-speed scan would delay that election,
+the replay of the log, and other nodes that are starting on the same host.
+"""
+
 BUSY_VERIFY_S = 0.005
 """The time per tick that a busy node spends checking its stored data for corruption."""
 
@@ -30,7 +37,9 @@ class StateWriterActor(Actor):
         self._writer = writer
         self._socket = local_router(context, INPROC_STATEWRITER)
         self._kvserver = b""  # the KVServer's address, known from its first frame
-        self._has_ticked = self._is_busy = False
+        self._has_ticked = False
+        self._is_busy = True
+        self._startup_ends_at = time.monotonic() + STARTUP_S
         self._measured_at, self._other_cpu_s = time.monotonic(), _cpu_s_of_other_threads()
 
     def sockets(self) -> dict[Socket, Handler]:
@@ -79,7 +88,8 @@ class StateWriterActor(Actor):
 
     def _measure_load(self, now: float) -> None:
         cpu_s = _cpu_s_of_other_threads()
-        self._is_busy = cpu_s - self._other_cpu_s > BUSY_CPU_SHARE * (now - self._measured_at)
+        has_load = cpu_s - self._other_cpu_s > BUSY_CPU_SHARE * (now - self._measured_at)
+        self._is_busy = has_load or now < self._startup_ends_at
         self._measured_at, self._other_cpu_s = now, cpu_s
 
     def _on_kvserver(self, frames: list[bytes]) -> None:
