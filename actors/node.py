@@ -311,6 +311,7 @@ class Node:
             for region, peer, saved in peers
             if saved
         ]
+        self._release_entries()
         bootstrap = new_bootstrap(self._process, self._directory.member.state)
         transport = open_peer_port(self._process, self._member_keys, bootstrap)
         search = MemberSearch(self._context, config, self._key)
@@ -322,6 +323,14 @@ class Node:
             config.raft.tick_ms,
             self._log,
         )
+
+    def _release_entries(self) -> None:
+        """Drop the references to the loaded log entries, so that compaction can free them."""
+        self._saved = self._saved._replace(entries=())
+        self._peers = [
+            StoredPeer(region, peer, saved._replace(entries=()) if saved else None)
+            for region, peer, saved in self._peers
+        ]
 
     def _counters(self, started_at: int) -> CounterList:
         return (

@@ -1,15 +1,25 @@
-"""The exit codes of a node that fails to start."""
+"""Node startup: its exit codes, and the memory that it retains."""
 
+import gc
 import sys
+import tracemalloc
+from contextlib import closing
 
 import pytest
 
 from kvorum.actors import node
-from kvorum.actors.net.keys import make_key
+from kvorum.actors.net.keys import make_key, read_key
+from kvorum.actors.net.member_key import create_member_key
 from kvorum.actors.node import run
-from kvorum.actors.process import FAILED, REFUSED
+from kvorum.actors.process import CLEAN, FAILED, REFUSED, NodeProcess
 from kvorum.config import load
+from kvorum.messages.hello import MemberStage
+from kvorum.messages.peer import SYSTEM_REGION, HardState
+from kvorum.storage.directory import open_node
 from kvorum.storage.errors import OutOfSpace, StorageUnusable
+from kvorum.storage.identity import Identity
+from kvorum.storage.log import LogStore
+from tests.storage.fakes import commands
 
 
 @pytest.fixture(autouse=True)
@@ -40,3 +50,32 @@ def test_a_full_disk_exits_as_failed_and_unusable_storage_as_refused(
 
     assert run(load(None), "node1", tmp_path) == code
     assert logged in capsys.readouterr().err
+
+
+def test_only_raft_retains_the_log_entries_loaded_at_startup(monkeypatch, tmp_path):
+    """Any other reference would keep them in memory after the log is compacted."""
+    log_bytes, retained = 4_000_000, []
+    make_key(tmp_path)
+    identity = Identity(read_key(tmp_path).cluster, 1)
+    with closing(open_node(tmp_path / "node1", identity, create_member_key)) as directory:
+        directory.member.advance(directory.member.state._replace(stage=MemberStage.NEW))
+        entries = commands(1, bytes(log_bytes))
+        LogStore(directory.log).write(SYSTEM_REGION, HardState(1, 0, 0), None, 1, entries)
+
+    def start_and_discard_raft(process, plans):
+        process.context = None
+        next(create for name, create, _ in plans if name == "raft")()
+        gc.collect()
+        retained.append(tracemalloc.get_traced_memory()[0])
+        return CLEAN
+
+    monkeypatch.setattr(NodeProcess, "run_actors", start_and_discard_raft)
+    for name in ("open_peer_port", "MemberSearch", "RaftActor", "cpu_affinity.start"):
+        monkeypatch.setattr(f"kvorum.actors.node.{name}", lambda *_: None)
+    tracemalloc.start()
+    try:
+        assert run(load(None), "node1", tmp_path) == CLEAN
+    finally:
+        tracemalloc.stop()
+
+    assert retained[0] < log_bytes / 2
