@@ -117,7 +117,7 @@ class IdleRegions:
     def on_heartbeat_due(self, ticks: int, servers: Mapping[int, int]) -> list[StoreHeartbeat]:
         """Suspend the timers of idle leaders, and return the node-level heartbeats to send.
 
-        A node-level heartbeat lists the idle regions (Raft groups) that this node leads, and
+        A node-level heartbeat lists the idle regions that this node leads, and
         replaces their Raft heartbeats. One goes to each node that shares a region with this one.
         While the main Raft group has no known leader, one goes to every node, so that this node
         finds out if it has been removed. `ticks` is the current tick number, and `servers` maps
@@ -148,7 +148,7 @@ class IdleRegions:
     def on_heartbeat(self, message: StoreHeartbeat) -> None:
         """Handle another node's heartbeat, which lists the idle regions that the node leads.
 
-        This node's followers in those regions (Raft groups) stop their election timers. Its
+        This node's followers in those regions stop their election timers. Its
         followers in the sender's other regions restart theirs.
         """
         node, listed = node_of(message.source), message.idle_regions

@@ -445,7 +445,7 @@ class LeaseInfo(NamedTuple):
 
 
 class CatalogPage(NamedTuple):
-    """One page of the cluster's list of sharded keyspaces and their regions (Raft groups).
+    """One page of the cluster's list of sharded keyspaces and their regions.
 
     The regions are ordered by ID.
     """
@@ -864,7 +864,7 @@ def clock(
     This is not wall-clock time. It advances only through Raft log entries, so all replicas agree on
     it.
 
-    In a sharded keyspace, each region (Raft group) has its own clock. To read a region's clock, put
+    In a sharded keyspace, each region has its own clock. To read a region's clock, put
     this request in a transaction that also reads one of that region's keys.
     """
     return Request(Clock(), timeout, consistency_code(consistency))

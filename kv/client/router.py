@@ -54,7 +54,7 @@ class Router:
     Attributes:
         limits: The cluster's size limits. Until a server reports them, these are the largest values
             that the protocol allows.
-        shards: Finds the region (Raft group) for each call outside the default keyspace.
+        shards: Finds the region for each call outside the default keyspace.
     """
 
     def __init__(
@@ -92,7 +92,7 @@ class Router:
         self._node_calls = NodeCalls(NODE_CALLS_RANGE << ID_BITS, self._completed)
 
     def session(self, region: int = SYSTEM_REGION) -> Session:
-        """Return this client's session with a region (Raft group), creating it on first use."""
+        """Return this client's session with a region, creating it on first use."""
         session = self._sessions.get(region)
         if session is None:
             session = self._sessions[region] = self._new_session(region)
@@ -143,7 +143,7 @@ class Router:
         region: int = SYSTEM_REGION,
         idle_timeout_s: float = 0,
     ) -> None:
-        """Submit a write. Writes to the same region (Raft group) apply in submission order.
+        """Submit a write. Writes to the same region apply in submission order.
 
         `token` is an opaque value that is returned with the outcome. If `idle_timeout_s` is set,
         the deadline moves to that many seconds from now whenever the server reports progress.

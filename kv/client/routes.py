@@ -34,7 +34,7 @@ class Route:
 
 
 class Routes:
-    """A client's routing table for one keyspace: which region (Raft group) serves which keys.
+    """A client's routing table for one keyspace: which region serves which keys.
 
     Until the space is known to be sharded, a single route sends all keys to the system region,
     which stores all unsharded spaces.

@@ -635,7 +635,7 @@ class Handshake:
 
 
 class Session:
-    """Tracks one client's pending requests to one region (Raft group), and retries them.
+    """Tracks one client's pending requests to one region, and retries them.
 
     Attributes:
         revision: The highest revision seen in any response.

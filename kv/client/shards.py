@@ -147,7 +147,7 @@ class Sessions(Protocol):
 
 
 class ShardRouter:
-    """Routes a client's calls to the regions (Raft groups) that hold their keys.
+    """Routes a client's calls to the regions that hold their keys.
 
     Args:
         sessions: Sends calls to regions.

@@ -165,7 +165,7 @@ class DiskStatus:
 class SystemReplica:
     """The node's replica of the system region, the main Raft group that stores cluster metadata.
 
-    The node's other regions (Raft groups) look up users and the list of regions in it.
+    The node's other regions look up users and the list of regions in it.
 
     Attributes:
         may_authorize: Whether this replica's users and roles are recent enough for the other
@@ -186,7 +186,7 @@ class SystemReplica:
 
 
 class Host(NamedTuple):
-    """The node-wide limits, budgets and outgoing queues shared by all regions (Raft groups)."""
+    """The node-wide limits, budgets and outgoing queues shared by all regions."""
 
     limits: Limits
     outbox: Outbox

@@ -73,7 +73,7 @@ class RateLimiter:
 
 
 class Admission:
-    """Checks each client request, and either passes it to its region (Raft group) or refuses it.
+    """Checks each client request, and either passes it to its region or refuses it.
 
     Args:
         regions: The node's region replicas, by region ID.

@@ -131,8 +131,7 @@ class Table:
     ) -> tuple[list[bytes], list[bytes], KeyRange]:
         """Read one batch of rows from the start of `[start, end)`, or with `reverse`, from its end.
 
-        A batch stays within one segment, a run of consecutive rows that is verified as a unit. The
-        range must not be empty.
+        A batch stays within one segment. The range must not be empty.
 
         Returns:
             The keys in ascending order, their stored values, and the part of the range that was
@@ -151,8 +150,8 @@ class Table:
     def count(self, start: bytes, end: bytes, limit: float = inf) -> tuple[int, bytes]:
         """Count the rows in `[start, end)`, possibly stopping before `end`.
 
-        Counting stops once the count exceeds `limit`, or after `SUMMARIES_PER_COUNT` segments (runs
-        of rows). Return the count, and the key at which counting stopped.
+        Counting stops once the count exceeds `limit`, or after `SUMMARIES_PER_COUNT` segments.
+        Return the count, and the key at which counting stopped.
         """
         low, high = self._bounds(start, end)
         count = 0
@@ -181,7 +180,7 @@ class Table:
         return sum(segment.totals.size for segment in self._segments(self._prefix + b"\0"))
 
     def verify(self, start: bytes) -> tuple[int, bytes]:
-        """Check the segment (run of rows) that contains `start` for altered or missing rows.
+        """Check the segment that contains `start` for altered or missing rows.
 
         Returns:
             The number of bytes checked, and the start of the next segment, or b"" after the last.
@@ -214,7 +213,7 @@ class Table:
         return rows
 
     def _load(self, segment: Segment) -> tuple[list[bytes], list[bytes]]:
-        """Read the keys and values of one run of rows, and verify their count and checksums."""
+        """Read the keys and values of one segment, and verify their count and checksums."""
         start, end, totals = segment
         keys, values = self._database.first_rows(start, end, totals.rows + 1)
         if Totals.of(values) != totals or not all(map(lt, keys, keys[1:])):
@@ -228,7 +227,7 @@ class Table:
         return segment
 
     def _segments(self, end: bytes) -> Iterator[Segment]:
-        """Yield the segments (runs of rows) in key order, skipping those that end before `end`."""
+        """Yield the segments in key order, skipping those that end before `end`."""
         summaries = SUMMARY + end, SUMMARY + self._end + b"\0"
         last_end = b""
         for key, value in self._database.between(*summaries):
@@ -339,7 +338,7 @@ class Table:
     def _cut(
         self, start: bytes, end: bytes, keys: list[bytes], values: list[bytes]
     ) -> Iterator[Segment]:
-        """Split the rows of `[start, end)` into segments (runs of consecutive rows).
+        """Split the rows of `[start, end)` into segments.
 
         Each segment is filled to at most 3/4 of the row and byte limits in `SegmentLimit`, unless a
         single row is larger. This leaves space for later inserts.
@@ -355,7 +354,7 @@ class Table:
         yield Segment(start, end, Totals.of(values[first:]))
 
     def _merged_if_small(self, segment: Segment) -> Segment:
-        """Return `segment` (a range of adjacent rows), merged with the next one if nearly empty."""
+        """Return `segment`, merged with the next one if nearly empty."""
         start, end, totals = segment
         is_small = totals.rows <= self._limit.rows // 8 and totals.size <= self._limit.size // 8
         if not is_small or end == self._end:

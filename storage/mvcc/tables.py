@@ -181,7 +181,7 @@ class Tables:
         return 0 if self._is_new else sum(table.value_bytes() for table in self._all)
 
     def verify(self, cursor: VerificationCursor) -> tuple[int, VerificationCursor | None]:
-        """Check the run of rows (segment) at `cursor` for missing, extra and altered rows.
+        """Check the segment at `cursor` for missing, extra and altered rows.
 
         Returns:
             The number of bytes checked, and the next cursor, or None after the last segment.
