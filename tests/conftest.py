@@ -1,10 +1,12 @@
-"""Command-line options, test tiers and the Hypothesis profile."""
+"""Command-line options, test tiers, and isolation from a cluster that the developer is running."""
 
 import gc
 import os
 import sys
 from collections.abc import Iterator
+from contextlib import chdir
 from importlib.util import find_spec
+from tempfile import TemporaryDirectory
 
 import pytest
 
@@ -13,11 +15,23 @@ REQUIRED = ("hypothesis", "lmdb", "msgpack", "rich", "yaml", "zmq", "zstandard")
 if missing := [package for package in REQUIRED if find_spec(package) is None]:
     raise SystemExit(f"the tests need {', '.join(missing)}; run `make env` to install them")
 
-from hypothesis import settings  # noqa: E402 - checked above
+import zmq  # noqa: E402 - checked above
+from hypothesis import settings  # noqa: E402
 
+from kvorum.config import PREFIX, Config  # noqa: E402
 from tests import RESERVATIONS, ROOT  # noqa: E402
 
-os.environ["PYTHONPATH"] = str(ROOT / "build/editable")  # for the processes that tests start
+# The processes that tests start import `kvorum` and `tests` from this checkout.
+os.environ["PYTHONPATH"] = f"{ROOT / 'build/editable'}{os.pathsep}{ROOT}"
+
+# Not a fixture, because modules may read the variables while they are collected.
+for variable in list(os.environ):
+    if variable.startswith(PREFIX):
+        del os.environ[variable]
+
+DEFAULT_ADDRESSES = {
+    f"tcp://{address}" for node in Config().nodes for address in (node.client, node.peer)
+}
 
 # The tests start hundreds of nodes. Without cached bytecode, each one spends 0.2 s compiling.
 os.environ.pop("PYTHONDONTWRITEBYTECODE", None)
@@ -65,6 +79,30 @@ SLOW = (
 def _release_ports() -> Iterator[None]:
     with RESERVATIONS:
         yield
+
+
+@pytest.fixture(scope="module", autouse=True)
+def _empty_working_directory() -> Iterator[None]:
+    """Leave the checkout, because commands and clerks look for ./config.yaml and ./data."""
+    with TemporaryDirectory(prefix="kvorum-test-") as directory, chdir(directory):
+        yield
+
+
+@pytest.fixture(autouse=True)
+def _forbid_default_ports() -> Iterator[None]:
+    """Fail a test that connects to the ports of `make up`, whether or not that is running."""
+    connect, attempts = zmq.Socket.connect, set()
+
+    def guarded_connect(socket, address):
+        if address in DEFAULT_ADDRESSES:
+            attempts.add(address)
+            address = "tcp://127.0.0.1:1"  # an exception could get lost in a background thread
+        return connect(socket, address)
+
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(zmq.Socket, "connect", guarded_connect)
+        yield
+    assert not attempts, "the test connected to a default port: use tests/ports.py"
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:

@@ -15,7 +15,6 @@ from kvorum.kv.commands.command import Key
 from kvorum.kv.commands.get import Get
 from kvorum.messages.client import LINEARIZABLE
 from kvorum.messages.errors import ErrorCode
-from tests import ROOT
 from tests.cluster.harness.cluster import DEADLINE_S
 
 NO_SERVER = "127.0.0.1:1"
@@ -90,7 +89,6 @@ asyncio.run(main())
 def test_running_out_of_file_descriptors_is_reported_at_once():
     process = subprocess.run(
         [sys.executable, "-c", WITHOUT_DESCRIPTORS],
-        cwd=ROOT,
         capture_output=True,
         text=True,
         timeout=DEADLINE_S,

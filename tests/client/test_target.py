@@ -30,12 +30,6 @@ from tests.cluster.harness.cluster import until
 KEY = 64 * "7"
 
 
-@pytest.fixture(autouse=True)
-def clean_environment(monkeypatch):
-    for name in ("ENDPOINTS", "USER", "PASSWORD", "PUBLIC_KEY"):
-        monkeypatch.delenv(f"KVORUM_{name}", raising=False)
-
-
 def test_the_default_is_the_local_cluster_whatever_config_is_nearby(tmp_path, monkeypatch):
     (tmp_path / "config.yaml").write_text("unrelated: true")
     monkeypatch.chdir(tmp_path)

@@ -29,7 +29,6 @@ from kvorum.messages.client_codec import encode
 from kvorum.messages.envelope import pack_messages
 from kvorum.messages.errors import ErrorCode
 from kvorum.messages.peer import Heartbeat, RequestVote
-from tests import ROOT
 from tests.cluster.harness.clients import ACKNOWLEDGED, Client, Workload, assert_agreed, put
 from tests.cluster.harness.cluster import HOST, SLOW_ELECTIONS, Cluster, resident_bytes, until
 from tests.cluster.harness.raw_clerk import GET, PUT, RawClerk
@@ -286,7 +285,7 @@ def test_a_flooding_client_cannot_starve_others_or_exhaust_memory(make_cluster, 
     (tmp_path / "frame").write_bytes(encode(FLOODS[kind]))
     command = [sys.executable, "-m", "tests.cluster.harness.flooder", HOST, str(leader.client_port)]
     command += [str(tmp_path / "frame"), str(FLOOD_S), *(["endless"] if kind == "endless" else [])]
-    flooders = [subprocess.Popen(command, cwd=ROOT) for _ in range(2)]
+    flooders = [subprocess.Popen(command) for _ in range(2)]
     served = 0
     with RawClerk(leader.endpoint, timeout_s=0.2) as probe:
         while any(flooder.poll() is None for flooder in flooders):

@@ -44,5 +44,5 @@ def test_keys_and_leases_are_copied(gateway, capsys):
 
 
 def test_unreachable_source_is_reported(capsys):
-    assert main(["etcd", "import", "127.0.0.1:1", "--nodes", "1"]) == 1
+    assert main(["etcd", "import", "127.0.0.1:1", "--endpoints", "127.0.0.1:2"]) == 1
     assert "cannot reach etcd at http://127.0.0.1:1" in capsys.readouterr().err

@@ -7,9 +7,11 @@ from pathlib import Path
 
 import pytest
 
+from tests import ROOT
+
 HERE = Path(__file__).parent
 
-HARNESS = Path(os.environ.get("ETCDTESTS", "nowhere"))
+HARNESS = Path(os.environ.get("ETCDTESTS", "nowhere")).absolute()
 """A directory with a `build` script, which patches etcd's tests to use an external cluster, and a
 `run` script, which runs them."""
 
@@ -29,7 +31,9 @@ MISSING = [
 
 @pytest.mark.skipif(bool(MISSING), reason=", ".join(MISSING))
 def test_etcd_integration_tests_pass(tmp_path_factory):
-    built = Path(os.environ.get("ETCDTESTS_BUILT", tmp_path_factory.getbasetemp() / "etcdtests"))
+    built = ROOT / Path(
+        os.environ.get("ETCDTESTS_BUILT", tmp_path_factory.getbasetemp() / "etcdtests")
+    )
     if not (built / "server.test").exists():
         subprocess.run([HARNESS / "build", built], check=True, capture_output=True)
 

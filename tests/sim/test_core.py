@@ -35,7 +35,6 @@ from kvorum.sim.core.simulation import Simulation
 from kvorum.sim.core.snapshots import SnapshotTransfers
 from kvorum.sim.swarm import draw, without_faults
 from kvorum.sim.transcript import Transcript, describe
-from tests import ROOT
 
 TRIO = Membership((1, 2, 3))
 
@@ -246,9 +245,7 @@ def transcript_digest(seed, hash_seed):
 def run_simulation(argument, hash_seed="0"):
     command = [sys.executable, "-m", "kvorum.sim", argument]
     environment = os.environ | {"PYTHONHASHSEED": hash_seed}
-    process = subprocess.run(
-        command, cwd=ROOT, env=environment, capture_output=True, text=True, check=True
-    )
+    process = subprocess.run(command, env=environment, capture_output=True, text=True, check=True)
     return process.stdout
 
 

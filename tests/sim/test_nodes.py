@@ -32,7 +32,6 @@ from kvorum.sim.nodes.store import SimulatedStore, StateDisk
 from kvorum.sim.nodes.swarm import draw_nodes
 from kvorum.sim.swarm import without_faults
 from kvorum.sim.transcript import TICK, Transcript
-from tests import ROOT
 
 SEEDS_MAX = 100
 
@@ -343,7 +342,5 @@ def test_transcript_does_not_depend_on_the_hash_seed():
 def transcript_digest(seed, hash_seed, flag="--nodes"):
     command = [sys.executable, "-m", "kvorum.sim", flag, f"--seed={seed}"]
     environment = os.environ | {"PYTHONHASHSEED": hash_seed}
-    process = subprocess.run(
-        command, cwd=ROOT, env=environment, capture_output=True, text=True, check=True
-    )
+    process = subprocess.run(command, env=environment, capture_output=True, text=True, check=True)
     return process.stdout.split()[-1]

@@ -5,8 +5,6 @@ import sys
 
 import pytest
 
-from tests import ROOT
-
 SLICES = 6  # enough to share among pytest workers; each costs one interpreter start
 
 RARE_EVENTS = (
@@ -80,7 +78,7 @@ def run(module: str, *arguments: str) -> str:
     """Run a module and return its output. Fail the test if it exits non-zero."""
     command = [sys.executable, "-m", module, *arguments]
     process = subprocess.run(
-        command, cwd=ROOT, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, check=False
+        command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, check=False
     )
     if process.returncode != 0:
         pytest.fail(f"{' '.join(command[1:])}\n{process.stdout}", pytrace=False)

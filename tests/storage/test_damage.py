@@ -18,7 +18,6 @@ from kvorum.storage.errors import LOG, STATE, Damaged
 from kvorum.storage.lmdb_env import open_environment
 from kvorum.storage.log import LogStore
 from kvorum.storage.state import StateStore
-from tests import ROOT
 from tests.storage.fakes import IDENTITY, commands, fill, pairs, position, put
 from tests.storage.pages import BRANCH, PAGE_BYTES, hide_rows, pages_with
 from tests.storage.test_log import HARD_STATE
@@ -301,7 +300,7 @@ def test_a_crash_is_blamed_on_the_environment_that_was_in_use(part, directory):
     write_node(directory)
     command = [sys.executable, "-c", CRASH, str(directory), part]
 
-    assert subprocess.run(command, cwd=ROOT, check=False).returncode < 0
+    assert subprocess.run(command, check=False).returncode < 0
 
     damage = damage_behind((directory / CRASH_REPORT).read_text())
     assert (damage.part if damage else "other") == part

@@ -21,7 +21,6 @@ from kvorum.storage.identity import FORMAT, Identity
 from kvorum.storage.lmdb_env import MAP_BYTES, Disk, open_environment
 from kvorum.storage.log import LogStore
 from kvorum.storage.state import StateStore
-from tests import ROOT
 from tests.storage.fakes import IDENTITY, commands, fill
 from tests.storage.test_log import HARD_STATE
 
@@ -343,7 +342,7 @@ def run_in_another_process(*lines: str) -> str:
         ]
     )
     command = [sys.executable, "-c", program]
-    result = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=True)
+    result = subprocess.run(command, capture_output=True, text=True, check=True)
     return result.stdout
 
 

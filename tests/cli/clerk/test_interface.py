@@ -124,7 +124,8 @@ def test_config_is_selected_by_option_variable_or_stdin(tmp_path, stdin, monkeyp
     monkeypatch.chdir(tmp_path)
     (tmp_path / "config.yaml").write_text("database: {url: postgres://db}")
     (tmp_path / "shop.yaml").write_text(config)
-    assert contacted() == "127.0.0.1:7101"  # the unrelated config.yaml is ignored
+    monkeypatch.setattr("kvorum.config.BASE_PORT", 3)
+    assert contacted() == "127.0.0.1:4"  # the unrelated config.yaml is ignored
     monkeypatch.setenv("KVORUM_CONFIG", "shop.yaml")
     assert contacted() == "127.0.0.1:1"
     monkeypatch.setenv("KVORUM_ENDPOINTS", "127.0.0.1:3")
@@ -174,7 +175,6 @@ def test_password_option_works_as_in_etcdctl(run, cluster):
 
 def test_missing_terminal_is_reported_instead_of_prompting(run, monkeypatch):
     monkeypatch.setattr("getpass.getpass", getpass.fallback_getpass)  # type: ignore[attr-defined]
-    monkeypatch.delenv("KVORUM_PASSWORD", raising=False)
     code, _, error = run("--user", "bob", "get", "k")
     assert (code, error.count(b"\n"), b"--password-stdin" in error) == (ExitCode.INVALID, 1, True)
 

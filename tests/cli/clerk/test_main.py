@@ -13,7 +13,6 @@ from kvorum.cli.clerk.main import main
 from kvorum.cli.clerk.repl import GREETING, _completer
 from kvorum.cli.output import ExitCode
 from kvorum.client import VALUE_BYTES_LIMIT
-from tests import ROOT
 
 DEADLINE_S = 20.0
 
@@ -250,7 +249,6 @@ def test_repl_prompts_and_completes_on_a_terminal(cluster):
     pid, terminal = pty.fork()
     if pid == 0:
         os.environ["TERM"] = "dumb"
-        os.chdir(ROOT)
         os.execv(sys.executable, command)
     shown = bytearray()
 

@@ -14,10 +14,10 @@ from tests.cli.kvorum.sandbox import FAKE, Sandbox
 def sandbox(tmp_path, monkeypatch) -> Iterator[Sandbox]:
     """A directory and ports for a cluster of fake nodes. A leaked process fails the test."""
     monkeypatch.setattr(selection, "LAUNCHER", FAKE)
-    for name in [name for name in os.environ if name.startswith("KVORUM_")]:
-        monkeypatch.delenv(name)
     monkeypatch.chdir(tmp_path)
     created = Sandbox(tmp_path / "data")
+    # Commands use the default nodes until `kvorum up` has recorded its options.
+    monkeypatch.setattr("kvorum.config.BASE_PORT", created.base_port)
     yield created
     created.run("down")
     left = created.processes()

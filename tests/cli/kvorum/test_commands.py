@@ -440,7 +440,7 @@ def bare_clone(tmp_path):
     clone = tmp_path / "clone"
     clone.mkdir()
     for entry in ROOT.iterdir():
-        if entry.name not in {".venv", "build", "launcher.py"}:
+        if entry.name not in {".venv", "build", "data", "launcher.py"}:
             (clone / entry.name).symlink_to(entry)
     shutil.copy(ROOT / "launcher.py", clone)
 

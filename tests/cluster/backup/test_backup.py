@@ -16,7 +16,6 @@ from kvorum.backup.restore import Restore
 from kvorum.cli.kvorum import main as launcher
 from kvorum.client import USERS
 from kvorum.cluster.testing import LAUNCHER
-from tests import ROOT
 from tests.cluster.harness.cluster import Cluster, until
 
 KEYS = 20_000
@@ -65,7 +64,7 @@ def test_killed_restore_resumes(make_cluster, tmp_path, capsys):
         fill(clerk)
         assert run("create", old, tmp_path) == 0
         command = [sys.executable, "-m", DYING, str(tmp_path / "backup"), *new.endpoints(), "3000"]
-        process = subprocess.run(command, cwd=ROOT, check=False)
+        process = subprocess.run(command, check=False)
         assert process.returncode == -signal.SIGKILL
         assert restored.count() >= 3_000
 

@@ -237,7 +237,7 @@ class Container:
         resolver.chmod(0o644)
         # The checkout's entries are mounted one by one, because its own mode may be 700.
         paths = {"/usr", "/bin", "/lib", "/lib64", "/etc/ld.so.cache", sys.prefix, sys.base_prefix}
-        paths |= {str(path) for path in ROOT.iterdir()}
+        paths |= {str(path) for path in ROOT.iterdir() if path.name != "data"}
         return [
             Mount(resolver, "/etc/resolv.conf", is_read_only=True),
             *(Mount(Path(path), path) for path in ("/dev", "/proc")),

@@ -7,8 +7,6 @@ from collections.abc import Iterable, Mapping
 from itertools import permutations
 from typing import Any, NamedTuple
 
-from tests import ROOT
-
 UNRELIABLE: dict[str, Any] = {
     "drop": 0.1,
     "duplicate": 0.05,
@@ -46,7 +44,6 @@ class Links:
         self._nodes = tuple(peer_ports)
         self._process = subprocess.Popen(
             [sys.executable, "-m", "tests.cluster.harness.proxy", json.dumps(targets)],
-            cwd=ROOT,
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
             text=True,

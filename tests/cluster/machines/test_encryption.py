@@ -15,7 +15,6 @@ import pytest
 from kvorum.actors.net.keys import read_key
 from kvorum.cluster.testing import LAUNCHER
 from kvorum.gateways.web.security import page_token
-from tests import ROOT
 
 VALUE = "a value that nobody else may read"
 
@@ -86,7 +85,6 @@ class Host:
         """Run a command in the namespace, check its exit code and return its output."""
         done = subprocess.run(
             self.command(*words),
-            cwd=ROOT,
             capture_output=True,
             text=True,
             timeout=90,

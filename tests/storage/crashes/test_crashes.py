@@ -12,7 +12,6 @@ from kvorum.storage.boot import load_region
 from kvorum.storage.directory import open_node
 from kvorum.storage.log import LogStore
 from kvorum.storage.state import StateStore
-from tests import ROOT
 from tests.storage.crashes.crash import CASES
 from tests.storage.crashes.victim import effect, steps
 from tests.storage.fakes import IDENTITY, pairs
@@ -22,7 +21,7 @@ from tests.storage.fakes import IDENTITY, pairs
 def test_a_crash_at_any_line_leaves_the_old_or_new_data(case):
     """Crashes at every fifth line. Run crash.py directly for every line (a minute)."""
     command = [sys.executable, "-m", "tests.storage.crashes.crash", case, "5"]
-    result = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False)
+    result = subprocess.run(command, capture_output=True, text=True, check=False)
 
     assert result.returncode == 0, result.stdout + result.stderr
 
@@ -50,7 +49,7 @@ def test_a_kill_loses_nothing_that_was_acknowledged(seed, directory):
 def kill_after(acks: int, directory: Path, seed: int) -> tuple[int, int]:
     """Kill a victim after some acknowledgements. Return its last log write and state index."""
     command = [sys.executable, "-m", "tests.storage.crashes.victim", str(directory), str(seed)]
-    with subprocess.Popen(command, cwd=ROOT, stdout=subprocess.PIPE, text=True) as victim:
+    with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as victim:
         assert victim.stdout
         lines = list(islice(victim.stdout, acks))
         victim.kill()
