@@ -139,8 +139,8 @@ class ClusterHandle(NamedTuple):
         record = read_record(self.data)
         if record is None or not has_supervisor(self.data):
             raise NoSupervisorError(
-                f"no cluster is running in {self.data}: this command works only for nodes that"
-                " were started with `kvorum up`"
+                f"no cluster is running in {self.data}: start one with `kvorum up`, or use --data"
+                " to select the directory of one that was started that way"
             )
         response = send_request(record.endpoint, action, node, SUPERVISOR_TIMEOUT_S)
         if response is None:

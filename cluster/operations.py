@@ -1,6 +1,7 @@
 """Operations on the processes and files of a cluster on this machine."""
 
 import os
+import shlex
 import signal
 import time
 from collections.abc import Callable, Iterator
@@ -9,9 +10,11 @@ from functools import partial
 from pathlib import Path
 
 from ..actors.net.curve import NoPublicKey
+from ..actors.net.keys import read_cluster_id
 from ..client.regions import RegionInfo
 from ..client.target import operator_target
 from ..config import ConfigError
+from ..messages.client import Status
 from . import data_directory, safety
 from .child import ChildState
 from .control import Report
@@ -142,10 +145,17 @@ def shut_down(cluster: ClusterHandle) -> bool:
     """Stop the supervisor and its nodes, and wait. Return False if no supervisor was running.
 
     Raises:
-        OperationError: The supervisor did not exit in time and was killed.
+        OperationError: The supervisor did not exit in time and was killed, or nodes are running
+            that it does not manage.
     """
     record = data_directory.read_record(cluster.data)
     if record is None or not data_directory.has_supervisor(cluster.data):
+        if running := _responding_nodes(cluster):
+            raise OperationError(
+                f"found {', '.join(running)} still running, but no `kvorum up` in {cluster.data}:"
+                " select its directory with --data, or stop the nodes where they were started, for"
+                " example with `systemctl stop kvorum`"
+            )
         return False
     with suppress(NoSupervisorError, ProcessLookupError):
         os.kill(record.pid, signal.SIGCONT)  # it may have been suspended with Ctrl-Z
@@ -160,6 +170,46 @@ def shut_down(cluster: ClusterHandle) -> bool:
             )
         time.sleep(POLL_INTERVAL_S)
     return True
+
+
+def check_directory(cluster: ClusterHandle) -> None:
+    """Raise `OperationError` if the selected nodes are running in another data directory.
+
+    `kvorum status` finds nodes by their ports, so it shows them from any directory.
+    """
+    if cluster.cluster_id or data_directory.has_supervisor(cluster.data):
+        return
+    for status in _responding_nodes(cluster).values():
+        if data := _directory_of(status):
+            raise OperationError(
+                f"the running cluster's data directory is not {cluster.data}: to act on that"
+                f" cluster, add --data {shlex.quote(str(data))}"
+            )
+
+
+def _responding_nodes(cluster: ClusterHandle) -> dict[str, Status]:
+    """Return the statuses of this machine's nodes, or of all nodes if it has none."""
+    names = [node.name for node in cluster.local_nodes or cluster.config.nodes]
+    try:
+        responses = query_nodes(cluster)
+    except NoPublicKey:
+        return {}
+    return {
+        name: responses[name].status
+        for name in names
+        if name in responses and cluster.cluster_id in {"", responses[name].status.cluster_id}
+    }
+
+
+def _directory_of(status: Status) -> Path | None:
+    """Return the --data option of a node's process, or None if it cannot be determined."""
+    try:
+        words = os.fsdecode(Path(f"/proc/{status.pid}/cmdline").read_bytes()).split("\0")
+        data = Path(words[words.index("--data") + 1])
+    except (OSError, ValueError):
+        return None
+    # The process ID may be that of another machine or container.
+    return data if read_cluster_id(data) == status.cluster_id else None
 
 
 def check_stopped(cluster: ClusterHandle) -> None:

@@ -3,11 +3,17 @@
 It also displays the progress of nodes that are catching up with the leader.
 """
 
+import os
 from collections.abc import Callable
 
-from ...cluster.handle import ClusterHandle, Selector
+from ...cluster.handle import ClusterHandle, OperationError, Selector
 from ...cluster.members import CatchUpProgress
-from ...cluster.operations import apply_action, apply_checked_action, rolling_restart
+from ...cluster.operations import (
+    apply_action,
+    apply_checked_action,
+    check_directory,
+    rolling_restart,
+)
 from ...cluster.regions import RegionProgress
 from ..output import report, warn
 from ..progress import spinner, status_bar
@@ -35,13 +41,28 @@ class CatchUpDisplay:
         self._update(f"{name}: {done:,} of {total:,} regions", done, total)
 
 
+def select_local(selector: Selector) -> ClusterHandle:
+    """Load the cluster for a command that needs its data directory or its supervisor.
+
+    Raises `OperationError` if the directory has no cluster and the user evidently means another.
+    """
+    cluster = ClusterHandle.select(selector)
+    check_directory(cluster)
+    if selector == Selector() and not cluster.cluster_id and os.environ.get("KVORUM_ENDPOINTS"):
+        raise OperationError(
+            f"there is no cluster in {cluster.data}, and KVORUM_ENDPOINTS does not apply to this"
+            " command: run it on the cluster's machine, with --data"
+        )
+    return cluster
+
+
 def run_action(selector: Selector, action: str, name: str, *, is_checked: bool = False) -> None:
     """Apply an action such as stop, kill or pause to a node, and print its new state.
 
     If `is_checked` is set, first raise `ConfigError` if any region would lose its quorum without
     the node.
     """
-    cluster = ClusterHandle.select(selector)
+    cluster = select_local(selector)
     node = cluster.config.node(name)
     with spinner(f"Waiting to {action} {name}"):
         apply = apply_checked_action if is_checked else apply_action
@@ -50,8 +71,9 @@ def run_action(selector: Selector, action: str, name: str, *, is_checked: bool =
     report_node(f"{name} was killed" if was_killed else f"{name} is {state.value}", node)
 
 
-def restart_all(cluster: ClusterHandle, *, force: bool) -> None:
+def restart_all(selector: Selector, *, force: bool) -> None:
     """Do a rolling restart and print which nodes were restarted."""
+    cluster = select_local(selector)
     with status_bar("Restarting the nodes") as update:
         display = CatchUpDisplay(update)
         names = list(rolling_restart(cluster, display.on_progress, display.on_regions, force=force))

@@ -23,6 +23,7 @@ from ..options import ConnectionOptions, connection_options
 from ..output import ExitCode, print_json, report, wants_json, warn
 from ..progress import spinner
 from . import screen
+from .actions import select_local
 from .connection import region_reader, status_reader
 from .selection import (
     cluster_options,
@@ -89,11 +90,15 @@ def up(selector: Selector, *, background: bool, timeout: float, result_fd: int |
         _supervise(cluster, printer)
 
 
-@click.command(cls=Command, examples=["kvorum down", "kvorum down --data /tmp/five"])
+@click.command(
+    cls=Command,
+    examples=["kvorum down", "kvorum down --data /tmp/five"],
+    exit_codes={ExitCode.FAILED: "The nodes were started elsewhere, or did not stop in time."},
+)
 @cluster_options
 def down(selector: Selector) -> None:
     """Stop a cluster and keep its data."""
-    cluster = ClusterHandle.select(selector)
+    cluster = select_local(selector)
     with spinner("Stopping the nodes"):
         was_running = operations.shut_down(cluster)
     report("stopped" if was_running else f"no cluster is running in {cluster.data}")
@@ -150,7 +155,7 @@ def logs(selector: Selector, name: str | None, lines: int, *, follow: bool) -> N
 
     Without NODE, all logs are merged by time. Pass `launcher` for the supervisor's log.
     """
-    cluster = ClusterHandle.select(selector)
+    cluster = select_local(selector)
     names = [name] if name else [*(node.name for node in cluster.config.nodes), "launcher"]
     if name and name not in {"launcher", *(node.name for node in cluster.known_members().removed)}:
         cluster.config.node(name)
@@ -174,7 +179,7 @@ def logs(selector: Selector, name: str | None, lines: int, *, follow: bool) -> N
 @cluster_options
 def wipe(selector: Selector, *, yes: bool) -> None:
     """Delete all data of a stopped cluster."""
-    cluster = ClusterHandle.select(selector)
+    cluster = select_local(selector)
     if deployment.is_deployment(cluster.data) and not cluster.local_nodes:
         raise ConfigError(
             f"{cluster.data} holds the deployment files that `kvorum init` wrote: to wipe"

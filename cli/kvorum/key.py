@@ -5,10 +5,11 @@ import click
 from ...actors.host.first_start import mark_first_start
 from ...actors.net.keys import FILE, client_port_keys, make_key, read_key, renew_key
 from ...cluster.handle import ClusterHandle, Selector
-from ...cluster.operations import check_stopped
+from ...cluster.operations import check_directory, check_stopped
 from ...config import ConfigError
 from ..commands import Group
 from ..output import report
+from .actions import select_local
 from .selection import cluster_options
 
 
@@ -44,8 +45,9 @@ def create(selector: Selector) -> None:
 @cluster_options
 def show(selector: Selector) -> None:
     """Print the public key, which remote clients need."""
-    data = ClusterHandle.select(selector, use_record=False).data
-    public_key = client_port_keys(read_key(data)).public.hex()
+    cluster = ClusterHandle.select(selector, use_record=False)
+    check_directory(cluster)
+    public_key = client_port_keys(read_key(cluster.data)).public.hex()
     report(public_key, public_key=public_key)
 
 
@@ -57,7 +59,7 @@ def rotate(selector: Selector) -> None:
     Use this if that file or a disk was stolen. The cluster must be stopped. The public key that
     remote clients use changes too.
     """
-    cluster = ClusterHandle.select(selector)
+    cluster = select_local(selector)
     check_stopped(cluster)
     renew_key(cluster.data)
     report(

@@ -8,6 +8,7 @@ import click
 from ...client.target import operator_target
 from ...cluster.changes import ChangeResult, MemberChanges, change_members
 from ...cluster.handle import OperationError, Selector
+from ...cluster.operations import check_directory
 from ...cluster.view import NON_MEMBER, ClusterView
 from ...config import ConfigError
 from ..commands import Group
@@ -73,6 +74,7 @@ def add(
     The node joins as a learner and becomes a voter once it has caught up. If NODE is not in the
     config file, it gets a new ID and free ports on this machine, and the supervisor starts it.
     """
+    check_directory(select_existing(selector))
     _change(selector, connection, lambda changes: changes.add(name, learner=learner), force=force)
 
 
@@ -103,6 +105,7 @@ def replace(
 
     NEW is added first, and NODE is removed once NEW has caught up.
     """
+    check_directory(select_existing(selector))
     _change(selector, connection, lambda changes: changes.replace(name, new), force=force)
 
 
@@ -129,6 +132,7 @@ def move(
 
     HOST:PORT is the new client address. The peer port shifts by the same amount as the client port.
     """
+    check_directory(select_existing(selector))
     _change(selector, connection, lambda changes: changes.move(name, address), force=force)
 
 
@@ -142,6 +146,7 @@ def rebuild(selector: Selector, connection: ConnectionOptions, name: str, *, for
 
     Run this on the node's machine. The node's old data directory is renamed to NODE.damaged.
     """
+    check_directory(select_existing(selector))
     _change(selector, connection, lambda changes: changes.rebuild(name), force=force)
 
 

@@ -14,7 +14,7 @@ from ...actors.host.systemd import Notifier
 from ...actors.net.resolver import connect_locally
 from ...cluster.control import send_request
 from ...cluster.data_directory import read_record
-from ...cluster.handle import ClusterHandle, Selector
+from ...cluster.handle import Selector
 from ...cluster.parent import exit_with_parent, listen_to_parent
 from ...gateways.etcd import sidecar
 from ...gateways.web.settings import PageSettings
@@ -128,4 +128,4 @@ def restart(selector: Selector, name: str | None, *, force: bool) -> None:
     if name:
         run_action(selector, "restart", name, is_checked=not force)
     else:
-        restart_all(ClusterHandle.select(selector), force=force)
+        restart_all(selector, force=force)

@@ -7,6 +7,7 @@ from collections.abc import Iterator
 import pytest
 
 from kvorum.cli.kvorum import selection
+from kvorum.cluster.data_directory import has_supervisor
 from tests.cli.kvorum.sandbox import FAKE, Sandbox
 
 
@@ -19,7 +20,8 @@ def sandbox(tmp_path, monkeypatch) -> Iterator[Sandbox]:
     # Commands use the default nodes until `kvorum up` has recorded its options.
     monkeypatch.setattr("kvorum.config.BASE_PORT", created.base_port)
     yield created
-    created.run("down")
+    if has_supervisor(created.data):
+        created.run("down")
     left = created.processes()
     for pid in left:
         os.kill(pid, signal.SIGKILL)

@@ -537,3 +537,32 @@ def test_json_output_is_one_object_on_success_and_on_failure(capsys):
     }.items():
         assert launcher.main([*words, "--json"]) == code
         assert json.loads(capsys.readouterr().out)["done"] is (code == 0)
+
+
+def test_commands_in_another_directory_say_where_the_cluster_is(sandbox, monkeypatch, capsys):
+    assert sandbox.up(nodes=3) == 0
+    elsewhere = sandbox.data.with_name("elsewhere")
+    elsewhere.mkdir()
+    monkeypatch.chdir(elsewhere)
+    for command in (
+        *("down", "logs", "wipe --yes", "key show", "key rotate", "fault kill node5"),
+        *("node stop node1", "node restart", "member add node4", "member rebuild node1"),
+    ):
+        assert launcher.main(command.split()) == 1, command
+        assert f"add --data {sandbox.data}\n" in capsys.readouterr().err
+    monkeypatch.setenv("KVORUM_ENDPOINTS", f"127.0.0.1:{sandbox.base_port + 1}")
+    monkeypatch.setattr("kvorum.config.BASE_PORT", 1)
+    assert launcher.main(["down"]) == 1
+    assert "KVORUM_ENDPOINTS does not apply" in capsys.readouterr().err
+    assert len(sandbox.processes()) == 4
+    assert list(elsewhere.iterdir()) == []
+
+
+def test_down_fails_if_a_node_runs_without_a_supervisor(sandbox, capsys):
+    assert sandbox.run("key", "create") == 0
+    with sandbox.spawn("node", "run", "node1", *sandbox.up_arguments) as node:
+        try:
+            until(lambda: sandbox.run("down") == 1, "`down` noticed the node")
+        finally:
+            node.terminate()
+    assert "node1 still running" in capsys.readouterr().err
