@@ -40,6 +40,12 @@ PROGRAM = "/opt/kvorum/bin/kvorum"
 
 CONFIG, ADMIN_KEY, HOSTS, MONITORING = "config.yaml", "admin.key", "hosts", "monitoring"
 ETCD_PEM, ETCD_CA_KEY, ETCD_CA = "etcd.pem", "etcd-ca.key", "etcd-ca.crt"
+UNITS = {
+    "kvorum.service": "kvorum@.service",
+    "kvorum-backup.service": "kvorum-backup.service",
+    "kvorum-backup.timer": "kvorum-backup.timer",
+}
+"""Maps each systemd unit of a host to its template."""
 
 NEW_CONFIG = """\
 # Kvorum's settings. Edit this file in the directory that `kvorum init` wrote, run
@@ -150,8 +156,9 @@ def change(directory: Path, add: Sequence[str], remove: Sequence[str], *, etcd: 
 def write_hosts(directory: Path, config: Config, program: str) -> None:
     """Write each host's config, key and systemd units, and the monitoring files.
 
-    `program` is the path of `kvorum` on the hosts.
+    `program` is the path of `kvorum` on the hosts. The files of former hosts are deleted.
     """
+    _delete_former_hosts(directory, config)
     text = (directory / CONFIG).read_text()
     text = re.sub(r"(?m)^data_directory:.*", "data_directory: /var/lib/kvorum", text)
     key = (directory / KEY_FILE).read_text()
@@ -163,12 +170,28 @@ def write_hosts(directory: Path, config: Config, program: str) -> None:
                 f" delete {target / KEY_FILE}"
             )
         _write(target / CONFIG, text)
-        for name in ("kvorum@.service", "kvorum-backup.service", "kvorum-backup.timer"):
-            unit = (TEMPLATES / name).read_text().replace(PROGRAM, program)
-            _write(target / name.replace("@", ""), unit.replace("%i", node.name))
+        for name, template in UNITS.items():
+            unit = (TEMPLATES / template).read_text().replace(PROGRAM, program)
+            _write(target / name, unit.replace("%i", node.name))
         script = (TEMPLATES / "install.sh").read_text().replace(PROGRAM, program)
         _write(target / "install.sh", script, 0o755)
     _write_monitoring(directory / MONITORING, config)
+
+
+def _delete_former_hosts(directory: Path, config: Config) -> None:
+    hosts = {node.host for node in config.nodes}
+    for target in directory.glob(f"{HOSTS}/*"):
+        if target.is_dir() and target.name not in hosts:
+            for name in (KEY_FILE, ETCD_PEM, CONFIG, "install.sh", *UNITS):
+                (target / name).unlink(missing_ok=True)
+            if not any(target.iterdir()):
+                target.rmdir()
+
+
+def update_host_keys(directory: Path) -> None:
+    """Replace the copies of cluster.key in hosts/ after the key was rotated."""
+    for copy in directory.glob(f"{HOSTS}/*/{KEY_FILE}"):
+        _write(copy, (directory / KEY_FILE).read_text(), 0o600)
 
 
 def previous_program(directory: Path) -> str:

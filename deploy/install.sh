@@ -9,10 +9,26 @@ fail() {
     exit 1
 }
 
+cluster_id() {
+    sed -n 's/.*"cluster": *"\([0-9a-f]*\)".*/\1/p' "$1"
+}
+
 [ "$(id -u)" = 0 ] || fail "run this script as root"
 [ -x /opt/kvorum/bin/kvorum ] || fail "/opt/kvorum/bin/kvorum is missing: install Kvorum first"
 if [ -e /var/lib/kvorum/cluster.key ] && ! cmp -s cluster.key /var/lib/kvorum/cluster.key; then
-    fail "/var/lib/kvorum has a different cluster.key: move its contents away if they are obsolete"
+    ours=$(cluster_id cluster.key)
+    installed=$(cluster_id /var/lib/kvorum/cluster.key)
+    [ -n "$ours" ] || fail "$PWD/cluster.key is missing or damaged: copy this host's files again"
+    [ -n "$installed" ] ||
+        fail "/var/lib/kvorum/cluster.key is damaged: delete only that file, and run this again"
+    [ "$ours" = "$installed" ] ||
+        fail "/var/lib/kvorum belongs to another cluster ($installed, not $ours): check the host.
+Only if that cluster is obsolete, stop its node and move the directory's contents away."
+    # Nothing says which secret is newer, and the older one may have been stolen.
+    fail "the key was rotated: /var/lib/kvorum/cluster.key has another secret. Keep the data.
+If these files have the new key: stop all nodes, delete only that file, and run this again.
+If this host has it: copy it over cluster.key in the directory that 'kvorum init' wrote,
+and run 'rm hosts/*/cluster.key && kvorum init --update' there."
 fi
 
 id kvorum >/dev/null 2>&1 ||

@@ -149,7 +149,8 @@ def _change_steps(directory: Path, config: Config, added: int, removed: Sequence
         for node in config.nodes[len(config.nodes) - added :]
     ]
     steps += [
-        f"Make sure that `kvorum member list` no longer shows {host}, and erase its keys and data."
+        f"Make sure that `kvorum member list` no longer shows {host}. Then erase /var/lib/kvorum,"
+        " /etc/kvorum and /var/backups/kvorum on that host, which hold cluster.key and the data."
         for host in removed
     ]
     steps.append("Reload Prometheus with the new monitoring/prometheus.yaml.")

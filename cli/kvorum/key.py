@@ -4,6 +4,7 @@ import click
 
 from ...actors.host.first_start import mark_first_start
 from ...actors.net.keys import FILE, client_port_keys, make_key, read_key, renew_key
+from ...cluster import deployment
 from ...cluster.handle import ClusterHandle, Selector
 from ...cluster.operations import check_directory, check_stopped
 from ...config import ConfigError
@@ -62,8 +63,11 @@ def rotate(selector: Selector) -> None:
     cluster = select_local(selector)
     check_stopped(cluster)
     renew_key(cluster.data)
+    step = "Copy it to every host before starting the nodes"
+    if deployment.is_deployment(cluster.data):
+        deployment.update_host_keys(cluster.data)
+        step = f"Delete /var/lib/kvorum/{FILE} on every host, install the files in hosts/ again"
     report(
         f"wrote a new secret to {cluster.data / FILE}\n"
-        "Copy it to every host before starting the nodes, and give remote clients the new public"
-        " key from `kvorum key show`."
+        f"{step}, and give remote clients the new public key from `kvorum key show`."
     )

@@ -139,3 +139,13 @@ def test_systemd_accepts_the_units():
     done = subprocess.run(["systemd-analyze", "verify", *units], capture_output=True, check=True)
     assert len(units) == 3
     assert b"kvorum" not in done.stderr  # an unknown setting is only a warning
+
+
+def test_removing_a_host_deletes_its_keys_but_not_the_operators_files():
+    assert main(["init", "--hosts", "a,b,c", "--etcd"]) == 0
+    notes = OUTPUT / "hosts/b/notes"
+    notes.touch()
+    assert main(["init", "--remove", "b", "--remove", "C"]) == 0
+
+    assert sorted(host.name for host in OUTPUT.glob("hosts/*")) == ["a", "b"]
+    assert list(notes.parent.iterdir()) == [notes]

@@ -163,3 +163,11 @@ def test_deploy_a_cluster_then_replace_a_host_restore_a_backup_and_recover(site)
     site.run(f"clerk {admin} put shop/greeting after-the-backup")
     site.run("kvorum member transfer node1")  # so that the survivor has the write
     assert site.run(blocks("Recover from a lost quorum")).split()[-1] == "after-the-backup"
+
+    stop, install = blocks("Rotate the cluster key").split("kvorum key rotate\n")
+    site.run(f"{stop}kvorum key rotate")
+    reinstall = "scp -r hosts/10.0.0.1 10.0.0.1: && ssh 10.0.0.1 sh 10.0.0.1/install.sh"
+    assert "the key was rotated" in site.run(reinstall, code=1)
+    assert site.run(install).split()[-1] == "after-the-backup"
+    other = f"kvorum init --hosts 10.0.0.1 --output ../other && cd ../other && {reinstall}"
+    assert "another cluster" in site.run(other, code=1)
