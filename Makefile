@@ -26,7 +26,7 @@ help:
 	@echo 'make lint      Check formatting, lint and types'
 	@echo 'make coverage  Check that the tests cover every branch of Raft and the messages'
 	@echo 'make docs      Build the documentation site into build/site'
-	@echo 'make check     Run lint, the docs build and all tests, with mutants (what CI runs)'
+	@echo 'make check     Run lint, docs, test and coverage, then the slow tests (what CI runs)'
 	@echo 'make clean     Remove .venv and the caches'
 
 env: $(TOOLS)
@@ -69,8 +69,8 @@ docs: env
 	@echo 'make: built build/site; to browse and search it, run .venv/bin/mkdocs serve'
 
 # Simulations and mutants run inside pytest, so that its summary is the last line of output.
-check: lint docs coverage
-	@$(PYTEST) --slow --seeds=$(SEEDS)
+check: lint docs test coverage
+	@$(PYTEST) --slow -m slow --seeds=$(SEEDS)
 
 clean:
 	rm -rf .venv .coverage .hypothesis .mypy_cache .pytest_cache .ruff_cache build
