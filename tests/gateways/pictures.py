@@ -134,7 +134,7 @@ def take_region_map(browser: Browser) -> None:
     data, base_port = tempfile.mkdtemp(), reserve_base_port()
     launcher.main(["up", "--detach", "--nodes=5", f"--base-port={base_port}", f"--data={data}"])
     try:
-        page = browser.new_page(viewport={"width": WIDTH, "height": 680}, device_scale_factor=2)
+        page = browser.new_page(viewport={"width": WIDTH, "height": 710}, device_scale_factor=2)
         page.goto(f"http://127.0.0.1:{base_port + 201}/#regions")
         with Clerk([f"127.0.0.1:{base_port + 1}"], timeout=30) as clerk:
             clerk.create_space("orders", sharded=True, shard_separator="/")

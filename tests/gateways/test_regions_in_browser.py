@@ -134,6 +134,14 @@ def watched_ranges(page):
     return len(page.evaluate(script)["items"])
 
 
+def test_the_legend_has_the_colour_of_every_leader(page):
+    colours = "(all) => all.map((each) => getComputedStyle(each).backgroundColor)"
+    leaders = page.locator(".overview .leader")
+    expect(leaders.first).to_be_visible()
+    explained = page.locator(".marks .swatch").evaluate_all(colours)
+    assert set(leaders.evaluate_all(colours)) <= set(explained)
+
+
 def test_a_split_and_a_move_can_be_watched(cluster, clerk, page):
     """A paused node keeps the move from finishing at once."""
     region = clerk.admin.regions()[1]

@@ -24,7 +24,6 @@ export class RegionsView {
   #changes = el("div");
 
   constructor() {
-    const legend = MARKS.map((kind) => el("span", {}, mark(kind), kind));
     byId("regions").append(
       el(
         "div",
@@ -33,7 +32,7 @@ export class RegionsView {
           "div",
           { className: "head" },
           el("div", { className: "choice" }, ...this.#buttons),
-          el("div", { className: "marks", ariaHidden: "true" }, ...legend),
+          ...legend(),
         ),
         this.#note,
         this.#maps,
@@ -195,6 +194,22 @@ function peerKind(region, name) {
 
 const mark = (kind) =>
   kind ? el("i", { className: `mark ${kind}`, role: "img", ariaLabel: kind }) : "";
+
+/** Two rows: a peer's symbols in the table and in the overview, and the colours of a region. */
+function legend() {
+  const row = (...items) => el("div", { className: "marks", ariaHidden: "true" }, ...items);
+  const swatch = (kind) => el("i", { className: `swatch ${kind}` });
+  const terms = [1, 2, 3, 4].map((term) => {
+    const colour = swatch("leader");
+    colour.dataset.term = term % 4;
+    return el("span", {}, colour, `${term}, ${term + 4}, …`);
+  });
+  const states = ["changing", "problem"].map((kind) => el("span", {}, swatch(kind), kind));
+  return [
+    row(...MARKS.map((kind) => el("span", {}, mark(kind), swatch(kind), kind))),
+    row(el("span", {}, "Colour is the region's Raft term:"), ...terms, ...states),
+  ];
+}
 
 const gauge = () => el("td", { className: "gauge" }, el("span"), el("i"));
 
