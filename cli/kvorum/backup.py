@@ -74,7 +74,7 @@ def create(
 ) -> None:
     """Back up a running cluster to FILE.
 
-    The backup is a consistent snapshot of all keyspaces at one revision. A sharded space is
+    The backup is a consistent snapshot of all unsharded spaces at one revision. A sharded space is
     consistent only within each region. FILE can be - for standard output.
     """
     started = time.monotonic()
