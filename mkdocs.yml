@@ -6,7 +6,7 @@ use_directory_urls: false  # so that pages also open from disk
 extra_css: [site.css]
 hooks: [docs/hooks.py]
 exclude_docs: |
-  hooks.py
+  /*.py
   __pycache__
 not_in_nav: /decisions/0*.md
 validation:
@@ -43,6 +43,7 @@ plugins:
       handlers:
         python:
           options:
+            extensions: [docs/defaults.py]
             filters: ["!^_"]
             heading_level: 2
             inherited_members: true

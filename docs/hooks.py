@@ -7,6 +7,7 @@ paths. The site gets a plain-text copy of each file that a page links to.
 import posixpath
 import re
 from collections.abc import Iterator
+from importlib.metadata import distribution
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
@@ -15,6 +16,7 @@ from mkdocs.config.defaults import MkDocsConfig
 from mkdocs.plugins import event_priority
 from mkdocs.structure.files import File, Files
 from mkdocs.structure.pages import Page
+from mkdocs.utils import get_relative_url
 
 from kvorum.cli.clerk.main import root as clerk
 from kvorum.cli.kvorum.main import root as kvorum
@@ -23,6 +25,7 @@ ROOT = Path(__file__).resolve().parent.parent
 ROOT_PAGES = ("CHANGELOG.md", "CONTRIBUTING.md", "SECURITY.md")
 SETTINGS_PAGE = "settings.md"  # config.yaml as a page, because the search indexes only pages
 API_SOURCES = ("__init__.py", "config.py", "client", "cluster", "kv", "messages", "recipes")
+MERMAID = "assets/javascripts/mermaid.js"
 RELATIVE_LINK = re.compile(r"(?<=\]\()([\w.@/-]+)(#[\w-]*)?(?=\))")
 
 _package_parent = TemporaryDirectory()
@@ -43,7 +46,7 @@ def on_config(config: MkDocsConfig) -> None:
 
 
 def on_files(files: Files, config: MkDocsConfig) -> None:
-    """Add the pages in the repository root, the generated references and the linked files."""
+    """Add the pages in the repository root, the generated references, Mermaid and linked files."""
     for name in ROOT_PAGES:
         files.append(File.generated(config, name, abs_src_path=str(ROOT / name)))
     for name, command in {"kvorum": kvorum, "clerk": clerk}.items():
@@ -52,6 +55,8 @@ def on_files(files: Files, config: MkDocsConfig) -> None:
     settings = (ROOT / "config.yaml").read_text(encoding="utf-8")
     content = f"# All settings\n\n```yaml\n{settings}```"
     files.append(File.generated(config, SETTINGS_PAGE, content=content))
+    mermaid = distribution("mermaidx").locate_file("mermaidx/assets/mermaid.js")
+    files.append(File.generated(config, MERMAID, abs_src_path=str(mermaid)))
     linked = {
         _repository_path(page, target)
         for page in files.documentation_pages()
@@ -71,6 +76,13 @@ def on_page_markdown(markdown: str, page: Page, **_: object) -> str:
         return posixpath.relpath(target, directory) + (link[2] or "")
 
     return RELATIVE_LINK.sub(relocate, markdown)
+
+
+def on_page_content(html: str, page: Page, **_: object) -> str:
+    """Load the site's copy of Mermaid on pages with diagrams, or the theme would use a CDN."""
+    if 'class="mermaid"' not in html:
+        return html
+    return f'{html}<script src="{get_relative_url(MERMAID, page.url)}"></script>'
 
 
 def _repository_path(page: File, target: str) -> str:

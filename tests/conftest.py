@@ -70,6 +70,7 @@ SLOW = (
     "tests/sim/test_nodes.py::test_detects",
     "tests/sim/test_seeds.py",
     "tests/storage/crashes/",
+    "tests/test_site.py",
     "tests/tutorials/",
 )
 """The suites that run only with --slow. Individual tests can be marked `slow` as well."""
