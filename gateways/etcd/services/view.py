@@ -214,7 +214,8 @@ class ClusterView:
 
     async def _poll(self) -> None:
         for number in count():
-            skips_peers = self.own and self._leader and number % UPDATES_PER_PEER_POLL
+            relies_on_own = self._leader and self.own in self.statuses()
+            skips_peers = relies_on_own and number % UPDATES_PER_PEER_POLL
             await self._update([str(self.own)] if skips_peers else None)
 
     async def _update(self, only: list[str] | None = None) -> None:
@@ -241,9 +242,10 @@ def current_leader(statuses: Mapping[int, Status], own: int | None) -> int:
 
     A gateway that runs next to a node (`own`) reports the leader known to that node. If the node
     is partitioned, clients thus see no leader and switch to another gateway. A standalone gateway
-    reports the leader of the highest term.
+    reports the leader of the highest term. So does one whose node is not responding, because it
+    then serves its clients through the other nodes.
     """
-    if own is not None:
-        return statuses[own].leader if own in statuses else 0
+    if own in statuses:
+        return statuses[own].leader
     leaders = [(status.term, status.leader) for status in statuses.values() if status.leader]
     return max(leaders, default=(0, 0))[1]

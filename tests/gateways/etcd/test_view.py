@@ -19,7 +19,7 @@ def status(node: int, leader: int, term: int) -> Status:
     [
         pytest.param(None, 4, id="standalone gateway uses the highest term"),
         pytest.param(2, 0, id="own node knows no leader"),
-        pytest.param(9, 0, id="own node is down"),
+        pytest.param(9, 4, id="own node does not respond"),
     ],
 )
 def test_current_leader(own: int | None, leader: int):
