@@ -103,7 +103,7 @@ class Watches:
     """
 
     def __init__(self) -> None:
-        self._by_request: dict[tuple[bytes, int], WaitingWatch] = {}
+        self._by_request = OrderedDict[tuple[bytes, int], WaitingWatch]()  # in deadline order
         self._due: OrderedDict[bytes, OrderedQueue] = OrderedDict()  # by account
         self._suspended: OrderedQueue = OrderedDict()  # oldest first
         self._confirming: dict[WaitingWatch, ReadRequest] = {}  # with their placeholders
@@ -219,8 +219,8 @@ class Watches:
         self._add_due(watch)
 
     def overdue(self, now_ms: int) -> list[WaitingWatch]:
-        """Return the oldest long polls that are still confirming after their deadline."""
-        return list(takewhile(lambda watch: watch.deadline_ms <= now_ms, self._confirming))
+        """Return the long polls that are still confirming after their deadline."""
+        return [watch for watch in self._expired(now_ms) if watch in self._confirming]
 
     def may_repeat(self, watch: WaitingWatch, now_ms: int) -> bool:
         """Return whether a watch's long-poll request may stay open after its next response.
@@ -255,10 +255,11 @@ class Watches:
         """
         for name, index in list(self._indexes.items()) if self._indexes else ():
             self._wake_space(index, machine.catalog.spaces.get(name), machine)
+        self._resume([watch for watch in self._expired(now_ms) if watch in self._suspended])
         while self._suspended:
             watch = next(iter(self._suspended))
             is_compacted = watch.requested_after < machine.compacted and watch.space != USERS
-            if watch.deadline_ms > now_ms and not is_compacted:
+            if not is_compacted:
                 break
             # After a compaction, respond now so that the client has a revision it can resume from.
             watch.deadline_ms = min(watch.deadline_ms, now_ms)
@@ -276,6 +277,9 @@ class Watches:
         sample = islice(self._by_request.values(), SAMPLED_MAX)
         counts = Counter([(each.space, each.command.start, each.command.end) for each in sample])
         return tuple([WatchedRange(*key, count) for key, count in counts.most_common(RANGES_MAX)])
+
+    def _expired(self, now_ms: int) -> Iterator[WaitingWatch]:
+        return takewhile(lambda watch: watch.deadline_ms <= now_ms, self._by_request.values())
 
     def _wake_space(self, index: "RangeIndex", space: Space | None, machine: StateMachine) -> None:
         """Wake the idle watches on `space` for which a watched key has changed.

@@ -148,6 +148,18 @@ def test_a_poll_times_out_with_an_empty_response(node):
     assert node.turn() == []
 
 
+def test_a_poll_that_was_suspended_again_times_out_before_a_newer_one(node, writer):
+    node.send(b"older", poll(1, after=9))
+    node.now_ms += 1
+    node.turn()
+    node.send(b"newer", ReadRequest(1, WAIT, (encode(changes("x", "y", 1).command),)))
+    assert writer.do(put("a", "1")) == []
+
+    node.now_ms += watches.POLL_MS_MAX - 1
+
+    assert [client for client, _ in node.turn()] == [b"older"]
+
+
 def test_a_poll_for_a_future_revision_waits_and_is_then_redirected(node, writer):
     node.send(b"clerk", poll(1, after=3))
 
