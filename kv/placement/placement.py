@@ -71,6 +71,7 @@ class Placement:
         setup: StoreSetup,
         on_stopped: Callable[[int], None],
     ) -> None:
+        self._regions = regions
         self._system = regions[SYSTEM_REGION]
         self.replicas = Replicas(self._system.server_id, regions, host, setup, on_stopped)
         self._host = host
@@ -205,7 +206,8 @@ class Placement:
         divisor = URGENT_DIVISOR if self._is_decision_due else 1
         if self._controller and now_ms - self._decided_ms >= self._interval_ms // divisor:
             self._decide(self._controller)
-        return changed
+        # Measuring a region for the report may have found it damaged, and stopped it.
+        return [region for region in changed if region.id in self._regions]
 
     def _confirm(self, now_ms: int) -> None:
         """Periodically confirm with ReadIndex that the local copy of users and roles is current.
