@@ -151,7 +151,9 @@ class _Decision:
     def commands(self) -> Iterator[Command]:
         settled: list[RegionRecord] = []
         is_quiet = True
-        for record in self._records.values():
+        # A store takes few new peers at a time, and current keys matter more than history.
+        records = sorted(self._records.values(), key=lambda each: each.state is RegionState.SEALED)
+        for record in records:
             commands = list(self._required(record))
             is_quiet = is_quiet and not commands
             yield from commands
@@ -220,11 +222,11 @@ class _Decision:
         for record in self._records.values():
             peers.update(peer.node for peer in record.peers)
             is_splitting = record.state in (RegionState.SPLITTING, RegionState.SEALING)
-            if is_splitting or record.state is RegionState.ACTIVE:
+            if record.state is not RegionState.PENDING:
                 # A change that cannot finish must not block repairs on its node.
                 can_finish = self._leaders[record.id] is not None
                 for peer in filterfalse(self._is_gone, record.desired_peers):
-                    sizes[peer.node] += self._weight(record)
+                    sizes[peer.node] += self._weight(record) if record.state in SERVING else 0
                     is_new = peer.id not in record.initial_peers and not self._has_flag(peer, VOTES)
                     self._changes[peer.node] += can_finish and (is_splitting or is_new)
         ids = Counter(map(node_of, self._cluster.servers))
@@ -398,8 +400,8 @@ class _Decision:
         """Yield the commands that clean up a region that was split, or whose space was dropped.
 
         The region is deleted once the regions that replace it no longer need its data and, unless
-        the space is being dropped, its history has expired. Until then, only individual replicas
-        are deleted, such as those on nodes that are gone.
+        the space is being dropped, its history has expired. While only its history is needed, it is
+        repaired like an active region.
         """
         age_ms, history_ms = self._duration_ms("sealed", record.id), self._cluster.history_ms
         if any(self._is_short_of_room(record, peer) for peer in record.peers):
@@ -409,21 +411,22 @@ class _Decision:
         is_expired = is_dropping or age_ms >= history_ms
         if is_expired and not is_needed and record.parent not in self._records:
             yield DropRegion(record.id)
+        elif gone := list(filter(self._is_gone, record.peers)):
+            yield from (DropPeer(record.id, peer.id) for peer in gone)
+        elif not is_needed:
+            yield from self._repair(record) if self._leaders[record.id] else self._abandon(record)
+
+    def _abandon(self, record: RegionRecord) -> Iterator[Command]:
+        """Drop the peers that a sealed region cannot replace or update, for lack of a quorum."""
+        # This may be only an election. Also, the reports that show the children's data may be from
+        # stores that died with the leader, so a peer could be the last copy of the keys.
+        if self._duration_ms("leaderless", record.id) < DOWN_REPORTS * self._settings.report_ms:
             return
-        is_leaderless = self._leaders[record.id] is None
         for peer in record.peers:
-            # Without a leader, an unsealed peer may never be sealed, which blocks its children.
-            is_stranded = (
-                is_leaderless and peer.id in self._reports and not self._has_flag(peer, SEALED)
-            )
-            if self._is_gone(peer) or (not is_needed and self._must_leave(peer)):
+            # An unsealed peer may never be sealed, which blocks its children.
+            is_stranded = peer.id in self._reports and not self._has_flag(peer, SEALED)
+            if is_stranded or self._must_leave(peer):
                 yield DropPeer(record.id, peer.id)
-            elif is_stranded and not is_needed:
-                # The reports that show the children's data may be from stores that died with the
-                # leader. Wait until those expire, or this could delete the last copy of the keys.
-                stranded_ms = self._duration_ms("stranded", peer.id)
-                if stranded_ms >= DOWN_REPORTS * self._settings.report_ms:
-                    yield DropPeer(record.id, peer.id)
 
     def _is_short_of_room(self, record: RegionRecord, peer: RegionPeer) -> bool:
         store = self._stores.get(peer.node)

@@ -229,7 +229,9 @@ class Replicas:
             if self._own_peer(record) not in (0, peer):
                 self.quarantine(record.id, "it was reported as damaged before a restart")
                 return
-            desired = _desired_peers(record)
+            members = sorted(self._regions[record.id].machine.membership.servers())
+            dropped = [each for each in members if catalog.has_dropped(record.id, each)]
+            desired = _desired_peers(record, dropped if record.state is RegionState.SEALED else [])
             if desired != local.desired:
                 local.desired = desired
                 self._host.outbox.to_raft.append(desired)
@@ -345,11 +347,12 @@ class Replicas:
             del self._peers[child]  # the StateWriter has abandoned the copy
 
 
-def _desired_peers(record: RegionRecord) -> DesiredPeers:
+def _desired_peers(record: RegionRecord, dropped: list[int]) -> DesiredPeers:
+    """`dropped` lists the members that left the catalog before their Raft group removed them."""
     return DesiredPeers(
         record.id,
         tuple(peer.id for peer in record.desired_peers),
-        tuple(peer.id for peer in record.peers if peer.is_leaving),
+        (*(peer.id for peer in record.peers if peer.is_leaving), *dropped),
         record.preferred_leader,
         record.is_recovering,
     )

@@ -251,7 +251,7 @@ class CatalogEditor:
         `generation` is the version of the region's record that automatic placement based the move
         on, or 0 if an operator requested it. Returns False if the replica has already been moved.
         """
-        record = self._record(region, generation, ACTIVE)
+        record = self._movable(region, generation)
         nodes = {peer.node for peer in record.desired_peers}
         if source not in nodes and target in nodes:
             return False
@@ -280,7 +280,7 @@ class CatalogEditor:
 
         A leader with an outdated catalog may still finish the move. `drop_peer` handles that.
         """
-        record = self._record(region, generation, ACTIVE)
+        record = self._movable(region, generation)
         retained = [peer for peer in record.retainable_peers if peer.node == source]
         if not retained or all(peer.node != failed for peer in record.desired_peers):
             raise Rejected(ErrorCode.INVALID_MOVE)
@@ -298,16 +298,17 @@ class CatalogEditor:
         record = self._record(region, 0, *RegionState)
         is_desired = any(each.id == peer for each in record.desired_peers)
         record = record._replace(peers=tuple(each for each in record.peers if each.id != peer))
-        if record.state is not SEALED and is_desired:
+        if is_desired:
             if retainable := record.retainable_peers:
                 record = _retain(record, retainable[-1], instead_of=node_of(peer))
-            if not record.peers:  # a delayed command must not drop the peer that a recovery copies
+            # A delayed command must not drop the peer that a recovery copies.
+            if not record.peers and record.state is not SEALED:
                 raise Rejected(ErrorCode.REGION_BUSY)
         self._update(record)
 
     def set_leader(self, region: int, generation: int, node: int) -> None:
         """Choose the node that should lead a region."""
-        record = self._record(region, generation, ACTIVE)
+        record = self._movable(region, generation)
         if all(peer.node != node for peer in record.desired_peers):
             raise Rejected(ErrorCode.INVALID_MOVE)
         self._update(record, by_operator=not generation, preferred_leader=node)
@@ -369,6 +370,12 @@ class CatalogEditor:
             is_recovering=True,
         )
         return child
+
+    def _movable(self, region: int, generation: int) -> RegionRecord:
+        """Return a region whose peers may change. Operators cannot change a sealed region."""
+        states = (ACTIVE, SEALED) if generation else (ACTIVE,)
+        # A recovery has ended by now. Its mark would make each new peer a group of its own.
+        return self._record(region, generation, *states)._replace(is_recovering=False)
 
     def _record(self, region: int, generation: int, *states: RegionState) -> RegionRecord:
         record = self.catalog.regions.get(region)

@@ -125,6 +125,10 @@ class RegionHealing:
         region = node.server.regions.get(record.id) if node else None
         return record.state is RegionState.SEALED or (region is not None and region.is_leader)
 
+    def _has_leader(self, record: RegionRecord) -> bool:
+        regions = (node.server.regions.get(record.id) for node in self._cluster.servers.values())
+        return any(region.is_leader for region in regions if region)
+
     def _is_usable(self) -> bool:
         invariants, nodes = self._invariants, self._cluster.servers.values()
         has_space = all(node.server.disk.has_space for node in nodes)
@@ -169,7 +173,8 @@ class RegionHealing:
         if record.state is RegionState.SEALED:
             if self._cluster.env.plan.history_ms < SHORT_HISTORY_MS:
                 yield f"region {record.id} has not been dropped"
-            return
+            if not self._has_leader(record):
+                return  # faults may cost a sealed region its quorum, and then it cannot be repaired
         replicas = self._invariants.catalog.regions.spaces[SPACE].replicas
         if record.is_changing or len(record.peers) != min(replicas, len(self._cluster.disks)):
             yield f"{record} is changing"

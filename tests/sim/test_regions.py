@@ -137,6 +137,44 @@ def test_a_clerk_with_outdated_routes_does_not_read_from_the_sealed_parent(monke
     assert scenario.outcome(scenario.user.get(b"a/log")).value == b"new"
 
 
+def test_a_node_survives_damage_that_it_finds_while_reporting_on_a_split(monkeypatch):
+    scenario = Scenario(monkeypatch)
+    server = scenario.follower().server
+    region = server.regions[FIRST_REGION]
+    monkeypatch.setattr("kvorum.storage.split.StateCopy.has_work", False)
+    scenario.start_split(b"b/")
+    scenario.healing.wait("the split", lambda: len(server.placement.catalog.regions) == 3)
+
+    def report(*_: object):
+        monkeypatch.setattr(region, "turn", lambda *_, **__: pytest.fail("a stopped region ran"))
+        raise OSError("injected")
+
+    replicas = server.placement.replicas
+    monkeypatch.setattr(replicas, "_setup", replicas._setup._replace(damage_errors=(OSError,)))
+    monkeypatch.setattr(replicas.meters[FIRST_REGION], "report", report)
+    server.turn(server._now_ms + 1_000)
+
+    assert FIRST_REGION not in server.regions
+
+
+@pytest.mark.parametrize(("nodes", "replicas"), [(3, 1), (3, 3), (4, 3)])
+def test_history_from_before_a_split_survives_replacing_every_node(monkeypatch, nodes, replicas):
+    scenario = Scenario(monkeypatch, nodes, replicas)
+    revision = scenario.outcome(scenario.user.get(b"a/log")).revision
+    scenario.succeed(scenario.user.write(op.put("a/log", "new")))
+    scenario.split(b"b/")
+
+    for node in scenario.cluster.disks:
+        scenario.cluster.roster.set_leaving(node, is_leaving=True)
+        scenario.healing.settle()
+
+    assert scenario.timeline.stats["nodes removed"] == nodes
+    peers = scenario.invariants.records[FIRST_REGION].peers
+    machines = [scenario.cluster.servers[peer.node].machine(FIRST_REGION) for peer in peers]
+    read: Any = op.in_space(SPACE, op.get("a/log", revision=revision)).command
+    assert [read.apply(each.read_view(None)) for each in machines] == [b"old"] * replicas
+
+
 def lose_parent(scenario):
     """Split a region with one replica, move its children away, and stop its node."""
     (source,) = scenario.invariants.catalog.regions.nodes()

@@ -296,6 +296,17 @@ def test_a_draining_store_loses_all_peers_including_sealed_ones(nodes, expected)
     assert 1 not in stores.catalog.nodes() and stores.nodes() == stores.nodes(1) == expected
 
 
+def test_a_recovered_region_is_replicated_again_once_it_is_sealed():
+    stores = Stores()
+    with stores.edit_regions() as catalog:
+        catalog.recover(1, 2, is_empty=False)
+
+    stores.run()
+
+    sealed = stores.catalog.regions[1]
+    assert len(sealed.peers) == 3 and not sealed.is_recovering
+
+
 def test_the_old_peer_stays_until_its_raft_group_has_removed_it():
     # TestRegionAddPendingPeer3C, TestRegionRemovePendingPeer3C
     stores = Stores(4)
