@@ -41,6 +41,7 @@ from .errors import (
     make_error,
 )
 from .lease import AsyncLeaseGrant, AsyncLeaseKeeper
+from .spaces import check_same_options
 from .target import TIMEOUT_S, Endpoints, LoginArgument, resolve_target
 from .watch import AsyncWatch
 
@@ -1043,7 +1044,7 @@ class AsyncClerk(hints.ClerkHints, Generic[V]):
         splittable: bool | None = None,
         timeout: float | None = None,
     ) -> bool:
-        """Create a named keyspace (a "space"). Return False if it already exists.
+        """Create a named keyspace (a "space"). Return False if it exists with the same options.
 
         Its keys are separate from those of every other keyspace, like a Redis database.
 
@@ -1064,6 +1065,7 @@ class AsyncClerk(hints.ClerkHints, Generic[V]):
 
         Raises:
             ValueError: The name is empty or longer than 64 bytes, or a sharding option is invalid.
+            InvalidRequest: The space exists with different options.
             TooLarge: The cluster already has 64 unsharded spaces, including the default one.
         """
         request = op.create_space(
@@ -1076,7 +1078,10 @@ class AsyncClerk(hints.ClerkHints, Generic[V]):
             splittable=splittable,
             timeout=timeout,
         )
-        return await self._call(request)
+        is_created = await self._call(request)
+        if not is_created:
+            check_same_options(request, await self.spaces(timeout=timeout))
+        return is_created
 
     async def drop_space(self, name: Text, *, timeout: float | None = None) -> bool:
         """Delete a named keyspace and all of its keys. Return whether it existed.

@@ -40,6 +40,7 @@ from .errors import (
     make_error,
 )
 from .lease import Lease, LeaseKeeper
+from .spaces import check_same_options
 from .target import TIMEOUT_S, Endpoints, LoginArgument, resolve_target
 from .txn import Transaction
 from .watch import Watch
@@ -1038,7 +1039,7 @@ class Clerk(hints.ClerkHints, Generic[V]):
         splittable: bool | None = None,
         timeout: float | None = None,
     ) -> bool:
-        """Create a named keyspace (a "space"). Return False if it already exists.
+        """Create a named keyspace (a "space"). Return False if it exists with the same options.
 
         Its keys are separate from those of every other keyspace, like a Redis database.
 
@@ -1059,6 +1060,7 @@ class Clerk(hints.ClerkHints, Generic[V]):
 
         Raises:
             ValueError: The name is empty or longer than 64 bytes, or a sharding option is invalid.
+            InvalidRequest: The space exists with different options.
             TooLarge: The cluster already has 64 unsharded spaces, including the default one.
         """
         request = op.create_space(
@@ -1071,7 +1073,10 @@ class Clerk(hints.ClerkHints, Generic[V]):
             splittable=splittable,
             timeout=timeout,
         )
-        return self._call(request)
+        is_created = self._call(request)
+        if not is_created:
+            check_same_options(request, self.spaces(timeout=timeout))
+        return is_created
 
     def drop_space(self, name: Text, *, timeout: float | None = None) -> bool:
         """Delete a named keyspace and all of its keys. Return whether it existed.

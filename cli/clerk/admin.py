@@ -6,6 +6,7 @@ import sys
 import click
 
 from ...client import INTEGER_MAX, VALUE_BYTES_LIMIT, Consistency, SpaceInfo, leadership, op
+from ...client.spaces import check_same_options
 from ...client.status import status_fields
 from ..commands import Command, Group
 from ..output import ExitCode, format_table
@@ -82,6 +83,8 @@ def create(
         replicas=replicas,
         splittable=False if no_split else None,
     )
+    if session.branch is None:
+        check_same_options(request, session.clerk.spaces())
     failure = rejected(f"space {os.fsdecode(name)} already exists")
     write(session, request, json_field("space", name), failure)
 
@@ -107,25 +110,27 @@ def drop(session: Session, name: bytes) -> None:
 @consistency_option
 @pass_session
 def list_spaces(session: Session, consistency: Consistency) -> None:
-    """List the spaces. In a terminal, also show their limits."""
+    """List the spaces, and mark the sharded ones. In a terminal, also show their limits."""
     spaces = session.clerk.spaces(consistency=consistency)
     if sys.stdout.isatty() and not session.as_json:
         header = ["SPACE", "CREATED", "HISTORY", "MAX VALUE"]
         if any(info.sharded for info in spaces):
-            header += ["REPLICAS", "SHARD KEY"]
+            header += ["SHARDED", "REPLICAS", "SHARD KEY"]
         write_line(format_table(header, [_space_row(info)[: len(header)] for info in spaces]))
         return
     for info in spaces:
-        session.finish(Result(_space_fields(info), info.name.encode() + b"\n"))
+        line = f"{info.name}\tsharded\n" if info.sharded else f"{info.name}\n"
+        session.finish(Result(_space_fields(info), line.encode()))
 
 
 def _space_row(info: SpaceInfo) -> tuple[object, ...]:
     limits = "all" if info.history == INTEGER_MAX else info.history, info.value_bytes_max
     if info.shard_separator is None:
-        return info.name, info.create_revision, *limits, "-", "-"
+        return info.name, info.create_revision, *limits, "no", "-", "-"
     separator = info.shard_separator.decode(errors="backslashreplace")
     shard_key = f"up to {separator!r}" if separator else "each key"
-    return info.name, "-", *limits, info.replicas, shard_key if info.splittable else "whole space"
+    shard_key = shard_key if info.splittable else "whole space"
+    return info.name, "-", *limits, "yes", info.replicas, shard_key
 
 
 def _space_fields(info: SpaceInfo) -> dict[str, object]:

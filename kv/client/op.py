@@ -1029,7 +1029,7 @@ def create_space(
     splittable: bool | None = None,
     timeout: float | None = None,
 ) -> Request[bool]:
-    """Create a keyspace. The result is False if it already exists."""
+    """Create a keyspace. The result is False if it already exists, whatever its options."""
     if not sharded:
         if (shard_separator, replicas, splittable) != (None, None, None):
             raise ValueError("shard_separator, replicas and splittable need sharded=True")

@@ -29,6 +29,7 @@ def test_sharding_options_are_listed_and_a_dropped_name_is_free_at_once(run, mon
     assert run("space", "create", "carts", "--sharded", *options)[0] == ExitCode.OK
     assert run("space", "create", "events", "--sharded", "--no-split")[0] == ExitCode.OK
 
+    assert b"carts\tsharded\n" in run("space", "list")[1]
     listed = map(json.loads, run("space", "list", "--json")[1].splitlines())
     spaces = {fields["space"]: fields for fields in listed}
     assert (spaces["carts"]["shard_separator"], spaces["carts"]["replicas"]) == (":", 5)

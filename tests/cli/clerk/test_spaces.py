@@ -53,7 +53,9 @@ def test_spaces_are_created_listed_and_dropped(run, monkeypatch):
     create_revision = json.loads(output)["revision"]
     run("space", "create", "large")
     taken = b"clerk: space small already exists\n"
-    assert run("space", "create", "small") == (ExitCode.FAILED, b"", taken)
+    assert run("space", "create", "small", *options) == (ExitCode.FAILED, b"", taken)
+    code, _, error = run("space", "create", "small", "--history", "8")
+    assert (code, b"history is 7, not 8" in error) == (ExitCode.FAILED, True)
     too_long = run("put", "k", "0123456789", "--space", "small")
     assert (too_long[0], b"the limit is 9 bytes" in too_long[2]) == (ExitCode.FAILED, True)
 
