@@ -3,6 +3,7 @@
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Any
 
+from ..kv.client.explain import BATCH_ADVICE, ranges_of, show_crossing, show_key, show_ranges
 from ..kv.client.op import DecodeError
 from ..kv.client.outcomes import Failed, Unknown
 from ..kv.client.router import Router
@@ -44,14 +45,12 @@ __all__ = [
     "make_error",
 ]
 
-KEY_SHOWN_BYTES_MAX = 64
-
 
 class KvorumError(Exception):
     """A request failed, or may have failed.
 
     Attributes:
-        message: The error text, without the key that `str(error)` appends.
+        message: The error text. `str(error)` appends the key, unless this text names it.
         key: The key of the request; empty if it has none or several.
         code: The precise cause, or None if the error did not come from a single request.
         limit: The bound that the request violated, such as the size limit for `TooLarge` or the
@@ -61,7 +60,8 @@ class KvorumError(Exception):
     def __init__(
         self, message: str, *, key: bytes = b"", code: ErrorCode | None = None, limit: int = 0
     ) -> None:
-        super().__init__(f"{message} (key {_abbreviate(key)})" if key else message)
+        is_named = not key or show_key(key) in message
+        super().__init__(message if is_named else f"{message} (key {show_key(key)})")
         self.message = message
         self.key = key
         self.code = code
@@ -233,6 +233,7 @@ EXCEPTIONS: dict[ErrorCode, type[NotApplied]] = {
     ErrorCode.NOT_A_NUMBER: NotANumber,
     ErrorCode.UNAUTHENTICATED: PermissionDenied,
     ErrorCode.INVALID_CREDENTIALS: PermissionDenied,
+    ErrorCode.INVALID_KEY: PermissionDenied,
     ErrorCode.PERMISSION_DENIED: PermissionDenied,
     ErrorCode.BAD_VERSION: WrongVersion,
     ErrorCode.UNSUPPORTED: WrongVersion,
@@ -273,8 +274,10 @@ def check_one_shard(router: Router | None, reads: Iterable[tuple[bytes, KeyRange
     Such reads cannot be served at one revision, because each shard may be in a different Raft group
     with its own revisions.
     """
+    reads = list(reads)
     if router is not None and router.shards.is_cross_shard(reads):
-        raise make_error(Failed(ErrorCode.CROSS_SHARD), None, router.limits) from None
+        diagnosis = f"{show_crossing(reads, router.shards.sharding_of)}; {BATCH_ADVICE}"
+        raise make_error(Failed(ErrorCode.CROSS_SHARD), None, router.limits, diagnosis) from None
 
 
 def make_error(
@@ -289,6 +292,8 @@ def make_error(
     if code is ErrorCode.TOO_LARGE:
         subject, limit = _exceeded_limit(command or (), outcome.limit, limits)
         message = f"the {subject} is too large; the limit is {limit}"
+    elif code is ErrorCode.PERMISSION_DENIED and command and (ranges := ranges_of(command)):
+        message += f" on {'at least one of ' if len(ranges) > 1 else ''}{show_ranges(ranges)}"
     elif code in _LIMIT_TEXTS and (outcome.limit or code is not ErrorCode.SPACE_QUOTA_EXCEEDED):
         message = f"{message}; {_LIMIT_TEXTS[code].format(outcome.limit)}"
     return EXCEPTIONS.get(code, NotApplied)(message, key=key, code=code, limit=outcome.limit)
@@ -334,7 +339,3 @@ def _key(command: Iterable[Any]) -> bytes:
     if isinstance(command, SetMember | SetLearner):
         return b""
     return next((field for field in command if type(field) is bytes), b"")
-
-
-def _abbreviate(key: bytes) -> str:
-    return repr(key[:KEY_SHOWN_BYTES_MAX]) + ("..." if len(key) > KEY_SHOWN_BYTES_MAX else "")

@@ -155,9 +155,9 @@ class RegionReader:
             members = with_all_statuses(clerk, members)
             spaces, records, is_stale = _read_catalog(clerk, has_leader=bool(members.leader))
         except (NotApplied, ConfigError) as error:
-            needs_login = (
-                isinstance(error, PermissionDenied)
-                and error.code is not ErrorCode.INVALID_CREDENTIALS
+            needs_login = isinstance(error, PermissionDenied) and error.code not in (
+                ErrorCode.INVALID_CREDENTIALS,
+                ErrorCode.INVALID_KEY,
             )
             return RegionMap(members, error=NO_ACCESS if needs_login else str(error))
         if not records and _has_regions_now(clerk, members):

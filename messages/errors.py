@@ -62,13 +62,7 @@ class ErrorCode(IntEnum):
     REGION_SEALED = 31, "the region has been split or dropped"
     REGION_GONE = 32, "the region does not exist, or has been split; see `kvorum region list`"
     WRONG_REGION = 33, "the request is for keys that the region does not hold"
-    CROSS_SHARD = (
-        34,
-        (
-            "in a sharded space, transactions and revisions are limited to one shard key;"
-            " use `batch` for independent requests, or give related keys the same shard key"
-        ),
-    )
+    CROSS_SHARD = 34, "in a sharded space, transactions and revisions are limited to one shard key"
     LEASE_UNSUPPORTED = (
         35,
         "keys in a sharded space cannot be attached to a lease; use `ttl`, or an unsharded space",
@@ -107,3 +101,10 @@ class ErrorCode(IntEnum):
     UNREACHABLE = 73, "no server is reachable; check the addresses, the network and the nodes"
     NOT_RESPONDING = 74, "the servers accept connections but do not respond"
     TIMEOUT_TOO_SHORT = 75, "the timeout is too short for a round trip to the cluster"
+    INVALID_KEY = (
+        76,
+        (
+            "authentication failed: the key may have been revoked, or its user deleted;"
+            " create a new key file with `kvorum user add-key`"
+        ),
+    )

@@ -19,6 +19,7 @@ from typing import Any, NamedTuple
 import zmq
 
 from ...kv.client.admin import NodeRequest
+from ...kv.client.explain import cross_shard_advice, ranges_of, show_crossing
 from ...kv.client.login import Credentials
 from ...kv.client.op import Request, to_seconds
 from ...kv.client.outcomes import NEVER, Completion, Failed, Unknown
@@ -81,7 +82,12 @@ AnyRequest = Request[Any] | NodeRequest[Any]
 ErrorFactory = Callable[[Failed | Unknown, Command | None, SizeLimits, str], Exception]
 """Builds a failed request's exception from its outcome, command, size limits and error details."""
 
-_LISTS_ADDRESSES = {ErrorCode.UNAUTHENTICATED, ErrorCode.INVALID_CREDENTIALS, ErrorCode.BAD_VERSION}
+_LISTS_ADDRESSES = {
+    ErrorCode.UNAUTHENTICATED,
+    ErrorCode.INVALID_CREDENTIALS,
+    ErrorCode.INVALID_KEY,
+    ErrorCode.BAD_VERSION,
+}
 _OUTDATED_KEY = (
     ", which did not accept the local cluster.key: after a recovery or a key rotation, select the"
     " data directory that has the new one"
@@ -293,6 +299,9 @@ class Connections:
                 diagnosis += f", for region {outcome.region} (see `kvorum region list`)"
         elif isinstance(request, NodeRequest):
             diagnosis = f"tried {request.endpoint}"
+        elif outcome.code is ErrorCode.CROSS_SHARD:
+            crossing = show_crossing(ranges_of(request.command), self.router.shards.sharding_of)
+            diagnosis = f"{crossing}; {cross_shard_advice(request.command)}"
         elif outcome.code in _LISTS_ADDRESSES:
             diagnosis = f"tried {', '.join(self._tried())}"
             if outcome.code is ErrorCode.UNAUTHENTICATED and self.router.is_operator:

@@ -40,11 +40,6 @@ WRITE_EXIT_CODES = {
 }
 MISSING_KEY = {ExitCode.NOT_FOUND: "The key does not exist."}
 
-CROSS_SHARD = (
-    "in a sharded space, transactions, revisions and --prev-kv of a range are limited to one shard"
-    " key: select keys with the same shard key, or run one command for each"
-)
-
 CONNECTION_PARAMETERS = (*ConnectionOptions._fields, "config", "data", "timeout")
 
 
@@ -186,8 +181,8 @@ def _exit_codes() -> Iterator[None]:
         yield
     except OutcomeUnknown as error:
         raise CommandError(str(error), ExitCode.UNKNOWN) from None
-    except CrossShard:
-        raise CommandError(CROSS_SHARD, ExitCode.INVALID) from None
+    except CrossShard as error:
+        raise CommandError(str(error), ExitCode.INVALID) from None
     except KvorumError as error:
         raise CommandError(str(error), ExitCode.FAILED) from None
     except ValueError as error:

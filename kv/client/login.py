@@ -2,8 +2,9 @@
 
 from typing import NamedTuple
 
-from ...messages.access import password_secret
+from ...messages.access import PASSWORD_BYTES, password_secret
 from ...messages.client import Login
+from ...messages.errors import ErrorCode
 
 
 class Credentials(NamedTuple):
@@ -29,6 +30,14 @@ class Authenticator:
         self._user, self._password, self.secret = credentials or Credentials()
         self.is_required = False
         self.is_operator = bool(self.secret) and not self._user
+
+    @property
+    def refusal(self) -> ErrorCode:
+        """The error to report if a server rejects these credentials."""
+        if self.is_operator:
+            return ErrorCode.UNAUTHENTICATED  # an outdated cluster.key is not a login
+        is_key = len(self.secret) not in (0, PASSWORD_BYTES)
+        return ErrorCode.INVALID_KEY if is_key else ErrorCode.INVALID_CREDENTIALS
 
     def require(self) -> bool:
         """Make the client log in on every connection from now on.

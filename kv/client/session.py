@@ -987,8 +987,8 @@ class Session:
                 self._shared.authenticator.on_refused()
                 self._handshake.on_login_ended()
                 code = ErrorCode(reply.code)
-                if code is ErrorCode.INVALID_CREDENTIALS and self._shared.authenticator.is_operator:
-                    code = ErrorCode.UNAUTHENTICATED  # an outdated cluster.key is not a login
+                if code is ErrorCode.INVALID_CREDENTIALS:
+                    code = self._shared.authenticator.refusal
                 self.fail_all(code)
             return True
         if self._handshake.is_logging_in and reply.code == ErrorCode.OVERLOADED:

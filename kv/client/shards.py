@@ -24,6 +24,7 @@ from ...messages.regions import (
     RegionRecord,
     RegionState,
     ShardedSpace,
+    Sharding,
     decode_record,
     decode_space,
     intersection,
@@ -167,6 +168,11 @@ class ShardRouter:
         self._spaces: dict[bytes, Routes] = {}
         self._submitted = 0
 
+    def sharding_of(self, space: bytes) -> Sharding | None:
+        """Return how a space is sharded, or None if it is not known to be sharded."""
+        routes = self._spaces.get(space)
+        return routes.sharding if routes else None
+
     def is_cross_shard(self, reads: Iterable[tuple[bytes, KeyRange]]) -> bool:
         """Return whether these `(space, key range)` reads cover more than one shard.
 
@@ -179,8 +185,7 @@ class ShardRouter:
         """
         shards: set[tuple[bytes, bytes] | None] = set()
         for space, keys in reads:
-            routes = self._spaces.get(space)
-            sharding = routes and routes.sharding
+            sharding = self.sharding_of(space)
             if sharding and not sharding.is_one_shard(keys):
                 return True
             shards.add((space, sharding.shard_key(keys[0])) if sharding else None)

@@ -3,13 +3,14 @@
 import json
 import os
 import pty
+import re
 import subprocess
 import sys
 from io import StringIO
 
 import pytest
 
-from kvorum import Clerk, Cluster, PermissionDenied
+from kvorum import Clerk, Cluster, PermissionDenied, op
 from kvorum.cli.files import atomic_output
 from kvorum.cli.kvorum import main as launcher
 from kvorum.cluster.testing import LAUNCHER
@@ -62,10 +63,18 @@ def test_roles_and_keys_are_enforced_once_authentication_is_enabled(cluster, tmp
         assert ann.get("users/7") == b"Ann"
         with pytest.raises(PermissionDenied, match="none of the user"):
             ann.put("users/7", "Eve")
+        for request, subject in [
+            (op.get("pay/1"), "key b'pay/1'"),
+            (op.count(), "all keys"),
+            (op.delete_range("a", "b"), "range [b'a', b'b')"),
+            (op.txn(then=[op.get("users/7"), op.put("pay/1", "")]), "key b'pay/1'"),
+        ]:
+            with pytest.raises(PermissionDenied, match=re.escape(subject)):
+                ann.call(request)
         kvorum(cluster, "user", "add-key", "ann", str(newer))
         fingerprint = kvorum(cluster, "user", "list").splitlines()[1].split()[2].split(",")[0]
         kvorum(cluster, "user", "revoke-key", "ann", fingerprint)
-        with pytest.raises(PermissionDenied, match="invalid user name or password"):
+        with pytest.raises(PermissionDenied, match="key may have been revoked"):
             ann.get("users/7")
     with Clerk(cluster.endpoints, login=str(newer)) as ann:
         assert ann.get("users/7") == b"Ann"

@@ -4,7 +4,16 @@ from itertools import permutations
 
 import pytest
 
-from kvorum import Cluster, Compacted, CrossShard, NoSuchSpace, NotApplied, OutcomeUnknown, op
+from kvorum import (
+    Cluster,
+    Compacted,
+    CrossShard,
+    InvalidRequest,
+    NoSuchSpace,
+    NotApplied,
+    OutcomeUnknown,
+    op,
+)
 from tests.cluster.harness.cluster import until
 
 KEYS = [b"%04d/k" % number for number in range(2_500)]
@@ -30,12 +39,35 @@ def test_a_transaction_cannot_combine_a_sharded_space_with_another(clerk, first)
     clerk.create_space("plain")
     spaces = [first, "plain" if first == "sharded" else "sharded"]
 
-    with pytest.raises(CrossShard):
+    with pytest.raises(CrossShard, match="space 'sharded'"):
         clerk.txn(then=[op.in_space(name, op.put("a/k", "v")) for name in spaces])
     with pytest.raises(CrossShard):
         clerk.transact(lambda txn: [txn.space(name).get("a/k") for name in spaces])
 
     assert not any(clerk.space(name).exists("a/k") for name in spaces)
+
+
+def test_a_cross_shard_error_names_the_shard_keys_and_gives_advice_that_fits(clerk):
+    space = clerk.space("sharded")
+
+    with pytest.raises(CrossShard, match=r"b'a/' and .*b'b/'.*`batch`"):
+        space.put_many({"a/1": "", "a/2": "", "b/1": ""})
+    with pytest.raises(CrossShard, match=r"b'a/' and .*b'b/'.*`batch`"):
+        space.get_many(["a/1", "b/1"])
+    with pytest.raises(CrossShard, match=r"b'a/' and .*b'b/'.*a fence"):
+        space.txn([op.missing("a/1")], [op.put("b/1", "")])
+    with pytest.raises(CrossShard, match=r"range \[b'a', b'b'\).*cursor"):
+        space.watch(prefix="a", after=1).poll(30)
+    with pytest.raises(CrossShard, match=r"all keys.*without revisions"):
+        space.count(revision=1)
+
+
+def test_creating_an_existing_space_fails_only_if_the_options_differ(clerk):
+    assert not clerk.create_space("sharded", sharded=True, shard_separator="/", replicas=3)
+    with pytest.raises(InvalidRequest, match="sharded is True, not False"):
+        clerk.create_space("sharded")
+    with pytest.raises(InvalidRequest, match="shard_separator is b'/', not b':'"):
+        clerk.create_space("sharded", sharded=True, shard_separator=":")
 
 
 def test_a_clerk_notices_that_another_has_replaced_the_space(cluster, clerk):

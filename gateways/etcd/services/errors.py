@@ -94,6 +94,7 @@ _BY_CODE: dict[ErrorCode | None, EtcdError] = {
     ErrorCode.KEY_NOT_FOUND: KEY_NOT_FOUND,
     ErrorCode.UNAUTHENTICATED: USER_EMPTY,
     ErrorCode.INVALID_CREDENTIALS: INVALID_TOKEN,
+    ErrorCode.INVALID_KEY: INVALID_TOKEN,
     ErrorCode.MEMBER_EXISTS: MEMBER_EXISTS,
     # etcd has no such quotas, and NO_SPACE would send an operator looking for an alarm.
     **{
