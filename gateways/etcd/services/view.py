@@ -245,7 +245,7 @@ def current_leader(statuses: Mapping[int, Status], own: int | None) -> int:
     reports the leader of the highest term. So does one whose node is not responding, because it
     then serves its clients through the other nodes.
     """
-    if own in statuses:
+    if own is not None and own in statuses:
         return statuses[own].leader
     leaders = [(status.term, status.leader) for status in statuses.values() if status.leader]
     return max(leaders, default=(0, 0))[1]
