@@ -9,7 +9,14 @@ from ..kv.client.outcomes import rejected
 from ..kv.client.txn import Steps, TxnBuffer
 from ..kv.commands.command import Rejected
 from ..kv.commands.validate import SizeLimits
-from .errors import Conflict, TransactionClosed, check_one_shard, make_error
+from .errors import (
+    Conflict,
+    KvorumError,
+    OutcomeUnknown,
+    TransactionClosed,
+    check_one_shard,
+    make_error,
+)
 
 T = TypeVar("T")
 
@@ -113,7 +120,15 @@ class AsyncTransaction(Generic[V]):
                 or the request exceeds its size limit.
             OutcomeUnknown: The commit was sent but not confirmed, and may have been applied.
         """
-        return await self._run(self._buffer.commit())
+        self._check_open()
+        try:
+            return await self._run(self._buffer.commit())
+        except KvorumError as error:
+            self._buffer.on_commit_failed(error)
+            raise
+        except BaseException:
+            self._buffer.on_commit_failed(OutcomeUnknown("the commit was interrupted"))
+            raise
 
     async def __aenter__(self) -> Self:
         self._check_open()

@@ -779,23 +779,34 @@ class Clerk(hints.ClerkHints, Generic[V]):
         """Run a function in a transaction, and return its result.
 
         The function runs again if a key that it read has changed before the commit, so it must not
-        have other side effects. If it raises, nothing is written.
+        have other side effects. If it raises, nothing is written, unless it has called `commit`
+        itself. It never runs again after a commit that was, or may have been, applied.
 
         `function` receives the transaction. `timeout` applies to each read and to the commit
         separately.
 
         Raises:
             Conflict: All 32 attempts had a conflict.
+            OutcomeUnknown: The commit may have been applied. Like any error of the commit, this is
+                raised even if the function has caught it.
         """
         for attempt in range(TRANSACT_ATTEMPTS):
             buffer = TxnBuffer(timeout)
             transaction = Transaction(self._transport, buffer, self._space, self._codec)
-            with suppress(Compacted):  # the attempt outlasted the history
+            try:
                 result = function(transaction)
-                if buffer.is_open:
+                if buffer.committed is None and buffer.commit_error is None:
                     transaction.commit()
                 if buffer.committed:
                     return result
+            except Compacted as error:  # the attempt outlasted the history
+                if buffer.committed:
+                    error.add_note("The transaction had already been committed.")
+                    raise
+            finally:
+                buffer.close()
+            if buffer.commit_error and not isinstance(buffer.commit_error, Compacted):
+                raise buffer.commit_error
             time.sleep(random.uniform(0, TRANSACT_BACKOFF_S * attempt))
         raise Conflict(
             f"the transaction had a conflict in all {TRANSACT_ATTEMPTS} attempts;"

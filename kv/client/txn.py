@@ -67,13 +67,15 @@ class TxnBuffer:
     Values are raw bytes, and b"" names the default keyspace.
 
     Attributes:
-        committed: The result of `commit`, or None while the transaction is open.
+        committed: The result of `commit`, or None if it has none.
+        commit_error: Why `commit` has no result although it was called.
         is_open: Whether reads and writes are still allowed.
         reads: The space and the range of each read that was requested.
     """
 
     def __init__(self, timeout: float | None = None) -> None:
         self.committed: bool | None = None
+        self.commit_error: Exception | None = None
         self.is_open = True
         self._timeout = timeout  # for each request
         self._revision = 0  # set by the first read
@@ -126,6 +128,9 @@ class TxnBuffer:
         self.committed = True if not self._writes else (yield self._commit_request()).succeeded
         return bool(self.committed)
 
+    def on_commit_failed(self, error: Exception) -> None:
+        self.commit_error = error
+
     def close(self) -> None:
         self.is_open = False
 
@@ -144,6 +149,8 @@ class TxnBuffer:
         request = op.page(start, end, revision=self._revision, timeout=self._timeout)
         self.reads.append((space, (start, end)))
         page: Page = yield _in_space(space, request)
+        if self._revision not in (0, page.revision):  # a concurrent first read has chosen another
+            return (yield from self._read_page(space, start, end))
         self._revision = page.revision
         return page
 

@@ -340,3 +340,20 @@ def test_a_pipeline_and_a_transaction_work(cluster):
             assert await clerk.get_many(["piped/copy", "piped"]) == [b"3", b"3"]
 
     asyncio.run(main())
+
+
+def test_concurrent_reads_of_a_transaction_see_one_revision(cluster, clerk):
+    async def main() -> None:
+        async with cluster.async_clerk(30) as db, db.transaction() as txn:
+
+            async def read_then_write(request):
+                result = clerk.call(request)
+                clerk.txn(then=[op.increment("twin/a"), op.increment("twin/b")])
+                await asyncio.sleep(0)
+                return result
+
+            db._transport.call = read_then_write
+            first, second = await asyncio.gather(txn.get("twin/a"), txn.get("twin/b"))
+            assert first == second
+
+    asyncio.run(main())
