@@ -39,9 +39,8 @@ class AsyncLock(AsyncLeaseHolder):
         timeout: float | None = None,
     ) -> None:
         check_clerk(clerk, "lock")
-        super().__init__()
+        super().__init__(clerk.with_codec("bytes"))
         self.token = 0
-        self._clerk = clerk.with_codec("bytes")
         self._space_check = AsyncSpaceCheck(clerk, "lock")
         self._name = name
         self._prefix = key_prefix(name, b"lock")

@@ -44,8 +44,8 @@ class AsyncJob(AsyncLeaseHolder, Generic[V]):
     """
 
     def __init__(self, clerk: AsyncClerk[V], key: bytes, value: bytes, lease: AsyncLease) -> None:
-        super().__init__(key + CLAIM_SUFFIX, lease)
-        self._clerk = clerk
+        super().__init__(clerk, key + CLAIM_SUFFIX, lease)
+        self._codec = clerk.codec
         self._job_key = key
         self._value = value
         self._is_finished = False
@@ -53,7 +53,7 @@ class AsyncJob(AsyncLeaseHolder, Generic[V]):
     @property
     def value(self) -> V:
         """The job's value, decoded by the clerk's codec."""
-        return op.decode_value(self._clerk.codec, self._job_key, self._value)
+        return op.decode_value(self._codec, self._job_key, self._value)
 
     async def done(self, *writes: Request[Any]) -> None:
         """Remove the job from the queue, and apply `writes` in the same transaction.

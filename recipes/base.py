@@ -27,7 +27,8 @@ class LeaseHolder:
     Before a lock has been acquired, `lease`, `is_lost`, `check` and `fence` raise `UsageError`.
     """
 
-    def __init__(self, key: bytes = b"", lease: Lease | None = None) -> None:
+    def __init__(self, clerk: Clerk[Any], key: bytes = b"", lease: Lease | None = None) -> None:
+        self._clerk = clerk
         self._key = key
         self._lease = lease
 
@@ -63,9 +64,12 @@ class LeaseHolder:
 
         Add it to the `when` list of a transaction. The writes in `then` are then skipped if this
         client has lost its ownership, for example during a long pause.
+
+        The transaction may use any unsharded space. A write to a sharded space cannot be fenced,
+        and raises `CrossShard`.
         """
         lease_id = self.lease.id
-        return op.lease(self._key) == lease_id
+        return op.in_space(self._clerk.target.space, op.lease(self._key) == lease_id)
 
 
 def check_clerk(clerk: object, recipe: str) -> None:
