@@ -39,6 +39,7 @@ class BaseLease(AttributeHints):
         self.ttl = ttl
         self._process = os.getpid()
         self._is_invalidated = False
+        self._is_revoking = False  # stays set if the request fails, so that it can be retried
         self._was_reported_lost = False
         self._valid_until = requested_at + ttl
 
@@ -67,6 +68,10 @@ class BaseLease(AttributeHints):
     @property
     def _is_held(self) -> bool:
         return not self._is_invalidated and self._process == os.getpid()
+
+    @property
+    def _is_revocable(self) -> bool:
+        return self._is_held or (self._is_revoking and self._process == os.getpid())
 
     @property
     def _is_valid(self) -> bool:
@@ -123,7 +128,7 @@ class RenewalSchedule:
         sent.
         """
         for lease, is_alive in zip(leases, alive, strict=True):
-            if lease not in self._renew_at:
+            if lease not in self._renew_at or not lease._is_held:  # noqa: SLF001
                 continue  # revoked in the meantime
             if is_alive and lease._was_reported_lost:  # noqa: SLF001
                 logger.warning("lease %d is lost: it was not renewed in time", lease.id)
@@ -142,7 +147,7 @@ class RenewalSchedule:
         longer relies on it.
         """
         for lease in leases:
-            if lease not in self._renew_at:
+            if lease not in self._renew_at or not lease._is_held:  # noqa: SLF001
                 continue
             # A new leader renews all leases, so keep trying unless the application has given up.
             if lease._was_reported_lost:  # noqa: SLF001
@@ -164,10 +169,17 @@ class Lease(BaseLease):
     def revoke(self) -> bool:
         """Revoke the lease and delete its keys. Return whether the lease was still alive.
 
+        If the request fails, the lease is no longer renewed, and the call can be repeated.
+
         In a forked child process, this does nothing and returns False, because the lease belongs to
         the parent process.
         """
-        return self._is_held and self._keeper.revoke(self)
+        if not self._is_revocable:
+            return False
+        self._is_revoking = True
+        was_alive = self._keeper.revoke(self)
+        self._is_revoking = False
+        return was_alive
 
     def forget(self) -> None:
         """Stop renewing the lease, without revoking it.
@@ -251,18 +263,23 @@ class AsyncLease(BaseLease):
     It is renewed by the event loop that granted it, for as long as that loop runs.
     """
 
-    def __init__(
-        self, keeper: "AsyncLeaseKeeper", lease_id: int, ttl: float, requested_at: float
-    ) -> None:
+    def __init__(self, keeper: "_Renewer", lease_id: int, ttl: float, requested_at: float) -> None:
         super().__init__(lease_id, ttl, requested_at)
         self._keeper = keeper
 
     async def revoke(self) -> bool:
         """Revoke the lease and delete its keys. Return whether it was still alive.
 
+        If the request fails, the lease is no longer renewed, and the call can be repeated.
+
         In a forked child it does nothing and returns False.
         """
-        return self._is_held and await self._keeper.revoke(self)
+        if not self._is_revocable:
+            return False
+        self._is_revoking = True
+        was_alive = await self._keeper.revoke(self)
+        self._is_revoking = False
+        return was_alive
 
     def forget(self) -> None:
         """Stop renewing the lease, without revoking it.
@@ -318,25 +335,17 @@ class AsyncLeaseKeeper:
         """Grant a lease for `ttl` (seconds or a timedelta), and start renewing it."""
         return AsyncLeaseGrant(self._grant(ttl))
 
-    def forget(self, lease: AsyncLease) -> None:
-        """Stop renewing a lease without revoking it."""
-        lease._invalidate()  # noqa: SLF001
-        if renewer := self._renewers.get((os.getpid(), asyncio.get_running_loop())):
-            renewer.remove(lease)
-
-    async def revoke(self, lease: AsyncLease) -> bool:
-        """Stop renewing a lease and revoke it. Return whether it still existed."""
-        self.forget(lease)
-        return await self._transport.call(op.revoke(lease))
-
     async def _grant(self, ttl: op.Duration) -> AsyncLease:
         requested_at, seconds = time.monotonic(), op.to_milliseconds(ttl) / 1000
-        lease = AsyncLease(self, await self._transport.call(op.grant(ttl)), seconds, requested_at)
+        lease_id = await self._transport.call(op.grant(ttl))
         owner = os.getpid(), asyncio.get_running_loop()
-        self._renewers = {key: each for key, each in self._renewers.items() if each.is_running}
-        if owner not in self._renewers:
-            self._renewers[owner] = _Renewer(self._transport)
-        self._renewers[owner].add(lease, requested_at)
+        # Change a copy, because the event loops of other threads may be doing the same.
+        renewers = {key: each for key, each in self._renewers.items() if each.is_running}
+        if owner not in renewers:
+            renewers[owner] = _Renewer(self._transport)
+        self._renewers = renewers
+        lease = AsyncLease(renewers[owner], lease_id, seconds, requested_at)
+        renewers[owner].add(lease, requested_at)
         return lease
 
 
@@ -360,8 +369,18 @@ class _Renewer:
         self._schedule.add(lease, requested_at)
         self._changed.set()
 
-    def remove(self, lease: AsyncLease) -> None:
-        """Stop renewing a lease."""
+    def forget(self, lease: AsyncLease) -> None:
+        """Stop renewing a lease without revoking it. Any thread may call this."""
+        lease._invalidate()  # noqa: SLF001
+        with suppress(RuntimeError):  # the event loop is closed, and renews nothing
+            self._task.get_loop().call_soon_threadsafe(self._remove, lease)
+
+    async def revoke(self, lease: AsyncLease) -> bool:
+        """Stop renewing a lease and revoke it. Return whether it still existed."""
+        self.forget(lease)
+        return await self._transport.call(op.revoke(lease))
+
+    def _remove(self, lease: AsyncLease) -> None:
         self._schedule.remove(lease)
         self._changed.set()
 

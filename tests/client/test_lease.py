@@ -1,5 +1,6 @@
-"""Tests when a client considers a lease lost if its renewals are delayed."""
+"""Tests when a client stops renewing a lease, and considers it lost."""
 
+import asyncio
 import time
 
 import pytest
@@ -31,3 +32,21 @@ def test_a_late_renewal_does_not_revive_a_lease_that_the_application_saw_lost():
     schedule.on_renewed([lease], [True], time.monotonic())
 
     assert (lease.is_lost, bool(schedule)) == (True, False)
+
+
+@pytest.mark.parametrize("has_loop", [False, True])
+def test_another_thread_can_forget_an_async_lease(cluster, has_loop):
+    async def forget(lease) -> None:
+        lease.forget()
+
+    async def main() -> None:
+        async with cluster.async_clerk(30) as clerk, asyncio.timeout(10):
+            lease = await clerk.lease(TTL_S)
+            (renewer,) = asyncio.all_tasks() - {asyncio.current_task()}
+            if has_loop:
+                await asyncio.to_thread(asyncio.run, forget(lease))
+            else:
+                await asyncio.to_thread(lease.forget)
+            await renewer
+
+    asyncio.run(main())
