@@ -142,6 +142,8 @@ async def wait_for_change(
     and also if a change may have been missed, for example because the revision was compacted.
     If `puts` is False, only deletions count.
     """
+    if time.monotonic() >= deadline:
+        return False
     start, end = key_range
     async with clerk.watch(start=start, end=end, after=after, puts=puts) as watch:
         try:

@@ -6,6 +6,7 @@ key before its own, so a release wakes one client instead of all of them.
 """
 
 import threading
+import time
 from typing import Any, Self
 
 from ..client import AsyncClerk, AsyncLease, KvorumError, LeaseExpired, Text, UsageError, op
@@ -134,6 +135,8 @@ class AsyncLock(AsyncLeaseHolder):
             )
             revision, queue = (await self._clerk.txn(then=[join, newest])).results
             if not queue or queue[0].key != key:  # it was deleted, and the put has recreated it
+                if time.monotonic() >= deadline:
+                    return 0
                 token = revision
                 continue
             own, *older = queue

@@ -7,6 +7,7 @@ key before its own, so a release wakes one client instead of all of them.
 """
 
 import threading
+import time
 from typing import Any, Self
 
 from ..client import Clerk, KvorumError, Lease, LeaseExpired, Text, UsageError, op
@@ -135,6 +136,8 @@ class Lock(LeaseHolder):
             )
             revision, queue = (self._clerk.txn(then=[join, newest])).results
             if not queue or queue[0].key != key:  # it was deleted, and the put has recreated it
+                if time.monotonic() >= deadline:
+                    return 0
                 token = revision
                 continue
             own, *older = queue

@@ -7,11 +7,24 @@ key right after it, attached to the worker's lease. If the worker dies, the clai
 
 import random
 import secrets
+import time
 from contextlib import suppress
 from itertools import pairwise
 from typing import Any, Generic, Self
 
-from ..client import Clerk, Lease, LeaseExpired, Request, Text, UsageError, V, op
+from ..client import (
+    Clerk,
+    Compacted,
+    Lease,
+    LeaseExpired,
+    NotApplied,
+    OutcomeUnknown,
+    Request,
+    Text,
+    UsageError,
+    V,
+    op,
+)
 from ..client.hints import AttributeHints
 from .base import (
     LeaseHolder,
@@ -28,6 +41,12 @@ CLAIM_SUFFIX = b"/taken"
 PAGE_KEYS = 100
 """How many keys to read at once when looking for an unclaimed job."""
 
+CLAIMING_S_MIN = 0.25
+"""How long `take` competes for jobs even if its timeout is shorter.
+
+Otherwise `take(timeout=0)` would give up on a full queue after losing one claim.
+"""
+
 QUEUE_METHODS = {
     **dict.fromkeys(("get", "pop"), "use take(), read job.value, and then call job.done()"),
     "get_nowait": "use take(timeout=0)",
@@ -41,7 +60,7 @@ class Job(LeaseHolder, Generic[V]):
     """A job that this worker has claimed from a queue.
 
     Use it in a `with` block. The job is completed if the block ends normally, and requeued
-    if the block raises an exception.
+    if the block raises an exception or its own call of `done` has failed.
     """
 
     def __init__(self, clerk: Clerk[V], key: bytes, value: bytes, lease: Lease) -> None:
@@ -50,6 +69,8 @@ class Job(LeaseHolder, Generic[V]):
         self._job_key = key
         self._value = value
         self._is_finished = False
+        self._was_done_called = False
+        self._unconfirmed_completions = 0
 
     @property
     def value(self) -> V:
@@ -63,11 +84,23 @@ class Job(LeaseHolder, Generic[V]):
 
         Raises:
             LeaseExpired: The claim was lost, so nothing was written. The job will be redelivered.
+            OutcomeUnknown: This call, or an earlier one, may have completed the job. It is safe to
+                call `done` again.
             UsageError: The job was already completed or requeued.
         """
         self._check_unfinished()
         finish = [op.delete(self._job_key), op.revoke(self.lease)]
-        if not (self._clerk.txn(when=[self.fence], then=[*writes, *finish])).succeeded:
+        self._was_done_called = True
+        self._unconfirmed_completions += 1
+        try:
+            result = self._clerk.txn(when=[self.fence], then=[*writes, *finish])
+        except NotApplied:
+            self._unconfirmed_completions -= 1
+            raise
+        self._unconfirmed_completions -= 1
+        if not result.succeeded and self._unconfirmed_completions:
+            raise OutcomeUnknown("an earlier call may have completed the job", key=self._job_key)
+        if not result.succeeded:
             raise LeaseExpired("the claim on the job has expired", key=self._job_key)
         self._is_finished = True
         self.lease.forget()
@@ -87,7 +120,8 @@ class Job(LeaseHolder, Generic[V]):
 
     def __exit__(self, error_type: type[BaseException] | None, *_: object) -> None:
         try:
-            if error_type is None and not self._is_finished:
+            # After a failed `done`, completing the job here would lose that call's writes.
+            if error_type is None and not (self._is_finished or self._was_done_called):
                 self.done()
         finally:
             if not self._is_finished:
@@ -137,18 +171,26 @@ class Queue(AttributeHints, Generic[V]):
         By default it waits forever. Finish the returned job with `done` or `requeue`.
 
         Raises:
-            TimeoutError: No job became available within `timeout` seconds.
+            TimeoutError: No job could be claimed within `timeout` seconds.
             QuotaExceeded: The user owns too many leases, or a NOSPACE alarm is active.
         """
         deadline, key_range = deadline_after(timeout), op.key_range(self._prefix)
         self._space_check.run()
+        claim_until = max(deadline, deadline_after(CLAIMING_S_MIN))
         while True:
-            revision, unclaimed = self._find_unclaimed()
-            if unclaimed:
-                if job := self._claim_one(unclaimed):
-                    return job
-            elif not wait_for_change(self._raw_clerk, key_range, revision, deadline):
-                raise TimeoutError(f"no job arrived in {self._name!r} within {timeout:g} s")
+            try:
+                revision, unclaimed = self._find_unclaimed()
+            except Compacted:
+                pass  # the search outlasted the history
+            else:
+                if unclaimed:
+                    if job := self._claim_one(unclaimed, claim_until):
+                        return job
+                elif not wait_for_change(self._raw_clerk, key_range, revision, deadline):
+                    break
+            if time.monotonic() >= claim_until:
+                break
+        raise TimeoutError(f"could not claim a job from {self._name!r} within {timeout:g} s")
 
     def __iter__(self) -> Self:
         return self
@@ -176,8 +218,8 @@ class Queue(AttributeHints, Generic[V]):
             ]
         return revision, unclaimed
 
-    def _claim_one(self, keys: list[bytes]) -> Job[V] | None:
-        """Claim one of the jobs in `keys` and return it, or return None if no claim succeeds.
+    def _claim_one(self, keys: list[bytes], deadline: float) -> Job[V] | None:
+        """Claim one of the jobs in `keys` and return it, or None if no claim succeeds in time.
 
         The oldest job is tried first, and then the others in random order. The random order keeps
         competing workers from all trying the same job.
@@ -187,7 +229,8 @@ class Queue(AttributeHints, Generic[V]):
         try:
             with suppress(LeaseExpired):  # this process was paused
                 for key in (oldest, *random.sample(others, len(others))):
-                    if job := self._claim(key, lease):
+                    job = self._claim(key, lease)
+                    if job or time.monotonic() >= deadline:
                         break
         finally:
             if job is None:
