@@ -1,10 +1,12 @@
 """A local, read-only copy of a key prefix that a watch keeps up to date."""
 
+import asyncio
 import logging
 import math
 import os
 import threading
 from collections.abc import ItemsView, Iterator, Mapping, ValuesView
+from contextlib import suppress
 from typing import Any, NamedTuple, Self
 
 from ..client import (
@@ -14,7 +16,10 @@ from ..client import (
     Compacted,
     Event,
     KvorumError,
+    OutcomeUnknown,
+    Overloaded,
     Text,
+    Unavailable,
     UsageError,
     V,
     op,
@@ -23,6 +28,12 @@ from .async_base import AsyncSpaceCheck, check_clerk
 from .background import spawn_task
 
 logger = logging.getLogger("kvorum")
+
+LOAD_ATTEMPTS = 10
+"""How often a load starts over because the revision that it reads has been compacted."""
+
+RETRY_S = 0.1
+"""The pause before a cache tries again to follow changes."""
 
 
 class _Snapshot(NamedTuple):
@@ -156,9 +167,12 @@ class AsyncCache(Mapping[Any, V]):
         try:
             while not self._stop_reason:
                 try:
-                    await self._apply_events()
-                except Compacted:  # the watch fell behind
+                    with suppress(Compacted):  # the watch fell behind
+                        await self._apply_events()
+                        return
                     await self._load(math.inf)
+                except (Compacted, OutcomeUnknown, Overloaded, Unavailable):
+                    await asyncio.sleep(RETRY_S)
         except KvorumError as error:
             if not isinstance(error, ClerkClosed):
                 logger.error("%r has stopped: %s", self, error)  # noqa: TRY400 - expected
@@ -175,6 +189,12 @@ class AsyncCache(Mapping[Any, V]):
                 self._publish(snapshot)
 
     async def _load(self, timeout: float | None = None) -> None:
+        for _ in range(LOAD_ATTEMPTS - 1):
+            with suppress(Compacted):
+                return await self._load_once(timeout)
+        return await self._load_once(timeout)
+
+    async def _load_once(self, timeout: float | None) -> None:
         paginator = op.Paginator(self._prefix, timeout=timeout)
         revision, values = 0, dict[bytes, bytes]()
         while request := paginator.next():

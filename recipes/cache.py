@@ -5,7 +5,9 @@ import logging
 import math
 import os
 import threading
+import time
 from collections.abc import ItemsView, Iterator, Mapping, ValuesView
+from contextlib import suppress
 from typing import Any, NamedTuple, Self
 
 from ..client import (
@@ -14,7 +16,10 @@ from ..client import (
     Compacted,
     Event,
     KvorumError,
+    OutcomeUnknown,
+    Overloaded,
     Text,
+    Unavailable,
     UsageError,
     V,
     Watch,
@@ -24,6 +29,12 @@ from .background import spawn_thread
 from .base import SpaceCheck, check_clerk
 
 logger = logging.getLogger("kvorum")
+
+LOAD_ATTEMPTS = 10
+"""How often a load starts over because the revision that it reads has been compacted."""
+
+RETRY_S = 0.1
+"""The pause before a cache tries again to follow changes."""
 
 
 class _Snapshot(NamedTuple):
@@ -152,9 +163,12 @@ class Cache(Mapping[Any, V]):
         try:
             while not self._stop_reason:
                 try:
-                    self._apply_events()
-                except Compacted:  # the watch fell behind
+                    with suppress(Compacted):  # the watch fell behind
+                        self._apply_events()
+                        return
                     self._load(math.inf)
+                except (Compacted, OutcomeUnknown, Overloaded, Unavailable):
+                    time.sleep(RETRY_S)
         except KvorumError as error:
             if not isinstance(error, ClerkClosed):
                 logger.error("%r has stopped: %s", self, error)  # noqa: TRY400 - expected
@@ -171,6 +185,12 @@ class Cache(Mapping[Any, V]):
                 self._publish(snapshot)
 
     def _load(self, timeout: float | None = None) -> None:
+        for _ in range(LOAD_ATTEMPTS - 1):
+            with suppress(Compacted):
+                return self._load_once(timeout)
+        return self._load_once(timeout)
+
+    def _load_once(self, timeout: float | None) -> None:
         paginator = op.Paginator(self._prefix, timeout=timeout)
         revision, values = 0, dict[bytes, bytes]()
         while request := paginator.next():
