@@ -42,11 +42,16 @@ SUBSTITUTIONS = [
 ]
 
 
-def generate(source: str) -> str:
-    """Return the blocking twin of an async module."""
-    text = (ROOT / source).read_text()
+def convert(text: str) -> str:
+    """Turn async source code into blocking code."""
     for pattern, replacement in SUBSTITUTIONS:
         text = re.sub(pattern, replacement, text)
+    return text
+
+
+def generate(source: str) -> str:
+    """Return the blocking twin of an async module."""
+    text = convert((ROOT / source).read_text())
     text = f"# Generated from {source} by `python -m tests.unasync`. Do not edit.\n{text}"
     for arguments in (
         ["check", "--fix-only", "--unsafe-fixes", "--select", "I,F401,UP028"],

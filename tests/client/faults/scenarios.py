@@ -1,0 +1,239 @@
+"""Uses of the client, each with the guarantee that must hold whichever request fails.
+
+The blocking versions are derived from this text, in the same way as the blocking client.
+"""
+
+import asyncio
+import time
+from collections.abc import Callable
+from contextlib import suppress
+from typing import Any
+
+from kvorum import AsyncClerk, Compacted, OutcomeUnknown, op
+from kvorum.kv.commands.leases import Grant, Renew
+from kvorum.kv.commands.transaction import Transaction
+from tests.client.faults.harness import WAIT_S, Trial
+
+Scenario = Callable[[AsyncClerk, Trial], Any]
+
+SCENARIOS: dict[str, Scenario] = {}
+
+TIMEOUT_S = 0.02
+
+
+def scenario(function: Scenario) -> Scenario:
+    SCENARIOS[function.__name__] = function
+    return function
+
+
+async def until(condition: Callable[[], object]) -> None:
+    deadline = time.monotonic() + WAIT_S
+    while not condition():
+        assert time.monotonic() < deadline
+        await asyncio.sleep(0.001)
+
+
+def count(trial: Trial) -> int:
+    return int(trial.other.get("count", b"0"))
+
+
+@scenario
+async def transact_applies_once_despite_a_conflict(db: AsyncClerk, trial: Trial):
+    async def increment(txn):
+        if not await txn.scan("rival"):
+            trial.other.put("rival", "")
+        txn.put("count", str(int(await txn.get("count", b"0")) + 1))
+
+    with trial.attempt() as outcome:
+        await db.transact(increment)
+    assert outcome.allows(count(trial)) and not isinstance(outcome.error, Compacted)
+
+
+@scenario
+async def transact_does_not_repeat_an_explicit_commit(db: AsyncClerk, trial: Trial):
+    async def increment(txn):
+        txn.increment("count")
+        await txn.commit()
+        await db.get("count")
+
+    with trial.attempt() as outcome:
+        await db.transact(increment)
+    assert count(trial) in ((0, 1) if outcome.error else (1,))
+
+
+@scenario
+async def transact_reports_a_commit_error_that_was_caught(db: AsyncClerk, trial: Trial):
+    async def increment(txn):
+        txn.increment("count")
+        with trial.attempt():
+            await txn.commit()
+
+    with trial.attempt(OutcomeUnknown) as outcome:
+        await db.transact(increment)
+    assert outcome.allows(count(trial))
+
+
+@scenario
+async def lease_is_renewed_until_its_block_ends(db: AsyncClerk, trial: Trial):
+    with trial.attempt() as outcome:
+        async with db.lease(0.03) as lease:
+            await db.put("leased", "", lease=lease)
+            await until(lambda: sum(type(one.command) is Renew for one in trial.requests) >= 2)
+    assert outcome.error or not trial.other.exists("leased")
+
+
+@scenario
+async def failed_revocation_can_be_retried(db: AsyncClerk, trial: Trial):
+    with trial.attempt():
+        lease = await db.lease(60)
+        with trial.attempt():
+            await lease.revoke()
+        await lease.revoke()
+        assert lease.is_lost and not trial.other.leases()
+
+
+@scenario
+async def watch_resumes_without_gaps_or_duplicates(db: AsyncClerk, trial: Trial):
+    after, written, seen = trial.other.put("other", ""), list[int](), list[int]()
+    while len(seen) < 3:
+        with trial.attempt():
+            async with db.watch("key", after=after) as watch:
+                try:
+                    while len(seen) < 3:
+                        if seen == written:
+                            written.append(trial.other.put("key", ""))
+                        seen += [event.revision for event in await watch.poll_batch(WAIT_S)]
+                        assert seen == written
+                finally:
+                    after = watch.revision
+
+
+@scenario
+async def idle_watch_times_out(db: AsyncClerk, trial: Trial):
+    trial.expect_timeout(TIMEOUT_S)
+    with trial.attempt():
+        async with db.watch("key") as watch:
+            assert await watch.poll(TIMEOUT_S) is None
+
+
+@scenario
+async def lock_waits_for_its_holder_and_can_be_reused(db: AsyncClerk, trial: Trial):
+    holder, lock = trial.other.lock("lock"), db.lock("lock", timeout=WAIT_S)
+    token = holder.acquire()
+    trial.before_request = lambda _: trial.other.count("lock//") == 2 and holder.lease.revoke()
+    for _ in range(2):
+        with trial.attempt() as outcome:
+            async with lock:
+                assert holder.is_lost and lock.token > token
+                assert trial.other.txn(when=[lock.fence]).succeeded
+                token = lock.token
+        assert outcome.error or not trial.other.count("lock//")
+        holder.lease.forget()
+        trial.expire_leases()
+
+
+@scenario
+async def busy_lock_times_out(db: AsyncClerk, trial: Trial):
+    with trial.other.lock("lock"), trial.attempt(TimeoutError) as outcome:
+        trial.expect_timeout(TIMEOUT_S)
+        await db.lock("lock").acquire(timeout=TIMEOUT_S)
+    assert outcome.error
+
+
+@scenario
+async def leader_proclaims_and_resigns(db: AsyncClerk, trial: Trial):
+    observer = trial.other.election("election")
+    with trial.attempt() as outcome:
+        async with db.election("election", "first") as election:
+            assert await election.leader() == b"first"
+            with trial.attempt() as proclaimed:
+                await election.proclaim("second")
+            assert proclaimed.allows(observer.leader() == b"second")
+    assert outcome.error or observer.leader() is None
+
+
+@scenario
+async def observer_sees_each_value_once(db: AsyncClerk, trial: Trial):
+    with trial.other.election("election", "0") as leader, trial.attempt():
+        number = 0
+        async for value in db.election("election").observe():
+            assert int(value) == number
+            if (number := number + 1) == 3:
+                break
+            leader.proclaim(str(number))
+
+
+@scenario
+async def job_is_added_at_most_once(db: AsyncClerk, trial: Trial):
+    with trial.attempt() as outcome:
+        await db.queue("queue").put("job")
+    assert outcome.allows(trial.other.count("queue//"))
+
+
+@scenario
+async def job_is_completed_with_its_writes_or_redelivered(db: AsyncClerk, trial: Trial):
+    trial.other.queue("queue").put("job")
+    with trial.attempt():
+        async with await db.queue("queue").take(timeout=WAIT_S) as job:
+            with trial.attempt() as outcome:
+                await job.done(op.increment("count"))
+            assert outcome.allows(count(trial))
+    trial.expire_leases()
+    with suppress(TimeoutError):
+        trial.other.queue("queue").take(timeout=0).done(op.increment("count"))
+    assert count(trial) == 1
+
+
+@scenario
+async def retried_completion_is_reported_truthfully(db: AsyncClerk, trial: Trial):
+    trial.other.queue("queue").put("job")
+    with trial.attempt():
+        async with await db.queue("queue").take(timeout=WAIT_S) as job:
+            with trial.attempt() as outcome:
+                await job.done(op.increment("count"))
+            if outcome.error:
+                with trial.attempt(OutcomeUnknown) as outcome:
+                    await job.done(op.increment("count"))
+            assert outcome.allows(count(trial))
+
+
+@scenario
+async def awaited_job_can_be_requeued(db: AsyncClerk, trial: Trial):
+    queue = trial.other.queue("queue")
+    trial.before_request = lambda _: queue.put("job") if len(trial.requests) == 1 else None
+    with trial.attempt() as outcome:
+        job = await db.queue("queue").take(timeout=WAIT_S)
+        await job.requeue()
+        queue.take(timeout=0).done()
+    has_found_job = any(type(one.command) is Grant for one in trial.requests)
+    assert has_found_job or not isinstance(outcome.error, Compacted)
+
+
+@scenario
+async def take_times_out_while_it_loses_claims(db: AsyncClerk, trial: Trial):
+    def claim_first(request):
+        if isinstance(request.command, Transaction):
+            claim: Any = request.command.then[0]
+            trial.other.put(claim.key, "")
+            trial.other.queue("queue").put("another")
+
+    trial.other.put_many({f"queue//job/{number:02}": "" for number in range(50)})
+    trial.before_request = claim_first
+    trial.expect_timeout(TIMEOUT_S)
+    with trial.attempt(TimeoutError) as outcome:
+        await db.queue("queue").take(timeout=TIMEOUT_S)
+    assert outcome.error
+
+
+@scenario
+async def cache_catches_up(db: AsyncClerk, trial: Trial):
+    trial.other.put("old", "")
+    with trial.attempt() as opened:
+        async with db.cache() as cache:
+            trial.other.txn(then=[op.delete("old"), op.put("new", "1")])
+            with trial.attempt():
+                await cache.refresh()
+                assert dict(cache) == {b"new": b"1"}
+            trial.other.put("new", "2")
+            await until(lambda: dict(cache.items()) == {b"new": b"2"})
+    assert not isinstance(opened.error, Compacted)

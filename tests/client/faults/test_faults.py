@@ -1,0 +1,74 @@
+"""Runs each scenario with each fault at each of its requests, blocking and with asyncio."""
+
+import asyncio
+import inspect
+import threading
+from itertools import count
+from typing import Any
+
+import pytest
+
+from kvorum import Cluster
+from tests import unasync
+from tests.client.faults import scenarios
+from tests.client.faults.harness import FAULTS, WAIT_S, Fault, Trial
+
+BLOCKING: dict[str, Any] = {}
+exec(compile(unasync.convert(inspect.getsource(scenarios)), scenarios.__file__, "exec"), BLOCKING)
+
+
+@pytest.fixture(autouse=True)
+def _short_pauses(monkeypatch):
+    for prefix in ("", "async_"):
+        monkeypatch.setattr(f"kvorum.recipes.{prefix}cache.RETRY_S", 0)
+        monkeypatch.setattr(f"kvorum.recipes.{prefix}queue.CLAIMING_S_MIN", 0)
+
+
+def run_blocking(cluster: Cluster, name: str, trial: Trial) -> None:
+    before = set(threading.enumerate())
+    with cluster.clerk(WAIT_S) as db:
+        trial.attach(db)
+        BLOCKING[name](db, trial)
+        for thread in set(threading.enumerate()) - before:
+            if thread.name != "kvorum-clerk":
+                thread.join(WAIT_S)
+                assert not thread.is_alive(), "a lease or a cache was left running"
+
+
+def run_async(cluster: Cluster, name: str, trial: Trial) -> None:
+    async def main() -> None:
+        async with cluster.async_clerk(WAIT_S) as db:
+            trial.attach(db)
+            await scenarios.SCENARIOS[name](db, trial)
+            await scenarios.until(lambda: len(asyncio.all_tasks()) == 1)
+
+    asyncio.run(main())
+
+
+@pytest.mark.parametrize("run", [run_blocking, run_async])
+@pytest.mark.parametrize("name", scenarios.SCENARIOS)
+def test_guarantee_holds_whichever_request_fails(cluster, clerk, name, run):
+    for fault in FAULTS:
+        for position in count():
+            print(f"{fault} at request {position}")
+            trial = Trial(clerk, fault, position)
+            trial.expire_leases()
+            clerk.delete_prefix("")
+            run(cluster, name, trial)
+            if position >= len(trial.requests):  # this run had no fault
+                assert position > 0, "the harness saw no requests"
+                break
+
+
+def test_lock_times_out_while_its_key_keeps_being_deleted(cluster, clerk):
+    def evict(_):
+        clerk.delete_prefix("lock//")
+        clerk.put("lock//lock/holder", "")
+
+    trial = Trial(clerk, Fault(Exception, requests=0), 0)
+    trial.before_request = evict
+    with cluster.clerk(WAIT_S) as db:
+        trial.attach(db)
+        trial.expect_timeout(0.5)
+        with pytest.raises(TimeoutError):
+            db.lock("lock").acquire(timeout=0.5)
