@@ -9,7 +9,6 @@ from functools import partial
 from typing import Any, TypeVar
 
 from ..actors.clerk.connections import Target
-from ..actors.clerk.threaded import Transport
 from ..kv.client import op
 from ..kv.client.admin import NodeRequest
 from ..kv.client.op import Consistency, Request, Text
@@ -64,6 +63,7 @@ from .errors import (
     OutcomeUnknown,
     RegionBusy,
 )
+from .link import Linked
 from .regions import RegionInfo, descendants, describe_region, pending_successor, recovery_refusal
 from .status import draining_nodes, leadership
 
@@ -85,7 +85,7 @@ Node = str | int
 Permissions = tuple[Permission, ...]
 
 
-class Admin:
+class Admin(Linked):
     """The administrative API, available as `clerk.admin`.
 
     Monitoring calls, such as `status`, go to one specific node and work without a leader. They
@@ -103,10 +103,6 @@ class Admin:
     sharded space exists, a change therefore waits until every reachable node has applied it, and
     logs a warning that names the nodes that have not.
     """
-
-    def __init__(self, transport: Transport, space: bytes = b"") -> None:
-        self._transport = transport
-        self._space = space
 
     @property
     def target(self) -> Target:

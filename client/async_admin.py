@@ -8,7 +8,6 @@ from contextlib import suppress
 from functools import partial
 from typing import Any, TypeVar
 
-from ..actors.clerk.aio import AsyncTransport
 from ..actors.clerk.connections import Target
 from ..kv.client import op
 from ..kv.client.admin import NodeRequest
@@ -54,6 +53,7 @@ from ..messages.errors import ErrorCode
 from ..messages.meta import Alarm
 from ..messages.peer import SYSTEM_REGION
 from ..messages.regions import REPORT_NUMBERS, PeerReport, RegionRecord, ShardedSpace
+from .async_link import AsyncLinked
 from .auth import Access, UserInfo, fingerprint_of, make_permission, new_salt, new_secret
 from .errors import (
     ClerkClosed,
@@ -85,7 +85,7 @@ Node = str | int
 Permissions = tuple[Permission, ...]
 
 
-class AsyncAdmin:
+class AsyncAdmin(AsyncLinked):
     """The administrative API, available as `clerk.admin`.
 
     Monitoring calls, such as `status`, go to one specific node and work without a leader. They
@@ -103,10 +103,6 @@ class AsyncAdmin:
     sharded space exists, a change therefore waits until every reachable node has applied it, and
     logs a warning that names the nodes that have not.
     """
-
-    def __init__(self, transport: AsyncTransport, space: bytes = b"") -> None:
-        self._transport = transport
-        self._space = space
 
     @property
     def target(self) -> Target:

@@ -28,6 +28,7 @@ from ..messages.client import VALUE_BYTES_LIMIT
 from ..messages.codec import INTEGER_MAX
 from . import hints
 from .async_admin import POLL_S, AsyncAdmin
+from .async_link import AsyncLink, AsyncLinked, default_links
 from .async_txn import AsyncTransaction
 from .codecs import resolve_codec
 from .errors import (
@@ -38,9 +39,8 @@ from .errors import (
     KvorumError,
     OutcomeUnknown,
     check_one_shard,
-    make_error,
 )
-from .lease import AsyncLeaseGrant, AsyncLeaseKeeper
+from .lease import AsyncLeaseGrant
 from .spaces import check_same_options
 from .target import TIMEOUT_S, Endpoints, LoginArgument, resolve_target
 from .watch import AsyncWatch
@@ -62,7 +62,7 @@ TRANSACT_BACKOFF_S = 0.002
 """The backoff step of `transact`: after the nth conflict, it waits up to n times this long."""
 
 
-class AsyncClerk(hints.ClerkHints, Generic[V]):
+class AsyncClerk(AsyncLinked, hints.ClerkHints, Generic[V]):
     """A client for a Kvorum cluster.
 
     Example:
@@ -161,12 +161,12 @@ class AsyncClerk(hints.ClerkHints, Generic[V]):
     ) -> None:
         self._codec: Codec[V] = resolve_codec(codec)
         target = resolve_target(endpoints, login, public_key)
-        self._space = target.space
         seconds = math.inf if timeout is None else op.to_seconds(timeout, "timeout")
         if not seconds > 0:
             raise ValueError(f"timeout must be positive, or None to wait forever, not {timeout}")
-        self._transport = AsyncTransport(target, seconds, make_error)
-        self._lease_keeper = AsyncLeaseKeeper(self._transport)
+        super().__init__(AsyncLink(target, seconds, has_login=login is not None))
+        if endpoints is None:
+            default_links.add(self._link)
         self._owns_transport = True
 
     # Single keys
@@ -895,7 +895,7 @@ class AsyncClerk(hints.ClerkHints, Generic[V]):
         Raises:
             QuotaExceeded: The user owns too many leases, or a NOSPACE alarm is active.
         """
-        return self._lease_keeper.grant(ttl)
+        return self._link.lease_keeper.grant(ttl)
 
     async def grant(self, ttl: Duration, *, lease: int = 0, timeout: float | None = None) -> int:
         """Grant a lease that is not renewed automatically, and return its ID.
@@ -1145,7 +1145,7 @@ class AsyncClerk(hints.ClerkHints, Generic[V]):
         Raises:
             ValueError: There is no codec with this name.
         """
-        return self._derive(self._space, resolve_codec(codec))
+        return self._derive(self._chosen_space, resolve_codec(codec))
 
     def as_user(self, login: LoginArgument) -> "AsyncClerk[V]":
         """Return a client for the same cluster, keyspace and codec, logged in as another user.
@@ -1158,7 +1158,11 @@ class AsyncClerk(hints.ClerkHints, Generic[V]):
             ConfigError: `login` names a key file that is invalid.
         """
         target = self.target._replace(credentials=None)
-        return AsyncClerk(target, codec=self._codec, timeout=self._transport.timeout, login=login)
+        clerk = AsyncClerk(target, codec=self._codec, timeout=self._transport.timeout, login=login)
+        clerk._chosen_space = self._chosen_space
+        if self._link in default_links:
+            default_links.add(clerk._link)
+        return clerk
 
     # Requests built with `op`
 
@@ -1225,7 +1229,7 @@ class AsyncClerk(hints.ClerkHints, Generic[V]):
     @property
     def admin(self) -> AsyncAdmin:
         """The administrative API: node status, membership, compaction, alarms, users and roles."""
-        return AsyncAdmin(self._transport, self._space)
+        return AsyncAdmin(self._link, self._chosen_space)
 
     @property
     def revision(self) -> int:
@@ -1309,9 +1313,9 @@ class AsyncClerk(hints.ClerkHints, Generic[V]):
         except KvorumError as error:
             return error
 
-    def _derive(self, space: bytes, codec: Codec[Any]) -> Self:
+    def _derive(self, space: bytes | None, codec: Codec[Any]) -> Self:
         derived = copy(self)
-        derived._space, derived._codec, derived._owns_transport = space, codec, False  # noqa: SLF001
+        derived._chosen_space, derived._codec, derived._owns_transport = space, codec, False  # noqa: SLF001
         return derived
 
 

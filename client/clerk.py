@@ -37,9 +37,9 @@ from .errors import (
     KvorumError,
     OutcomeUnknown,
     check_one_shard,
-    make_error,
 )
-from .lease import Lease, LeaseKeeper
+from .lease import Lease
+from .link import Link, Linked, default_links
 from .spaces import check_same_options
 from .target import TIMEOUT_S, Endpoints, LoginArgument, resolve_target
 from .txn import Transaction
@@ -62,7 +62,7 @@ TRANSACT_BACKOFF_S = 0.002
 """The backoff step of `transact`: after the nth conflict, it waits up to n times this long."""
 
 
-class Clerk(hints.ClerkHints, Generic[V]):
+class Clerk(Linked, hints.ClerkHints, Generic[V]):
     """A client for a Kvorum cluster.
 
     Example:
@@ -161,12 +161,12 @@ class Clerk(hints.ClerkHints, Generic[V]):
     ) -> None:
         self._codec: Codec[V] = resolve_codec(codec)
         target = resolve_target(endpoints, login, public_key)
-        self._space = target.space
         seconds = math.inf if timeout is None else op.to_seconds(timeout, "timeout")
         if not seconds > 0:
             raise ValueError(f"timeout must be positive, or None to wait forever, not {timeout}")
-        self._transport = Transport(target, seconds, make_error)
-        self._lease_keeper = LeaseKeeper(self._transport)
+        super().__init__(Link(target, seconds, has_login=login is not None))
+        if endpoints is None:
+            default_links.add(self._link)
         self._owns_transport = True
 
     # Single keys
@@ -892,7 +892,7 @@ class Clerk(hints.ClerkHints, Generic[V]):
         Raises:
             QuotaExceeded: The user owns too many leases, or a NOSPACE alarm is active.
         """
-        return self._lease_keeper.grant(ttl)
+        return self._link.lease_keeper.grant(ttl)
 
     def grant(self, ttl: Duration, *, lease: int = 0, timeout: float | None = None) -> int:
         """Grant a lease that is not renewed automatically, and return its ID.
@@ -1140,7 +1140,7 @@ class Clerk(hints.ClerkHints, Generic[V]):
         Raises:
             ValueError: There is no codec with this name.
         """
-        return self._derive(self._space, resolve_codec(codec))
+        return self._derive(self._chosen_space, resolve_codec(codec))
 
     def as_user(self, login: LoginArgument) -> "Clerk[V]":
         """Return a client for the same cluster, keyspace and codec, logged in as another user.
@@ -1153,7 +1153,11 @@ class Clerk(hints.ClerkHints, Generic[V]):
             ConfigError: `login` names a key file that is invalid.
         """
         target = self.target._replace(credentials=None)
-        return Clerk(target, codec=self._codec, timeout=self._transport.timeout, login=login)
+        clerk = Clerk(target, codec=self._codec, timeout=self._transport.timeout, login=login)
+        clerk._chosen_space = self._chosen_space
+        if self._link in default_links:
+            default_links.add(clerk._link)
+        return clerk
 
     # Requests built with `op`
 
@@ -1220,7 +1224,7 @@ class Clerk(hints.ClerkHints, Generic[V]):
     @property
     def admin(self) -> Admin:
         """The administrative API: node status, membership, compaction, alarms, users and roles."""
-        return Admin(self._transport, self._space)
+        return Admin(self._link, self._chosen_space)
 
     @property
     def revision(self) -> int:
@@ -1288,9 +1292,9 @@ class Clerk(hints.ClerkHints, Generic[V]):
         except KvorumError as error:
             return error
 
-    def _derive(self, space: bytes, codec: Codec[Any]) -> Self:
+    def _derive(self, space: bytes | None, codec: Codec[Any]) -> Self:
         derived = copy(self)
-        derived._space, derived._codec, derived._owns_transport = space, codec, False  # noqa: SLF001
+        derived._chosen_space, derived._codec, derived._owns_transport = space, codec, False  # noqa: SLF001
         return derived
 
 

@@ -4,12 +4,13 @@ Kvorum itself is imported only when a fixture is used, so unrelated test runs do
 """
 
 from collections.abc import Iterator
+from contextlib import ExitStack, closing
 from typing import TYPE_CHECKING
 
 import pytest
 
 if TYPE_CHECKING:
-    from ..client import Clerk
+    from ..client import AsyncClerk, Clerk
     from .testing import Cluster
 
 TIMEOUT_S = 30.0
@@ -36,15 +37,24 @@ def kvorum_cluster(
 ) -> Iterator["Cluster"]:
     """A running local Kvorum cluster that contains no keys, named keyspaces or leases.
 
-    `KVORUM_ENDPOINTS` points to it, so a plain `Clerk()` connects to it. Tests may kill and pause
-    its nodes. It is reused between tests where possible, so revisions do not start at 1.
+    During the test, every clerk that was given no endpoints uses it, even one that was created
+    earlier, and `KVORUM_ENDPOINTS` points to it. Tests may kill and pause its nodes. It is reused
+    between tests where possible, so revisions do not start at 1.
     """
+    from ..client import Target, async_link, link  # noqa: PLC0415
     from .testing import Cluster  # noqa: PLC0415
 
     idle = _kvorum_idle_clusters
     cluster = idle.pop() if idle else Cluster(int(pytestconfig.getini("kvorum_nodes")))
     monkeypatch.setenv("KVORUM_ENDPOINTS", ",".join(cluster.endpoints))
-    yield cluster
+    for name in ("KVORUM_USER", "KVORUM_PASSWORD", "KVORUM_PUBLIC_KEY"):  # of the real cluster
+        monkeypatch.delenv(name, raising=False)
+    links: list[link.Link | async_link.AsyncLink] = [*link.default_links, *async_link.default_links]
+    with ExitStack() as redirections:
+        for each in links:
+            if not each.transport.is_closed:
+                redirections.enter_context(each.redirect(Target(cluster.endpoints)))
+        yield cluster
     if _reset(cluster):
         idle.append(cluster)
     else:
@@ -55,6 +65,14 @@ def kvorum_cluster(
 def kvorum_clerk(kvorum_cluster: "Cluster") -> Iterator["Clerk"]:
     """A `Clerk` that is connected to `kvorum_cluster`."""
     with kvorum_cluster.clerk(TIMEOUT_S) as clerk:
+        yield clerk
+
+
+@pytest.fixture
+def kvorum_async_clerk(kvorum_cluster: "Cluster") -> Iterator["AsyncClerk"]:
+    """An `AsyncClerk` that is connected to `kvorum_cluster`."""
+    # A clerk belongs to no event loop, so a plain fixture works with every asyncio plugin.
+    with closing(kvorum_cluster.async_clerk(TIMEOUT_S)) as clerk:
         yield clerk
 
 

@@ -53,115 +53,47 @@ class _Snapshot(NamedTuple):
         return _Snapshot(revision, values)
 
 
-class Cache(Mapping[Any, V]):
-    """A local, read-only mapping of the keys under a prefix, kept up to date by a watch.
+class _Mirror:
+    """Keeps a snapshot up to date, in one process and from one cluster."""
 
-    Keys include the prefix. Reading before `open` raises `UsageError`. Reading after the watch has
-    stopped raises `ClerkClosed`, instead of returning stale data.
-    """
-
-    def __init__(self, clerk: Clerk[V], prefix: Text = "") -> None:
-        check_clerk(clerk, "cache")
-        self._clerk = clerk.with_codec("bytes")
-        self._codec = clerk.codec
+    def __init__(self, clerk: Clerk[bytes], prefix: Text) -> None:
+        self.snapshot = _Snapshot(0, {})
+        self.stop_reason = ""
+        self._clerk = clerk
         self._prefix = prefix
-        self._snapshot = _Snapshot(0, {})
         self._publishing = threading.Lock()
         self._watch: Watch | None = None
-        self._process = 0  # the ID of the process that follows changes; 0 before `open`
-        self._stop_reason = ""
+        self._process = os.getpid()
+        self._link = clerk._link  # noqa: SLF001
+        self._generation = self._link.generation
 
     @property
-    def revision(self) -> int:
-        """The cache reflects every change up to this revision, and none after it."""
-        return self._current().revision
+    def is_outdated(self) -> bool:
+        """Whether the process has forked, or a pytest fixture has redirected the clerk."""
+        return self._process != os.getpid() or self._generation != self._link.generation
 
-    def open(self) -> Self:
-        """Load the keys, start following changes, and return the cache.
-
-        A `with` block does this for you.
-
-        Raises:
-            UsageError: The cache has been opened before.
-        """
-        if self._process or self._stop_reason:
-            raise UsageError("a cache can be opened only once")
-        SpaceCheck(self._clerk, "cache").run()
+    def start(self) -> Self:
         self._load()
-        self._start_following()
+        spawn_thread(self._follow, "kvorum-cache")
         return self
 
     def refresh(self) -> None:
-        """Wait until the cache reflects every write that completed before this call."""
         latest, _ = self._clerk.call(op.changes())
-        while (snapshot := self._current()).revision < latest:
+        while (snapshot := self.snapshot).revision < latest:
             changes = op.changes(*op.key_range(self._prefix), snapshot.revision)
             try:
                 self._publish(snapshot.apply(*self._clerk.call(changes)))
             except Compacted:
                 self._load()
 
-    def close(self) -> None:
-        """Stop following changes. The clerk stays open."""
-        self._stop_reason = self._stop_reason or "the cache is closed"
+    def stop(self) -> None:
+        self.stop_reason = self.stop_reason or "the cache is closed"
         if self._watch is not None and self._process == os.getpid():
             self._watch.close()
 
-    def items(self) -> ItemsView[bytes, V]:
-        """Return the cached keys and values, all as of the same revision."""
-        return self._decode_all().items()
-
-    def values(self) -> ValuesView[V]:
-        """Return the cached values, all as of the same revision."""
-        return self._decode_all().values()
-
-    def __getitem__(self, key: Text) -> V:
-        encoded = op.to_bytes(key)
-        return op.decode_value(self._codec, encoded, self._current().values[encoded])
-
-    def __iter__(self) -> Iterator[bytes]:
-        return iter(self._current().values)
-
-    def __len__(self) -> int:
-        return len(self._current().values)
-
-    def __enter__(self) -> Self:
-        return self.open()
-
-    def __exit__(self, *_: object) -> None:
-        self.close()
-
-    def __repr__(self) -> str:
-        revision, values = self._snapshot
-        state = " closed" if self._stop_reason else ""
-        name = type(self).__name__
-        return f"<{name} {self._prefix!r} keys={len(values)} revision={revision}{state}>"
-
-    def _current(self) -> _Snapshot:
-        if self._stop_reason:
-            raise ClerkClosed(self._stop_reason)
-        if not self._process:
-            raise UsageError("the cache is not open; use it in a `with` block or call open()")
-        if self._process != os.getpid():  # background work does not survive a fork
-            self._resume_after_fork()
-        return self._snapshot
-
-    def _resume_after_fork(self) -> None:
-        self._publishing = threading.Lock()
-        self._load()  # the keys may have changed since the fork
-        self._start_following()
-
-    def _decode_all(self) -> dict[bytes, V]:
-        values = self._current().values
-        return {key: op.decode_value(self._codec, key, value) for key, value in values.items()}
-
-    def _start_following(self) -> None:
-        spawn_thread(self._follow, "kvorum-cache")
-        self._process = os.getpid()
-
     def _follow(self) -> None:
         try:
-            while not self._stop_reason:
+            while not self.stop_reason:
                 try:
                     with suppress(Compacted):  # the watch fell behind
                         self._apply_events()
@@ -171,16 +103,16 @@ class Cache(Mapping[Any, V]):
                     time.sleep(RETRY_S)
         except KvorumError as error:
             if not isinstance(error, ClerkClosed):
-                logger.error("%r has stopped: %s", self, error)  # noqa: TRY400 - expected
-            self._stop_reason = self._stop_reason or error.message
+                logger.error("the cache of %r has stopped: %s", self._prefix, error)  # noqa: TRY400 - expected
+            self.stop_reason = self.stop_reason or error.message
         finally:
-            self._stop_reason = self._stop_reason or "the cache has stopped following changes"
+            self.stop_reason = self.stop_reason or "the cache has stopped following changes"
 
     def _apply_events(self) -> None:
-        snapshot = self._snapshot
+        snapshot = self.snapshot
         with self._clerk.watch(self._prefix, after=snapshot.revision) as watch:
             self._watch = watch
-            while not self._stop_reason and (events := watch.poll_batch()):
+            while not self.stop_reason and (events := watch.poll_batch()):
                 snapshot = snapshot.apply(watch.revision, events)
                 self._publish(snapshot)
 
@@ -201,5 +133,104 @@ class Cache(Mapping[Any, V]):
 
     def _publish(self, snapshot: _Snapshot) -> None:
         with self._publishing:  # `refresh` runs concurrently with the watch
-            if snapshot.revision > self._snapshot.revision:
-                self._snapshot = snapshot
+            if snapshot.revision > self.snapshot.revision:
+                self.snapshot = snapshot
+
+
+class Cache(Mapping[Any, V]):
+    """A local, read-only mapping of the keys under a prefix, kept up to date by a watch.
+
+    Keys include the prefix. Reading before `open` raises `UsageError`. Reading after the watch has
+    stopped raises `ClerkClosed`, instead of returning stale data.
+    """
+
+    def __init__(self, clerk: Clerk[V], prefix: Text = "") -> None:
+        check_clerk(clerk, "cache")
+        self._clerk = clerk.with_codec("bytes")
+        self._codec = clerk.codec
+        self._prefix = prefix
+        self._mirror: _Mirror | None = None
+        self._is_closed = False
+
+    @property
+    def revision(self) -> int:
+        """The cache reflects every change up to this revision, and none after it."""
+        return self._current().snapshot.revision
+
+    def open(self) -> Self:
+        """Load the keys, start following changes, and return the cache.
+
+        A `with` block does this for you.
+
+        Raises:
+            UsageError: The cache has been opened before.
+        """
+        if self._mirror or self._is_closed:
+            raise UsageError("a cache can be opened only once")
+        SpaceCheck(self._clerk, "cache").run()
+        self._mirror = _Mirror(self._clerk, self._prefix).start()
+        if self._is_closed:  # while it was loading
+            self._mirror.stop()
+        return self
+
+    def refresh(self) -> None:
+        """Wait until the cache reflects every write that completed before this call."""
+        self._current().refresh()
+
+    def close(self) -> None:
+        """Stop following changes. The clerk stays open."""
+        self._is_closed = True
+        if self._mirror is not None:
+            self._mirror.stop()
+
+    def items(self) -> ItemsView[bytes, V]:
+        """Return the cached keys and values, all as of the same revision."""
+        return self._decode_all().items()
+
+    def values(self) -> ValuesView[V]:
+        """Return the cached values, all as of the same revision."""
+        return self._decode_all().values()
+
+    def __getitem__(self, key: Text) -> V:
+        encoded = op.to_bytes(key)
+        return op.decode_value(self._codec, encoded, self._current().snapshot.values[encoded])
+
+    def __iter__(self) -> Iterator[bytes]:
+        return iter(self._current().snapshot.values)
+
+    def __len__(self) -> int:
+        return len(self._current().snapshot.values)
+
+    def __enter__(self) -> Self:
+        return self.open()
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+    def __repr__(self) -> str:
+        mirror = self._mirror
+        revision, values = mirror.snapshot if mirror else _Snapshot(0, {})
+        state = " closed" if self._is_closed or (mirror and mirror.stop_reason) else ""
+        name = type(self).__name__
+        return f"<{name} {self._prefix!r} keys={len(values)} revision={revision}{state}>"
+
+    def _current(self) -> _Mirror:
+        mirror = self._mirror
+        if self._is_closed:
+            raise ClerkClosed("the cache is closed")
+        if mirror is None:
+            raise UsageError("the cache is not open; use it in a `with` block or call open()")
+        if mirror.is_outdated:
+            mirror.stop()
+            mirror = _Mirror(self._clerk, self._prefix).start()
+            if self._mirror and not self._mirror.is_outdated:  # another thread won
+                mirror.stop()
+                return self._mirror
+            self._mirror = mirror
+        if mirror.stop_reason:
+            raise ClerkClosed(mirror.stop_reason)
+        return mirror
+
+    def _decode_all(self) -> dict[bytes, V]:
+        values = self._current().snapshot.values
+        return {key: op.decode_value(self._codec, key, value) for key, value in values.items()}

@@ -14,6 +14,7 @@ from tests import ROOT
 TWINS = {
     "client/async_admin.py": "client/admin.py",
     "client/async_clerk.py": "client/clerk.py",
+    "client/async_link.py": "client/link.py",
     "client/async_txn.py": "client/txn.py",
     "recipes/async_base.py": "recipes/base.py",
     "recipes/async_cache.py": "recipes/cache.py",

@@ -31,10 +31,64 @@ def test_damaged_cluster_is_replaced(kvorum_cluster, kvorum_clerk):
 
 
 def test_each_test_gets_an_empty_running_cluster(tmp_path):
-    (tmp_path / "pytest.ini").write_text("[pytest]\nkvorum_nodes = 1\n")
-    (tmp_path / "test_application.py").write_text(APPLICATION_TESTS)
+    check_passes(tmp_path, APPLICATION_TESTS)
 
+
+MODULE_LEVEL_TESTS = """
+import asyncio, subprocess, sys
+import pytest
+from kvorum import AsyncClerk, Clerk
+
+db, async_db, unused = Clerk(), AsyncClerk(), Clerk()
+db.put("home", "real")
+asyncio.run(async_db.get("home"))
+derived = [unused, db.space(""), db.with_codec("json"), db.as_user(None)]
+queue, lock, cache, admin = db.queue("q"), db.lock("l"), db.cache().open(), db.admin
+explicit, real_lease, late = Clerk(db.target), db.lease(60), []
+
+@pytest.mark.parametrize("repetition", range(2))
+def test_redirected(kvorum_cluster, kvorum_clerk, repetition):
+    assert not cache
+    late.append(Clerk())
+    for clerk in (db, *derived, late[0]):
+        clerk.increment("hits")
+    asyncio.run(async_db.increment("hits"))
+    subprocess.run([sys.executable, "-c", "import kvorum; kvorum.Clerk().increment('hits')"])
+    cache.refresh()
+    assert kvorum_clerk.get("hits") == cache["hits"] == b"8"
+    queue.put("job")
+    with lock:
+        assert kvorum_clerk.count() == 3
+    assert admin.target.endpoints == kvorum_cluster.endpoints
+    assert explicit.get("home") == b"real"
+    if not repetition:
+        kvorum_cluster.kill("node1")
+
+@pytest.mark.anyio
+@pytest.mark.parametrize("anyio_backend", ["asyncio"])
+async def test_async(kvorum_async_clerk, anyio_backend):
+    await async_db.put("key", "value", lease=await kvorum_async_clerk.lease(60))
+    assert await kvorum_async_clerk.get("key") == b"value"
+
+def test_restored():
+    assert db.get("home") == cache["home"] == b"real"
+    assert real_lease.revoke()
+    assert late[0].target.endpoints != db.target.endpoints
+"""
+
+
+def test_clerks_created_at_import_use_the_fixtures_cluster(tmp_path, monkeypatch, cluster, clerk):
+    clerk.create_space("real")
+    monkeypatch.setenv("KVORUM_ENDPOINTS", f"kvorum://{cluster.endpoints[0]}/real")
+
+    check_passes(tmp_path, MODULE_LEVEL_TESTS)
+
+    assert (clerk.count(), clerk.space("real").count()) == (0, 1)
+
+
+def check_passes(directory, tests: str) -> None:
+    (directory / "pytest.ini").write_text("[pytest]\nkvorum_nodes = 1\nfilterwarnings = error\n")
+    (directory / "test_application.py").write_text(tests)
     command = [sys.executable, "-m", "pytest", "-q"]
-    run = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, check=False)
-
-    assert "3 passed" in run.stdout, run.stdout + run.stderr
+    run = subprocess.run(command, cwd=directory, capture_output=True, text=True, check=False)
+    assert run.returncode == 0, run.stdout + run.stderr

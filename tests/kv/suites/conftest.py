@@ -68,5 +68,5 @@ class DirectTransport:
 def clerk():
     """A clerk for an empty store."""
     clerk: Any = Clerk("127.0.0.1:1")
-    clerk._transport = DirectTransport()
+    clerk._link.transport = DirectTransport()
     return clerk
