@@ -63,16 +63,16 @@ if TYPE_CHECKING:
         WrongVersion,
         op,
     )
+    from .client.recipes.async_cache import AsyncCache
+    from .client.recipes.async_election import AsyncElection
+    from .client.recipes.async_lock import AsyncLock
+    from .client.recipes.async_queue import AsyncJob, AsyncQueue
+    from .client.recipes.cache import Cache
+    from .client.recipes.election import Election
+    from .client.recipes.lock import Lock
+    from .client.recipes.queue import Job, Queue
     from .cluster.testing import Cluster, ClusterFailed
     from .config import ConfigError
-    from .recipes.async_cache import AsyncCache
-    from .recipes.async_election import AsyncElection
-    from .recipes.async_lock import AsyncLock
-    from .recipes.async_queue import AsyncJob, AsyncQueue
-    from .recipes.cache import Cache
-    from .recipes.election import Election
-    from .recipes.lock import Lock
-    from .recipes.queue import Job, Queue
 
 __version__ = "0.1.0"
 
@@ -140,19 +140,19 @@ __all__ = [
 ]
 
 _MODULES = {
-    "AsyncCache": ".recipes.async_cache",
-    "AsyncElection": ".recipes.async_election",
-    "AsyncJob": ".recipes.async_queue",
-    "AsyncLock": ".recipes.async_lock",
-    "AsyncQueue": ".recipes.async_queue",
-    "Cache": ".recipes.cache",
+    "AsyncCache": ".client.recipes.async_cache",
+    "AsyncElection": ".client.recipes.async_election",
+    "AsyncJob": ".client.recipes.async_queue",
+    "AsyncLock": ".client.recipes.async_lock",
+    "AsyncQueue": ".client.recipes.async_queue",
+    "Cache": ".client.recipes.cache",
     "Cluster": ".cluster.testing",
     "ClusterFailed": ".cluster.testing",
     "ConfigError": ".config",
-    "Election": ".recipes.election",
-    "Job": ".recipes.queue",
-    "Lock": ".recipes.lock",
-    "Queue": ".recipes.queue",
+    "Election": ".client.recipes.election",
+    "Job": ".client.recipes.queue",
+    "Lock": ".client.recipes.lock",
+    "Queue": ".client.recipes.queue",
 }
 """Maps each public name to the module that defines it. Other names are in `kvorum.client`."""
 

@@ -1,6 +1,6 @@
 """The public client API: `Clerk`, `AsyncClerk`, and the objects they take and return.
 
-Gateways, recipes and backups import everything they need from here. `clerk.py`, `admin.py` and
+Gateways and backups import everything they need from here. `clerk.py`, `admin.py`, `link.py` and
 `txn.py` are generated from their `async_` twins.
 """
 

@@ -9,7 +9,7 @@ from collections import deque
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping
 from contextlib import suppress
 from copy import copy
-from typing import TYPE_CHECKING, Any, Generic, Literal, Self, SupportsIndex, TypeVar, overload
+from typing import Any, Generic, Literal, Self, SupportsIndex, TypeVar, overload
 
 from ..actors.clerk.aio import AsyncPendingCall, AsyncTransport
 from ..actors.clerk.connections import Target
@@ -41,15 +41,13 @@ from .errors import (
     check_one_shard,
 )
 from .lease import AsyncLeaseGrant
+from .recipes.async_cache import AsyncCache
+from .recipes.async_election import AsyncElection
+from .recipes.async_lock import AsyncLock
+from .recipes.async_queue import AsyncQueue
 from .spaces import check_same_options
 from .target import TIMEOUT_S, Endpoints, LoginArgument, resolve_target
 from .watch import AsyncWatch
-
-if TYPE_CHECKING:  # recipes are built on this module, so the methods import them when called
-    from ..recipes.async_cache import AsyncCache
-    from ..recipes.async_election import AsyncElection
-    from ..recipes.async_lock import AsyncLock
-    from ..recipes.async_queue import AsyncQueue
 
 T = TypeVar("T")
 
@@ -965,9 +963,7 @@ class AsyncClerk(AsyncLinked, hints.ClerkHints, Generic[V]):
 
     # Recipes
 
-    def lock(
-        self, name: Text, *, ttl: Duration = 10.0, timeout: float | None = None
-    ) -> "AsyncLock":
+    def lock(self, name: Text, *, ttl: Duration = 10.0, timeout: float | None = None) -> AsyncLock:
         """Return a distributed lock, which an `async with` block acquires and releases.
 
         Example:
@@ -982,8 +978,6 @@ class AsyncClerk(AsyncLinked, hints.ClerkHints, Generic[V]):
         Raises:
             ValueError: The name contains `//` or ends with `/`.
         """
-        from ..recipes.async_lock import AsyncLock  # noqa: PLC0415
-
         return AsyncLock(self, name, ttl=ttl, timeout=timeout)
 
     def election(
@@ -993,7 +987,7 @@ class AsyncClerk(AsyncLinked, hints.ClerkHints, Generic[V]):
         *,
         ttl: Duration = 10.0,
         timeout: float | None = None,
-    ) -> "AsyncElection[V]":
+    ) -> AsyncElection[V]:
         """Return a candidate for a leader election, for use in an `async with` block.
 
         Entering the block waits until the candidate is elected, and leaving it resigns.
@@ -1008,11 +1002,9 @@ class AsyncClerk(AsyncLinked, hints.ClerkHints, Generic[V]):
         Raises:
             ValueError: The name contains `//` or ends with `/`.
         """
-        from ..recipes.async_election import AsyncElection  # noqa: PLC0415
-
         return AsyncElection(self, name, value, ttl=ttl, timeout=timeout)
 
-    def queue(self, name: Text, *, ttl: Duration = 30.0) -> "AsyncQueue[V]":
+    def queue(self, name: Text, *, ttl: Duration = 30.0) -> AsyncQueue[V]:
         """Return a durable job queue.
 
         A dead worker's job is redelivered after `ttl`, in seconds or as a timedelta.
@@ -1026,19 +1018,15 @@ class AsyncClerk(AsyncLinked, hints.ClerkHints, Generic[V]):
         Raises:
             ValueError: The name contains `//` or ends with `/`.
         """
-        from ..recipes.async_queue import AsyncQueue  # noqa: PLC0415
-
         return AsyncQueue(self, name, ttl=ttl)
 
-    def cache(self, prefix: Text = "") -> "AsyncCache[V]":
+    def cache(self, prefix: Text = "") -> AsyncCache[V]:
         """Return a local mapping of the keys with a prefix, which a watch keeps up to date.
 
         Example:
             >>> async with db.cache("config/") as config:
             ...     config.get("config/colour")
         """
-        from ..recipes.async_cache import AsyncCache  # noqa: PLC0415
-
         return AsyncCache(self, prefix)
 
     # Spaces

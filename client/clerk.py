@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from concurrent.futures import Future
 from contextlib import suppress
 from copy import copy
-from typing import TYPE_CHECKING, Any, Generic, Literal, Self, SupportsIndex, TypeVar, overload
+from typing import Any, Generic, Literal, Self, SupportsIndex, TypeVar, overload
 
 from ..actors.clerk.connections import Target
 from ..actors.clerk.threaded import PendingCall, Transport
@@ -40,16 +40,14 @@ from .errors import (
 )
 from .lease import Lease
 from .link import Link, Linked, default_links
+from .recipes.cache import Cache
+from .recipes.election import Election
+from .recipes.lock import Lock
+from .recipes.queue import Queue
 from .spaces import check_same_options
 from .target import TIMEOUT_S, Endpoints, LoginArgument, resolve_target
 from .txn import Transaction
 from .watch import Watch
-
-if TYPE_CHECKING:  # recipes are built on this module, so the methods import them when called
-    from ..recipes.cache import Cache
-    from ..recipes.election import Election
-    from ..recipes.lock import Lock
-    from ..recipes.queue import Queue
 
 T = TypeVar("T")
 
@@ -962,7 +960,7 @@ class Clerk(Linked, hints.ClerkHints, Generic[V]):
 
     # Recipes
 
-    def lock(self, name: Text, *, ttl: Duration = 10.0, timeout: float | None = None) -> "Lock":
+    def lock(self, name: Text, *, ttl: Duration = 10.0, timeout: float | None = None) -> Lock:
         """Return a distributed lock, which a `with` block acquires and releases.
 
         Example:
@@ -977,8 +975,6 @@ class Clerk(Linked, hints.ClerkHints, Generic[V]):
         Raises:
             ValueError: The name contains `//` or ends with `/`.
         """
-        from ..recipes.lock import Lock  # noqa: PLC0415
-
         return Lock(self, name, ttl=ttl, timeout=timeout)
 
     def election(
@@ -988,7 +984,7 @@ class Clerk(Linked, hints.ClerkHints, Generic[V]):
         *,
         ttl: Duration = 10.0,
         timeout: float | None = None,
-    ) -> "Election[V]":
+    ) -> Election[V]:
         """Return a candidate for a leader election, for use in a `with` block.
 
         Entering the block waits until the candidate is elected, and leaving it resigns.
@@ -1003,11 +999,9 @@ class Clerk(Linked, hints.ClerkHints, Generic[V]):
         Raises:
             ValueError: The name contains `//` or ends with `/`.
         """
-        from ..recipes.election import Election  # noqa: PLC0415
-
         return Election(self, name, value, ttl=ttl, timeout=timeout)
 
-    def queue(self, name: Text, *, ttl: Duration = 30.0) -> "Queue[V]":
+    def queue(self, name: Text, *, ttl: Duration = 30.0) -> Queue[V]:
         """Return a durable job queue.
 
         A dead worker's job is redelivered after `ttl`, in seconds or as a timedelta.
@@ -1021,19 +1015,15 @@ class Clerk(Linked, hints.ClerkHints, Generic[V]):
         Raises:
             ValueError: The name contains `//` or ends with `/`.
         """
-        from ..recipes.queue import Queue  # noqa: PLC0415
-
         return Queue(self, name, ttl=ttl)
 
-    def cache(self, prefix: Text = "") -> "Cache[V]":
+    def cache(self, prefix: Text = "") -> Cache[V]:
         """Return a local mapping of the keys with a prefix, which a watch keeps up to date.
 
         Example:
             >>> with db.cache("config/") as config:
             ...     config.get("config/colour")
         """
-        from ..recipes.cache import Cache  # noqa: PLC0415
-
         return Cache(self, prefix)
 
     # Spaces

@@ -24,8 +24,8 @@ from kvorum.cli.kvorum.main import root as kvorum
 ROOT = Path(__file__).resolve().parent.parent
 ROOT_PAGES = ("CHANGELOG.md", "CONTRIBUTING.md", "SECURITY.md")
 SETTINGS_PAGE = "settings.md"  # config.yaml as a page, because the search indexes only pages
-API_SOURCES = ("__init__.py", "config.py", "client", "cluster", "kv", "messages", "recipes")
 MERMAID = "assets/javascripts/mermaid.js"
+API_SOURCES = ("__init__.py", "config.py", "client", "cluster", "kv", "messages")
 RELATIVE_LINK = re.compile(r"(?<=\]\()([\w.@/-]+)(#[\w-]*)?(?=\))")
 
 _package_parent = TemporaryDirectory()

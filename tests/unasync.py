@@ -16,11 +16,11 @@ TWINS = {
     "client/async_clerk.py": "client/clerk.py",
     "client/async_link.py": "client/link.py",
     "client/async_txn.py": "client/txn.py",
-    "recipes/async_base.py": "recipes/base.py",
-    "recipes/async_cache.py": "recipes/cache.py",
-    "recipes/async_election.py": "recipes/election.py",
-    "recipes/async_lock.py": "recipes/lock.py",
-    "recipes/async_queue.py": "recipes/queue.py",
+    "client/recipes/async_base.py": "client/recipes/base.py",
+    "client/recipes/async_cache.py": "client/recipes/cache.py",
+    "client/recipes/async_election.py": "client/recipes/election.py",
+    "client/recipes/async_lock.py": "client/recipes/lock.py",
+    "client/recipes/async_queue.py": "client/recipes/queue.py",
 }
 
 SUBSTITUTIONS = [

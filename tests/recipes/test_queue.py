@@ -96,7 +96,7 @@ def test_take_waits_for_a_job_or_times_out(cluster, clerk):
 
 
 def test_unclaimed_job_is_found_across_page_boundaries(clerk, monkeypatch):
-    monkeypatch.setattr("kvorum.recipes.queue.PAGE_KEYS", 3)
+    monkeypatch.setattr("kvorum.client.recipes.queue.PAGE_KEYS", 3)
     queue = clerk.queue("taken")
     for number in range(6):
         queue.put(str(number))

@@ -6,6 +6,7 @@ import sys
 import tomllib
 from collections.abc import Iterator
 from functools import cache
+from graphlib import TopologicalSorter
 from importlib.util import resolve_name
 from pathlib import Path
 from typing import NamedTuple
@@ -27,18 +28,13 @@ MAY_IMPORT = {
     "config": {"messages", "raft"},
     "actors": NODE,
     "client": NODE - {"raft", "raftstore", "storage"},
-    "recipes": PUBLIC,
     "backup": PUBLIC,
-    "gateways": PUBLIC | {"recipes"},
+    "gateways": PUBLIC,
     "cluster": NODE | PUBLIC,
-    "cli": NODE | PUBLIC | {"recipes", "backup", "gateways", "cluster"},
+    "cli": NODE | PUBLIC | {"backup", "gateways", "cluster"},
     "sim": CORES | {"storage"},
 }
 """The other packages of Kvorum that each package may import."""
-
-RECIPES = {
-    f"{prefix}{name}" for prefix in ("", "Async") for name in ("Cache", "Election", "Lock", "Queue")
-}
 
 SHIPPED = [package for package in MAY_IMPORT if package != "sim"]
 
@@ -94,9 +90,16 @@ class Import(NamedTuple):
 def test_imports_point_down(package):
     allowed = MAY_IMPORT[package] | {package, None, "__version__"}
     upward = [each for each in imports(package) if each.package not in allowed]
-    if package == "client":  # `clerk.lock()` and its relatives import their recipe when called
-        upward = [each for each in upward if each.name.rpartition(".")[2] not in RECIPES]
     assert upward == []
+
+
+def test_client_modules_have_no_import_cycle():
+    graph = TopologicalSorter[str]()
+    modules = {_module(file).removesuffix(".__init__"): file for file in files("client")}
+    for module, file in modules.items():
+        for each in _imports_of(file):
+            graph.add(module, each.name if each.name in modules else each.name.rpartition(".")[0])
+    graph.prepare()  # raises CycleError
 
 
 def test_imports_inside_the_package_are_relative():

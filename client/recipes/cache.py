@@ -1,31 +1,29 @@
+# Generated from client/recipes/async_cache.py by `python -m tests.unasync`. Do not edit.
 """A local, read-only copy of a key prefix that a watch keeps up to date."""
 
-import asyncio
 import logging
 import math
 import os
 import threading
+import time
 from collections.abc import ItemsView, Iterator, Mapping, ValuesView
 from contextlib import suppress
 from typing import Any, NamedTuple, Self
 
-from ..client import (
-    AsyncClerk,
-    AsyncWatch,
+from ...kv.client import op
+from ...kv.client.op import Event, Text, V
+from ..errors import (
     ClerkClosed,
     Compacted,
-    Event,
     KvorumError,
     OutcomeUnknown,
     Overloaded,
-    Text,
     Unavailable,
     UsageError,
-    V,
-    op,
 )
-from .async_base import AsyncSpaceCheck, check_clerk
-from .background import spawn_task
+from ..watch import Watch
+from .background import spawn_thread
+from .base import ClerkLike, SpaceCheck, check_clerk
 
 logger = logging.getLogger("kvorum")
 
@@ -55,13 +53,13 @@ class _Snapshot(NamedTuple):
 class _Mirror:
     """Keeps a snapshot up to date, in one process and from one cluster."""
 
-    def __init__(self, clerk: AsyncClerk[bytes], prefix: Text) -> None:
+    def __init__(self, clerk: ClerkLike[bytes], prefix: Text) -> None:
         self.snapshot = _Snapshot(0, {})
         self.stop_reason = ""
         self._clerk = clerk
         self._prefix = prefix
         self._publishing = threading.Lock()
-        self._watch: AsyncWatch | None = None
+        self._watch: Watch | None = None
         self._process = os.getpid()
         self._link = clerk._link  # noqa: SLF001
         self._generation = self._link.generation
@@ -71,35 +69,35 @@ class _Mirror:
         """Whether the process has forked, or a pytest fixture has redirected the clerk."""
         return self._process != os.getpid() or self._generation != self._link.generation
 
-    async def start(self) -> Self:
-        await self._load()
-        spawn_task(self._follow, "kvorum-cache")
+    def start(self) -> Self:
+        self._load()
+        spawn_thread(self._follow, "kvorum-cache")
         return self
 
-    async def refresh(self) -> None:
-        latest, _ = await self._clerk.call(op.changes())
+    def refresh(self) -> None:
+        latest, _ = self._clerk.call(op.changes())
         while (snapshot := self.snapshot).revision < latest:
             changes = op.changes(*op.key_range(self._prefix), snapshot.revision)
             try:
-                self._publish(snapshot.apply(*await self._clerk.call(changes)))
+                self._publish(snapshot.apply(*self._clerk.call(changes)))
             except Compacted:
-                await self._load()
+                self._load()
 
     def stop(self) -> None:
         self.stop_reason = self.stop_reason or "the cache is closed"
         if self._watch is not None and self._process == os.getpid():
             self._watch.close()
 
-    async def _follow(self) -> None:
+    def _follow(self) -> None:
         try:
             while not self.stop_reason:
                 try:
                     with suppress(Compacted):  # the watch fell behind
-                        await self._apply_events()
+                        self._apply_events()
                         return
-                    await self._load(math.inf)
+                    self._load(math.inf)
                 except (Compacted, OutcomeUnknown, Overloaded, Unavailable):
-                    await asyncio.sleep(RETRY_S)
+                    time.sleep(RETRY_S)
         except KvorumError as error:
             if not isinstance(error, ClerkClosed):
                 logger.error("the cache of %r has stopped: %s", self._prefix, error)  # noqa: TRY400 - expected
@@ -107,25 +105,25 @@ class _Mirror:
         finally:
             self.stop_reason = self.stop_reason or "the cache has stopped following changes"
 
-    async def _apply_events(self) -> None:
+    def _apply_events(self) -> None:
         snapshot = self.snapshot
-        async with self._clerk.watch(self._prefix, after=snapshot.revision) as watch:
+        with self._clerk.watch(self._prefix, after=snapshot.revision) as watch:
             self._watch = watch
-            while not self.stop_reason and (events := await watch.poll_batch()):
+            while not self.stop_reason and (events := watch.poll_batch()):
                 snapshot = snapshot.apply(watch.revision, events)
                 self._publish(snapshot)
 
-    async def _load(self, timeout: float | None = None) -> None:
+    def _load(self, timeout: float | None = None) -> None:
         for _ in range(LOAD_ATTEMPTS - 1):
             with suppress(Compacted):
-                return await self._load_once(timeout)
-        return await self._load_once(timeout)
+                return self._load_once(timeout)
+        return self._load_once(timeout)
 
-    async def _load_once(self, timeout: float | None) -> None:
+    def _load_once(self, timeout: float | None) -> None:
         paginator = op.Paginator(self._prefix, timeout=timeout)
         revision, values = 0, dict[bytes, bytes]()
         while request := paginator.next():
-            page = await self._clerk.call(request)
+            page = self._clerk.call(request)
             revision = page.revision
             values.update((item.key, item.value) for item in paginator.take(page))
         self._publish(_Snapshot(revision, values))
@@ -136,14 +134,14 @@ class _Mirror:
                 self.snapshot = snapshot
 
 
-class AsyncCache(Mapping[Any, V]):
+class Cache(Mapping[Any, V]):
     """A local, read-only mapping of the keys under a prefix, kept up to date by a watch.
 
     Keys include the prefix. Reading before `open` raises `UsageError`. Reading after the watch has
     stopped raises `ClerkClosed`, instead of returning stale data.
     """
 
-    def __init__(self, clerk: AsyncClerk[V], prefix: Text = "") -> None:
+    def __init__(self, clerk: ClerkLike[V], prefix: Text = "") -> None:
         check_clerk(clerk, "cache")
         self._clerk = clerk.with_codec("bytes")
         self._codec = clerk.codec
@@ -156,25 +154,25 @@ class AsyncCache(Mapping[Any, V]):
         """The cache reflects every change up to this revision, and none after it."""
         return self._current().snapshot.revision
 
-    async def open(self) -> Self:
+    def open(self) -> Self:
         """Load the keys, start following changes, and return the cache.
 
-        An `async with` block does this for you.
+        A `with` block does this for you.
 
         Raises:
             UsageError: The cache has been opened before.
         """
         if self._mirror or self._is_closed:
             raise UsageError("a cache can be opened only once")
-        await AsyncSpaceCheck(self._clerk, "cache").run()
-        self._mirror = await _Mirror(self._clerk, self._prefix).start()
+        SpaceCheck(self._clerk, "cache").run()
+        self._mirror = _Mirror(self._clerk, self._prefix).start()
         if self._is_closed:  # while it was loading
             self._mirror.stop()
         return self
 
-    async def refresh(self) -> None:
+    def refresh(self) -> None:
         """Wait until the cache reflects every write that completed before this call."""
-        await self._current().refresh()
+        self._current().refresh()
 
     def close(self) -> None:
         """Stop following changes. The clerk stays open."""
@@ -200,10 +198,10 @@ class AsyncCache(Mapping[Any, V]):
     def __len__(self) -> int:
         return len(self._current().snapshot.values)
 
-    async def __aenter__(self) -> Self:
-        return await self.open()
+    def __enter__(self) -> Self:
+        return self.open()
 
-    async def __aexit__(self, *_: object) -> None:
+    def __exit__(self, *_: object) -> None:
         self.close()
 
     def __repr__(self) -> str:
@@ -218,21 +216,14 @@ class AsyncCache(Mapping[Any, V]):
         if self._is_closed:
             raise ClerkClosed("the cache is closed")
         if mirror is None:
-            raise UsageError(
-                "the cache is not open; use it in an `async with` block or call open()"
-            )
+            raise UsageError("the cache is not open; use it in a `with` block or call open()")
         if mirror.is_outdated:
-            # async-only: begin
-            raise UsageError(
-                "this cache belongs to the parent process or to another cluster; open a new one"
-            )
-            # async-only: end
-            # sync-only: mirror.stop()
-            # sync-only: mirror = _Mirror(self._clerk, self._prefix).start()
-            # sync-only: if self._mirror and not self._mirror.is_outdated:  # another thread won
-            # sync-only:     mirror.stop()
-            # sync-only:     return self._mirror
-            # sync-only: self._mirror = mirror
+            mirror.stop()
+            mirror = _Mirror(self._clerk, self._prefix).start()
+            if self._mirror and not self._mirror.is_outdated:  # another thread won
+                mirror.stop()
+                return self._mirror
+            self._mirror = mirror
         if mirror.stop_reason:
             raise ClerkClosed(mirror.stop_reason)
         return mirror

@@ -1,25 +1,53 @@
-# Generated from recipes/async_base.py by `python -m tests.unasync`. Do not edit.
 """The base class and the helper functions that the recipes share."""
 
 import math
 import time
+from collections.abc import Iterable
 from contextlib import suppress
-from typing import Any
+from typing import Any, Literal, Protocol, TypeVar
 
-from ..client import (
-    Clerk,
-    Compacted,
-    Compare,
-    KvorumError,
-    Lease,
-    NotApplied,
-    Text,
-    UsageError,
-    op,
-)
+from ...actors.clerk.connections import Target
+from ...kv.client import op
+from ...kv.client.op import Codec, Request, Text, V
+from ...kv.commands.transaction import Compare
+from ..async_admin import AsyncAdmin
+from ..async_link import AsyncLink, AsyncLinked
+from ..errors import Compacted, KvorumError, NotApplied, UsageError
+from ..lease import AsyncLease, AsyncLeaseGrant
+from ..watch import AsyncWatch
+
+T = TypeVar("T")
 
 
-class LeaseHolder:
+class AsyncClerkLike(Protocol[V]):
+    """The part of `AsyncClerk` that the recipes use."""
+
+    _link: AsyncLink
+
+    @property
+    def admin(self) -> AsyncAdmin: ...
+    @property
+    def codec(self) -> Codec[V]: ...
+    @property
+    def target(self) -> Target: ...
+    def with_codec(self, codec: Literal["bytes"]) -> "AsyncClerkLike[bytes]": ...
+    async def call(self, request: Request[T]) -> T: ...
+    async def txn(
+        self, when: Iterable[Compare] = (), then: Iterable[Request[Any]] = ()
+    ) -> op.TxnResult: ...
+    def lease(self, ttl: op.Duration) -> AsyncLeaseGrant: ...
+    def watch(
+        self,
+        prefix: Text | None = None,
+        *,
+        start: Text = b"",
+        end: Text = b"",
+        after: int,
+        puts: bool = True,
+    ) -> AsyncWatch[V]: ...
+
+
+class AsyncLeaseHolder:
     """The base class of locks and claimed jobs.
 
     An instance owns one key, which is attached to a lease that is renewed in the background.
@@ -27,13 +55,15 @@ class LeaseHolder:
     Before a lock has been acquired, `lease`, `is_lost`, `check` and `fence` raise `UsageError`.
     """
 
-    def __init__(self, clerk: Clerk[Any], key: bytes = b"", lease: Lease | None = None) -> None:
+    def __init__(
+        self, clerk: AsyncClerkLike[Any], key: bytes = b"", lease: AsyncLease | None = None
+    ) -> None:
         self._clerk = clerk
         self._key = key
         self._lease = lease
 
     @property
-    def lease(self) -> Lease:
+    def lease(self) -> AsyncLease:
         """The lease to which the key of this lock or claimed job is attached.
 
         Any other keys attached to the lease are deleted too when the lock or job is released.
@@ -74,32 +104,32 @@ class LeaseHolder:
 
 def check_clerk(clerk: object, recipe: str) -> None:
     """Raise TypeError if a blocking recipe is given an asyncio client, or the reverse."""
-    if not isinstance(clerk, Clerk):
+    if not isinstance(clerk, AsyncLinked):
         raise TypeError(
-            f"this {recipe} needs an instance of Clerk, not {type(clerk).__name__};"
+            f"this {recipe} needs an instance of AsyncClerk, not {type(clerk).__name__};"
             f" use clerk.{recipe}(...) to get the matching class"
         )
 
 
-class SpaceCheck:
+class AsyncSpaceCheck:
     """Checks that a lock, election, queue or cache is not used in a sharded keyspace.
 
     These recipes need leases or a single revision counter. A sharded keyspace is spread over
     several Raft groups, and has neither.
     """
 
-    def __init__(self, clerk: Clerk[Any], recipe: str) -> None:
+    def __init__(self, clerk: AsyncClerkLike[Any], recipe: str) -> None:
         self._clerk = clerk
         self._recipe = recipe
         self._has_passed = False
 
-    def run(self) -> None:
+    async def run(self) -> None:
         """Raise `NotApplied` if the clerk's space is sharded, which the recipes do not support.
 
         Once the check has passed, later calls do nothing.
         """
         space = self._clerk.target.space
-        if not self._has_passed and self._clerk.admin.is_sharded(space):
+        if not self._has_passed and await self._clerk.admin.is_sharded(space):
             raise NotApplied(
                 f"this {self._recipe} needs an unsharded space, but"
                 f" {space.decode(errors='replace')!r} is sharded; use the default space, as in"
@@ -127,8 +157,8 @@ def deadline_after(timeout: float | None) -> float:
     return math.inf if timeout is None else time.monotonic() + timeout
 
 
-def wait_for_change(
-    clerk: Clerk[Any],
+async def wait_for_change(
+    clerk: AsyncClerkLike[Any],
     key_range: tuple[bytes, bytes],
     after: int,
     deadline: float = math.inf,
@@ -144,14 +174,14 @@ def wait_for_change(
     if time.monotonic() >= deadline:
         return False
     start, end = key_range
-    with clerk.watch(start=start, end=end, after=after, puts=puts) as watch:
+    async with clerk.watch(start=start, end=end, after=after, puts=puts) as watch:
         try:
-            return watch.poll(deadline - time.monotonic()) is not None
+            return await watch.poll(deadline - time.monotonic()) is not None
         except Compacted:
             return True
 
 
-def abandon(lease: Lease) -> None:
+async def abandon(lease: AsyncLease) -> None:
     """Revoke a lease, ignoring errors. If the request fails, the lease expires on its own."""
     with suppress(KvorumError):
-        lease.revoke()
+        await lease.revoke()

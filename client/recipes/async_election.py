@@ -1,20 +1,21 @@
-# Generated from recipes/async_election.py by `python -m tests.unasync`. Do not edit.
 """Leader election: a lock whose holder publishes a value."""
 
-from collections.abc import Iterator
+from collections.abc import AsyncIterator
 from typing import Generic
 
-from ..client import Clerk, Item, LeaseExpired, Text, V, WithRevision, op
-from .base import SpaceCheck, check_clerk, wait_for_change
-from .lock import Lock
+from ...kv.client import op
+from ...kv.client.op import Item, Text, V, WithRevision
+from ..errors import LeaseExpired
+from .async_base import AsyncClerkLike, AsyncSpaceCheck, check_clerk, wait_for_change
+from .async_lock import AsyncLock
 
 
-class Election(Lock, Generic[V]):
-    """Elects one leader at a time among its candidates; see `Clerk.election`."""
+class AsyncElection(AsyncLock, Generic[V]):
+    """Elects one leader at a time among its candidates; see `AsyncClerk.election`."""
 
     def __init__(
         self,
-        clerk: Clerk[V],
+        clerk: AsyncClerkLike[V],
         name: Text,
         value: V | Text = "",
         *,
@@ -23,11 +24,11 @@ class Election(Lock, Generic[V]):
     ) -> None:
         check_clerk(clerk, "election")
         super().__init__(clerk, name, ttl=ttl, timeout=timeout)
-        self._space_check = SpaceCheck(clerk, "election")
+        self._space_check = AsyncSpaceCheck(clerk, "election")
         self._codec = clerk.codec
         self._value = self._encode(value)
 
-    def campaign(self) -> int:
+    async def campaign(self) -> int:
         """Wait until this candidate is the leader, and return the fencing token, like `acquire`.
 
         Raises:
@@ -35,18 +36,18 @@ class Election(Lock, Generic[V]):
             LeaseExpired: This candidate lost its place in the queue.
             UsageError: This candidate already leads or is campaigning.
         """
-        return self.acquire()
+        return await self.acquire()
 
-    def resign(self) -> None:
+    async def resign(self) -> None:
         """Give up the leadership to the next candidate, like `release`.
 
         Raises:
             LeaseExpired: The leadership had already been lost.
             UsageError: This candidate has not been elected, or has already resigned.
         """
-        self.release()
+        await self.release()
 
-    def proclaim(self, value: V | Text) -> None:
+    async def proclaim(self, value: V | Text) -> None:
         """As the leader, publish a new value to observers without another election.
 
         Raises:
@@ -54,31 +55,31 @@ class Election(Lock, Generic[V]):
             UsageError: This candidate has never been elected.
         """
         fence, update = self.fence, op.put(self._key, self._encode(value), keep_lease=True)
-        if not (self._clerk.txn(when=[fence], then=[update])).succeeded:
+        if not (await self._clerk.txn(when=[fence], then=[update])).succeeded:
             raise LeaseExpired("this candidate is no longer the leader", key=self._key)
 
-    def leader(self) -> V | None:
+    async def leader(self) -> V | None:
         """Return the current leader's value, or None if there is no leader."""
-        _, leaders = self._read_leader()
+        _, leaders = await self._read_leader()
         return self._decode(leaders[0]) if leaders else None
 
-    def observe(self) -> Iterator[V]:
+    async def observe(self) -> AsyncIterator[V]:
         """Yield the current leader's value, and then the new value after every change.
 
         The iteration never ends. A slow consumer may miss intermediate values.
         """
         previous = None
         while True:
-            revision, leaders = self._read_leader()
+            revision, leaders = await self._read_leader()
             if leaders and (current := (leaders[0].create_revision, leaders[0].value)) != previous:
                 previous = current
                 yield self._decode(leaders[0])
-            wait_for_change(self._clerk, op.key_range(self._prefix), revision)
+            await wait_for_change(self._clerk, op.key_range(self._prefix), revision)
 
-    def _read_leader(self) -> WithRevision[list[Item]]:
-        self._space_check.run()
+    async def _read_leader(self) -> WithRevision[list[Item]]:
+        await self._space_check.run()
         oldest = op.sort(self._prefix, by="create_revision", limit=1)
-        return self._clerk.call(op.with_revision(oldest))
+        return await self._clerk.call(op.with_revision(oldest))
 
     def _encode(self, value: V | Text) -> bytes:
         return self._codec.encode(value)  # type: ignore[arg-type]

@@ -9,8 +9,12 @@ import threading
 import time
 from typing import Any, Self
 
-from ..client import AsyncClerk, AsyncLease, KvorumError, LeaseExpired, Text, UsageError, op
+from ...kv.client import op
+from ...kv.client.op import Text
+from ..errors import KvorumError, LeaseExpired, UsageError
+from ..lease import AsyncLease
 from .async_base import (
+    AsyncClerkLike,
     AsyncLeaseHolder,
     AsyncSpaceCheck,
     abandon,
@@ -33,7 +37,7 @@ class AsyncLock(AsyncLeaseHolder):
 
     def __init__(
         self,
-        clerk: AsyncClerk[Any],
+        clerk: AsyncClerkLike[Any],
         name: Text,
         *,
         ttl: op.Duration = 10.0,

@@ -1,4 +1,4 @@
-# Generated from recipes/async_lock.py by `python -m tests.unasync`. Do not edit.
+# Generated from client/recipes/async_lock.py by `python -m tests.unasync`. Do not edit.
 """A fair distributed lock with fencing tokens.
 
 Each client creates a key attached to its lease, and the oldest key holds the lock. The key's create
@@ -10,8 +10,12 @@ import threading
 import time
 from typing import Any, Self
 
-from ..client import Clerk, KvorumError, Lease, LeaseExpired, Text, UsageError, op
+from ...kv.client import op
+from ...kv.client.op import Text
+from ..errors import KvorumError, LeaseExpired, UsageError
+from ..lease import Lease
 from .base import (
+    ClerkLike,
     LeaseHolder,
     SpaceCheck,
     abandon,
@@ -34,7 +38,7 @@ class Lock(LeaseHolder):
 
     def __init__(
         self,
-        clerk: Clerk[Any],
+        clerk: ClerkLike[Any],
         name: Text,
         *,
         ttl: op.Duration = 10.0,

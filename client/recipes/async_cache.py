@@ -1,32 +1,28 @@
-# Generated from recipes/async_cache.py by `python -m tests.unasync`. Do not edit.
 """A local, read-only copy of a key prefix that a watch keeps up to date."""
 
+import asyncio
 import logging
 import math
 import os
 import threading
-import time
 from collections.abc import ItemsView, Iterator, Mapping, ValuesView
 from contextlib import suppress
 from typing import Any, NamedTuple, Self
 
-from ..client import (
-    Clerk,
+from ...kv.client import op
+from ...kv.client.op import Event, Text, V
+from ..errors import (
     ClerkClosed,
     Compacted,
-    Event,
     KvorumError,
     OutcomeUnknown,
     Overloaded,
-    Text,
     Unavailable,
     UsageError,
-    V,
-    Watch,
-    op,
 )
-from .background import spawn_thread
-from .base import SpaceCheck, check_clerk
+from ..watch import AsyncWatch
+from .async_base import AsyncClerkLike, AsyncSpaceCheck, check_clerk
+from .background import spawn_task
 
 logger = logging.getLogger("kvorum")
 
@@ -56,13 +52,13 @@ class _Snapshot(NamedTuple):
 class _Mirror:
     """Keeps a snapshot up to date, in one process and from one cluster."""
 
-    def __init__(self, clerk: Clerk[bytes], prefix: Text) -> None:
+    def __init__(self, clerk: AsyncClerkLike[bytes], prefix: Text) -> None:
         self.snapshot = _Snapshot(0, {})
         self.stop_reason = ""
         self._clerk = clerk
         self._prefix = prefix
         self._publishing = threading.Lock()
-        self._watch: Watch | None = None
+        self._watch: AsyncWatch | None = None
         self._process = os.getpid()
         self._link = clerk._link  # noqa: SLF001
         self._generation = self._link.generation
@@ -72,35 +68,35 @@ class _Mirror:
         """Whether the process has forked, or a pytest fixture has redirected the clerk."""
         return self._process != os.getpid() or self._generation != self._link.generation
 
-    def start(self) -> Self:
-        self._load()
-        spawn_thread(self._follow, "kvorum-cache")
+    async def start(self) -> Self:
+        await self._load()
+        spawn_task(self._follow, "kvorum-cache")
         return self
 
-    def refresh(self) -> None:
-        latest, _ = self._clerk.call(op.changes())
+    async def refresh(self) -> None:
+        latest, _ = await self._clerk.call(op.changes())
         while (snapshot := self.snapshot).revision < latest:
             changes = op.changes(*op.key_range(self._prefix), snapshot.revision)
             try:
-                self._publish(snapshot.apply(*self._clerk.call(changes)))
+                self._publish(snapshot.apply(*await self._clerk.call(changes)))
             except Compacted:
-                self._load()
+                await self._load()
 
     def stop(self) -> None:
         self.stop_reason = self.stop_reason or "the cache is closed"
         if self._watch is not None and self._process == os.getpid():
             self._watch.close()
 
-    def _follow(self) -> None:
+    async def _follow(self) -> None:
         try:
             while not self.stop_reason:
                 try:
                     with suppress(Compacted):  # the watch fell behind
-                        self._apply_events()
+                        await self._apply_events()
                         return
-                    self._load(math.inf)
+                    await self._load(math.inf)
                 except (Compacted, OutcomeUnknown, Overloaded, Unavailable):
-                    time.sleep(RETRY_S)
+                    await asyncio.sleep(RETRY_S)
         except KvorumError as error:
             if not isinstance(error, ClerkClosed):
                 logger.error("the cache of %r has stopped: %s", self._prefix, error)  # noqa: TRY400 - expected
@@ -108,25 +104,25 @@ class _Mirror:
         finally:
             self.stop_reason = self.stop_reason or "the cache has stopped following changes"
 
-    def _apply_events(self) -> None:
+    async def _apply_events(self) -> None:
         snapshot = self.snapshot
-        with self._clerk.watch(self._prefix, after=snapshot.revision) as watch:
+        async with self._clerk.watch(self._prefix, after=snapshot.revision) as watch:
             self._watch = watch
-            while not self.stop_reason and (events := watch.poll_batch()):
+            while not self.stop_reason and (events := await watch.poll_batch()):
                 snapshot = snapshot.apply(watch.revision, events)
                 self._publish(snapshot)
 
-    def _load(self, timeout: float | None = None) -> None:
+    async def _load(self, timeout: float | None = None) -> None:
         for _ in range(LOAD_ATTEMPTS - 1):
             with suppress(Compacted):
-                return self._load_once(timeout)
-        return self._load_once(timeout)
+                return await self._load_once(timeout)
+        return await self._load_once(timeout)
 
-    def _load_once(self, timeout: float | None) -> None:
+    async def _load_once(self, timeout: float | None) -> None:
         paginator = op.Paginator(self._prefix, timeout=timeout)
         revision, values = 0, dict[bytes, bytes]()
         while request := paginator.next():
-            page = self._clerk.call(request)
+            page = await self._clerk.call(request)
             revision = page.revision
             values.update((item.key, item.value) for item in paginator.take(page))
         self._publish(_Snapshot(revision, values))
@@ -137,14 +133,14 @@ class _Mirror:
                 self.snapshot = snapshot
 
 
-class Cache(Mapping[Any, V]):
+class AsyncCache(Mapping[Any, V]):
     """A local, read-only mapping of the keys under a prefix, kept up to date by a watch.
 
     Keys include the prefix. Reading before `open` raises `UsageError`. Reading after the watch has
     stopped raises `ClerkClosed`, instead of returning stale data.
     """
 
-    def __init__(self, clerk: Clerk[V], prefix: Text = "") -> None:
+    def __init__(self, clerk: AsyncClerkLike[V], prefix: Text = "") -> None:
         check_clerk(clerk, "cache")
         self._clerk = clerk.with_codec("bytes")
         self._codec = clerk.codec
@@ -157,25 +153,25 @@ class Cache(Mapping[Any, V]):
         """The cache reflects every change up to this revision, and none after it."""
         return self._current().snapshot.revision
 
-    def open(self) -> Self:
+    async def open(self) -> Self:
         """Load the keys, start following changes, and return the cache.
 
-        A `with` block does this for you.
+        An `async with` block does this for you.
 
         Raises:
             UsageError: The cache has been opened before.
         """
         if self._mirror or self._is_closed:
             raise UsageError("a cache can be opened only once")
-        SpaceCheck(self._clerk, "cache").run()
-        self._mirror = _Mirror(self._clerk, self._prefix).start()
+        await AsyncSpaceCheck(self._clerk, "cache").run()
+        self._mirror = await _Mirror(self._clerk, self._prefix).start()
         if self._is_closed:  # while it was loading
             self._mirror.stop()
         return self
 
-    def refresh(self) -> None:
+    async def refresh(self) -> None:
         """Wait until the cache reflects every write that completed before this call."""
-        self._current().refresh()
+        await self._current().refresh()
 
     def close(self) -> None:
         """Stop following changes. The clerk stays open."""
@@ -201,10 +197,10 @@ class Cache(Mapping[Any, V]):
     def __len__(self) -> int:
         return len(self._current().snapshot.values)
 
-    def __enter__(self) -> Self:
-        return self.open()
+    async def __aenter__(self) -> Self:
+        return await self.open()
 
-    def __exit__(self, *_: object) -> None:
+    async def __aexit__(self, *_: object) -> None:
         self.close()
 
     def __repr__(self) -> str:
@@ -219,14 +215,21 @@ class Cache(Mapping[Any, V]):
         if self._is_closed:
             raise ClerkClosed("the cache is closed")
         if mirror is None:
-            raise UsageError("the cache is not open; use it in a `with` block or call open()")
+            raise UsageError(
+                "the cache is not open; use it in an `async with` block or call open()"
+            )
         if mirror.is_outdated:
-            mirror.stop()
-            mirror = _Mirror(self._clerk, self._prefix).start()
-            if self._mirror and not self._mirror.is_outdated:  # another thread won
-                mirror.stop()
-                return self._mirror
-            self._mirror = mirror
+            # async-only: begin
+            raise UsageError(
+                "this cache belongs to the parent process or to another cluster; open a new one"
+            )
+            # async-only: end
+            # sync-only: mirror.stop()
+            # sync-only: mirror = _Mirror(self._clerk, self._prefix).start()
+            # sync-only: if self._mirror and not self._mirror.is_outdated:  # another thread won
+            # sync-only:     mirror.stop()
+            # sync-only:     return self._mirror
+            # sync-only: self._mirror = mirror
         if mirror.stop_reason:
             raise ClerkClosed(mirror.stop_reason)
         return mirror

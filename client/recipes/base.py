@@ -1,24 +1,54 @@
+# Generated from client/recipes/async_base.py by `python -m tests.unasync`. Do not edit.
 """The base class and the helper functions that the recipes share."""
 
 import math
 import time
+from collections.abc import Iterable
 from contextlib import suppress
-from typing import Any
+from typing import Any, Literal, Protocol, TypeVar
 
-from ..client import (
-    AsyncClerk,
-    AsyncLease,
-    Compacted,
-    Compare,
-    KvorumError,
-    NotApplied,
-    Text,
-    UsageError,
-    op,
-)
+from ...actors.clerk.connections import Target
+from ...kv.client import op
+from ...kv.client.op import Codec, Request, Text, V
+from ...kv.commands.transaction import Compare
+from ..admin import Admin
+from ..errors import Compacted, KvorumError, NotApplied, UsageError
+from ..lease import Lease
+from ..link import Link, Linked
+from ..watch import Watch
+
+T = TypeVar("T")
 
 
-class AsyncLeaseHolder:
+class ClerkLike(Protocol[V]):
+    """The part of `Clerk` that the recipes use."""
+
+    _link: Link
+
+    @property
+    def admin(self) -> Admin: ...
+    @property
+    def codec(self) -> Codec[V]: ...
+    @property
+    def target(self) -> Target: ...
+    def with_codec(self, codec: Literal["bytes"]) -> "ClerkLike[bytes]": ...
+    def call(self, request: Request[T]) -> T: ...
+    def txn(
+        self, when: Iterable[Compare] = (), then: Iterable[Request[Any]] = ()
+    ) -> op.TxnResult: ...
+    def lease(self, ttl: op.Duration) -> Lease: ...
+    def watch(
+        self,
+        prefix: Text | None = None,
+        *,
+        start: Text = b"",
+        end: Text = b"",
+        after: int,
+        puts: bool = True,
+    ) -> Watch[V]: ...
+
+
+class LeaseHolder:
     """The base class of locks and claimed jobs.
 
     An instance owns one key, which is attached to a lease that is renewed in the background.
@@ -26,15 +56,13 @@ class AsyncLeaseHolder:
     Before a lock has been acquired, `lease`, `is_lost`, `check` and `fence` raise `UsageError`.
     """
 
-    def __init__(
-        self, clerk: AsyncClerk[Any], key: bytes = b"", lease: AsyncLease | None = None
-    ) -> None:
+    def __init__(self, clerk: ClerkLike[Any], key: bytes = b"", lease: Lease | None = None) -> None:
         self._clerk = clerk
         self._key = key
         self._lease = lease
 
     @property
-    def lease(self) -> AsyncLease:
+    def lease(self) -> Lease:
         """The lease to which the key of this lock or claimed job is attached.
 
         Any other keys attached to the lease are deleted too when the lock or job is released.
@@ -75,32 +103,32 @@ class AsyncLeaseHolder:
 
 def check_clerk(clerk: object, recipe: str) -> None:
     """Raise TypeError if a blocking recipe is given an asyncio client, or the reverse."""
-    if not isinstance(clerk, AsyncClerk):
+    if not isinstance(clerk, Linked):
         raise TypeError(
-            f"this {recipe} needs an instance of AsyncClerk, not {type(clerk).__name__};"
+            f"this {recipe} needs an instance of Clerk, not {type(clerk).__name__};"
             f" use clerk.{recipe}(...) to get the matching class"
         )
 
 
-class AsyncSpaceCheck:
+class SpaceCheck:
     """Checks that a lock, election, queue or cache is not used in a sharded keyspace.
 
     These recipes need leases or a single revision counter. A sharded keyspace is spread over
     several Raft groups, and has neither.
     """
 
-    def __init__(self, clerk: AsyncClerk[Any], recipe: str) -> None:
+    def __init__(self, clerk: ClerkLike[Any], recipe: str) -> None:
         self._clerk = clerk
         self._recipe = recipe
         self._has_passed = False
 
-    async def run(self) -> None:
+    def run(self) -> None:
         """Raise `NotApplied` if the clerk's space is sharded, which the recipes do not support.
 
         Once the check has passed, later calls do nothing.
         """
         space = self._clerk.target.space
-        if not self._has_passed and await self._clerk.admin.is_sharded(space):
+        if not self._has_passed and self._clerk.admin.is_sharded(space):
             raise NotApplied(
                 f"this {self._recipe} needs an unsharded space, but"
                 f" {space.decode(errors='replace')!r} is sharded; use the default space, as in"
@@ -128,8 +156,8 @@ def deadline_after(timeout: float | None) -> float:
     return math.inf if timeout is None else time.monotonic() + timeout
 
 
-async def wait_for_change(
-    clerk: AsyncClerk[Any],
+def wait_for_change(
+    clerk: ClerkLike[Any],
     key_range: tuple[bytes, bytes],
     after: int,
     deadline: float = math.inf,
@@ -145,14 +173,14 @@ async def wait_for_change(
     if time.monotonic() >= deadline:
         return False
     start, end = key_range
-    async with clerk.watch(start=start, end=end, after=after, puts=puts) as watch:
+    with clerk.watch(start=start, end=end, after=after, puts=puts) as watch:
         try:
-            return await watch.poll(deadline - time.monotonic()) is not None
+            return watch.poll(deadline - time.monotonic()) is not None
         except Compacted:
             return True
 
 
-async def abandon(lease: AsyncLease) -> None:
+def abandon(lease: Lease) -> None:
     """Revoke a lease, ignoring errors. If the request fails, the lease expires on its own."""
     with suppress(KvorumError):
-        await lease.revoke()
+        lease.revoke()
