@@ -36,7 +36,7 @@ class Authenticator:
         """The error to report if a server rejects these credentials."""
         if self.is_operator:
             return ErrorCode.UNAUTHENTICATED  # an outdated cluster.key is not a login
-        is_key = len(self.secret) not in (0, PASSWORD_BYTES)
+        is_key = len(self.secret) > PASSWORD_BYTES
         return ErrorCode.INVALID_KEY if is_key else ErrorCode.INVALID_CREDENTIALS
 
     def require(self) -> bool:
