@@ -30,6 +30,7 @@ MODULES = {
     "member": "member",
     "region": "region",
     "fault": "fault",
+    "torture": "torture",
     "backup": "backup",
     "user": "auth",
     "role": "auth",

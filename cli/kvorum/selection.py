@@ -123,7 +123,7 @@ def select_existing(selector: Selector) -> ClusterHandle:
 
 def require_etcd_extra() -> None:
     """Raise `ConfigError` unless the etcd gateway's dependencies are installed."""
-    if not all(map(find_spec, ("ngh2", "uvloop", "cryptography", "google", "google.protobuf"))):
+    if not has_etcd_extra():
         raise ConfigError("the etcd gateway is not installed: run `pip install 'kvorum[etcd]'`")
 
 
@@ -138,6 +138,11 @@ def selector_arguments(selector: Selector) -> list[str]:
         "--etcd": selector.etcd_port,
     }
     return [str(word) for option in options.items() if option[1] is not None for word in option]
+
+
+def has_etcd_extra() -> bool:
+    """Return whether the packages that the etcd gateway needs are installed."""
+    return all(map(find_spec, ("ngh2", "uvloop", "cryptography", "google", "google.protobuf")))
 
 
 def subprocess_command(cluster: ClusterHandle, *words: str) -> list[str]:

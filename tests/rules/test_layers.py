@@ -31,7 +31,8 @@ MAY_IMPORT = {
     "backup": PUBLIC,
     "gateways": PUBLIC,
     "cluster": NODE | PUBLIC,
-    "cli": NODE | PUBLIC | {"backup", "gateways", "cluster"},
+    "torture": PUBLIC | {"cluster"},
+    "cli": NODE | PUBLIC | {"backup", "gateways", "cluster", "torture"},
     "sim": CORES | {"storage"},
 }
 """The other packages of Kvorum that each package may import."""
@@ -100,6 +101,12 @@ def test_client_modules_have_no_import_cycle():
         for each in _imports_of(file):
             graph.add(module, each.name if each.name in modules else each.name.rpartition(".")[0])
     graph.prepare()  # raises CycleError
+
+
+def test_the_torture_checker_shares_no_code_with_the_store():
+    own = ("kvorum.torture.checker.", "kvorum.torture.history.")
+    used = [each for each in imports("torture/checker", "torture/history") if each.package]
+    assert used and [each for each in used if not each.name.startswith(own)] == []
 
 
 def test_imports_inside_the_package_are_relative():

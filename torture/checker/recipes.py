@@ -1,0 +1,112 @@
+"""The lock and the queue.
+
+The rules do not know how recipes name their keys. They assume only that a holder has a key on its
+lease, and that a waiting job is the value of a key.
+"""
+
+from itertools import pairwise
+
+from ..history import RECIPES, Operation, Version
+from .findings import Findings, Rule
+from .model import Sightings
+from .replay import Replay
+
+
+def check_tokens(replay: Replay, findings: Findings) -> None:
+    """Check the tokens as an external resource would, which sees only the calls."""
+    holders = _holders(replay)
+    tokens = Sightings((each.token, each) for each in holders)
+    for earlier, later in pairwise(holders):
+        if earlier.token == later.token:
+            findings.fail(Rule.FENCING, f"two holders got token {later.token}", later, earlier)
+    writes = [each for _, each in sorted(replay.writers.items()) if each.token]
+    for operation in holders + writes:
+        findings.count(Rule.FENCING)
+        if newer := tokens.first(operation.token + 1, before=operation.start):
+            message = f"token {operation.token} was valid after {newer.token} had been issued"
+            findings.fail(Rule.FENCING, message, operation, newer)
+    for earlier, later in pairwise(writes):
+        if later.token < earlier.token:
+            message = f"a write with token {later.token} followed one with {earlier.token}"
+            findings.fail(Rule.FENCING, message, later, earlier)
+
+
+def check_fences(replay: Replay, findings: Findings) -> None:
+    """Check that a fenced write is applied exactly if its client is the one and only holder."""
+    keys = {each.lease: each.key for each in replay.store.log if each.lease}
+    holders = _holders(replay)
+    acquired = {each.lease: each for each in holders}
+    predecessors = {later.lease: earlier for earlier, later in pairwise(holders)}
+
+    def holds(lease: int, revision: int) -> bool:
+        return replay.store.get(keys.get(lease, ""), revision).lease == lease
+
+    for write in replay.operations:
+        written = replay.applied_at(write)
+        is_refused = write.is_ok and not write.succeeded and write.revision <= replay.horizon
+        if not (write.lease and write.writes and (written or is_refused)):
+            continue
+        findings.count(Rule.FENCING)
+        revision = written - 1 if written else write.revision
+        holder, other = acquired.get(write.lease), predecessors.get(write.lease)
+        if holds(write.lease, revision) != bool(written):
+            message = "a former holder passed a fence" if written else "a fence refused its holder"
+            change = replay.store.get(keys.get(write.lease, ""), revision)
+            findings.fail(Rule.FENCING, message, write, holder, replay.source(change.revision))
+        elif written and other and holds(other.lease, revision):
+            message = f"the lock had two holders at revision {revision}"
+            findings.fail(Rule.FENCING, message, write, holder, other)
+        elif holder and holder.token != write.token:
+            message = f"the holder of token {holder.token} wrote with token {write.token}"
+            findings.fail(Rule.FENCING, message, write, holder)
+
+
+def check_queue(replay: Replay, findings: Findings) -> None:
+    added = {each.job: each for each in replay.operations if each.kind == "enqueue"}
+    done: dict[str, Operation] = {}
+    for _, write in sorted(replay.writers.items()):
+        if write.job and done.setdefault(write.job, write) is not write:
+            message = f"job {write.job} was completed twice"
+            findings.fail(Rule.QUEUE, message, write, done[write.job])
+    for take in replay.completed:
+        if take.kind == "take" and take.succeeded:
+            _check_take(take, added.get(take.job), done.get(take.job), findings)
+    copies: dict[str | None, list[Version]] = {job: [] for job in added}
+    for version in replay.store.log:
+        if version.key.startswith(RECIPES) and version.value in copies:
+            copies[version.value].append(version)
+    for job, enqueue in added.items():
+        findings.count(Rule.QUEUE)
+        if problem := _job_problem(enqueue, copies[job], done.get(job), replay):
+            sources = [replay.source(each.revision) for each in copies[job]]
+            findings.fail(Rule.QUEUE, f"job {job} {problem}", enqueue, done.get(job), *sources)
+
+
+def _check_take(
+    take: Operation, enqueue: Operation | None, done: Operation | None, findings: Findings
+) -> None:
+    findings.count(Rule.QUEUE)
+    if not enqueue or take.end < enqueue.start:
+        findings.fail(Rule.QUEUE, f"job {take.job} was taken, but not added", take, enqueue)
+    elif done and done.is_ok and done.end < take.start:
+        findings.fail(Rule.QUEUE, f"job {take.job} was taken after its completion", take, done)
+
+
+def _job_problem(
+    enqueue: Operation, copies: list[Version], done: Operation | None, replay: Replay
+) -> str:
+    if not copies:
+        return "was lost" if enqueue.is_ok and enqueue.end < replay.horizon_time else ""
+    if len(copies) > 1:
+        return "was added twice"
+    if enqueue.outcome == "not-applied":
+        return "was added by a call that was reported as not applied"
+    removal = replay.store.following(copies[0].key, copies[0].revision)
+    if done and not (removal and removal.revision == replay.applied_at(done)):
+        return "was not removed by its completion"
+    return "was removed without being completed" if removal and not done else ""
+
+
+def _holders(replay: Replay) -> list[Operation]:
+    acquired = [each for each in replay.completed if each.kind == "acquire" and each.succeeded]
+    return sorted(acquired, key=lambda each: each.token)

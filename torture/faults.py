@@ -1,0 +1,267 @@
+"""The faults. Each is a function, listed in `FAULTS`, that ends its fault and says what it did.
+
+The cluster recovers fully between faults, so at most one replica at a time has lost data.
+"""
+
+import asyncio
+import os
+import re
+import shutil
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
+from functools import partial
+from pathlib import Path
+from random import Random
+from typing import BinaryIO, NamedTuple
+
+from ..client import KvorumError
+from .audit import Audit
+from .clients import VALUE_PATTERN, Client
+from .testbed import GUEST, SHARDED_SPACE, SHARDS, USER, Testbed, until
+
+REGIONS_MAX = 32
+"""Regions never merge, and all of them share one machine."""
+
+
+class Nemesis(NamedTuple):
+    """What a fault has to work with. `audit` is that of the unsharded space."""
+
+    testbed: Testbed
+    client: Client
+    audit: Audit
+    rng: Random
+
+    async def pick_leader(self) -> str:
+        """Return the leader of the system region or of another one."""
+        names = {node.node_id: node.name for node in self.testbed.config.nodes}
+        if self.testbed.settings.sharded and self.rng.random() < 0.5:
+            with suppress(KvorumError):
+                region = self.rng.choice(await self.testbed.admin.regions())
+                return names.get(region.leader, self.testbed.leader)
+        return self.testbed.leader
+
+    async def pick_node(self) -> str:
+        """Return any node, but more often a leader."""
+        return self.rng.choice([await self.pick_leader(), self.rng.choice([*self.testbed.nodes])])
+
+    async def hold(self) -> None:
+        await asyncio.sleep(self.rng.uniform(0.5, 2.5))
+
+
+async def kill(nemesis: Nemesis) -> str:
+    name = await nemesis.pick_node()
+    await nemesis.testbed.kill(name)
+    await nemesis.hold()
+    nemesis.testbed.start(name)
+    return name
+
+
+async def kill_all(nemesis: Nemesis) -> str:
+    await nemesis.testbed.kill(*nemesis.testbed.nodes)
+    nemesis.testbed.start(*nemesis.testbed.nodes)
+    return "all nodes"
+
+
+async def pause(nemesis: Nemesis) -> str:
+    node = nemesis.testbed.nodes[await nemesis.pick_node()]
+    node.pause()
+    await nemesis.hold()
+    node.resume()
+    return node.name
+
+
+async def partition(nemesis: Nemesis) -> str:
+    """Cut a node off from its peers, and then possibly a second one. Clients still reach them."""
+    names = set()
+    for _ in range(nemesis.rng.randint(1, 2)):
+        names.add(name := await nemesis.pick_node())
+        nemesis.testbed.nodes[name].partition()
+        await nemesis.hold()
+    for name in names:
+        nemesis.testbed.nodes[name].heal()
+    return " and ".join(sorted(names))
+
+
+async def depose(nemesis: Nemesis) -> str:
+    """Freeze a leader until it is replaced, and wake it where no peer can tell it so."""
+    node = nemesis.testbed.nodes[await nemesis.pick_leader()]
+    node.partition()
+    await asyncio.sleep(0.02)  # it has to read that command first
+    node.pause()
+    await asyncio.sleep(2)
+    node.resume()
+    await asyncio.sleep(0.5)
+    node.heal()
+    return node.name
+
+
+async def wipe(nemesis: Nemesis) -> str:
+    testbed, name = nemesis.testbed, await nemesis.pick_node()
+    await _set_outage(testbed, name, active=True)
+    await testbed.kill(name)
+    shutil.rmtree(testbed.directory / name)
+    testbed.start(name)
+    await _set_outage(testbed, name, active=False)
+    return name
+
+
+async def damage(nemesis: Nemesis) -> str:
+    """Corrupt the values in a state file or truncate it, and wait until it has been replaced."""
+    testbed, name = nemesis.testbed, await nemesis.pick_node()
+    await _set_outage(testbed, name, active=True)
+    await testbed.kill(name)
+    directory = testbed.directory / name
+    regions = sorted(directory.glob("regions/*/data.mdb"))
+    path = directory / "state" / "data.mdb"
+    if regions and nemesis.rng.random() < 0.5:
+        path = nemesis.rng.choice(regions)
+    with path.open("r+b", buffering=0) as file, testbed.tolerate_exits(name):
+        data, values = re.subn(VALUE_PATTERN, b"damaged!", file.read())
+        if values and nemesis.rng.random() < 0.7:
+            os.pwrite(file.fileno(), data, 0)
+            action = "corrupted"
+        else:
+            file.truncate(nemesis.rng.randrange(4096))
+            action = "truncated"
+        testbed.start(name)
+        await _set_outage(testbed, name, active=False)
+        await until(partial(asyncio.to_thread, _is_replaced, path, file), f"the repair of {path}")
+        await testbed.recover()
+    return f"{action} {path.relative_to(testbed.directory)}"
+
+
+async def member(nemesis: Nemesis) -> str:
+    """Remove a member, and add it again without its data."""
+    testbed, name = nemesis.testbed, await nemesis.pick_node()
+    admin, node = testbed.admin, testbed.config.node(name)
+
+    async def is_removed() -> bool:
+        statuses = (await admin.statuses(testbed.target(USER).endpoints)).values()
+        others = [each for each in statuses if each and each.name != name]
+        listed = {node_id for each in others for _, node_id in each.members}
+        return len(others) == len(testbed.nodes) - 1 and node.node_id not in listed
+
+    with testbed.tolerate_exits(name):
+        await until(partial(admin.remove_member, node.node_id), f"permission to remove {name}")
+        await until(is_removed, f"the removal of {name}")
+        await testbed.kill(name)
+    shutil.rmtree(testbed.directory / name)
+    add = partial(admin.set_member, node.node_id, name, node.client, node.peer)
+    await until(add, f"permission to add {name}")
+    testbed.start(name)
+    return f"removed and added {name}"
+
+
+async def transfer(nemesis: Nemesis) -> str:
+    testbed, rng = nemesis.testbed, nemesis.rng
+    node = rng.choice([each for each in testbed.config.nodes if each.name != testbed.leader])
+    await until(partial(testbed.admin.transfer_leadership, node.node_id), "a leader transfer")
+    with suppress(KvorumError):  # the balancer may have moved the replica
+        for region in await testbed.admin.regions():
+            if any(peer.node == node.node_id for peer in region.peers):
+                await testbed.admin.transfer_region(region.id, node.node_id, timeout=5)
+                break
+    await asyncio.sleep(0.5)  # the transfer runs in the background
+    return f"to {node.name}"
+
+
+async def compact(nemesis: Nemesis) -> str:
+    """Discard all the history that the audit has recorded. Other watches may still need it."""
+    revision = max(1, nemesis.audit.revisions[""])
+    return await _attempt(nemesis.testbed.admin.compact(revision), f"to revision {revision}")
+
+
+async def split(nemesis: Nemesis) -> str:
+    admin = nemesis.testbed.admin
+    starts = {region.start.decode() for region in await admin.regions()}
+    if len(starts) >= REGIONS_MAX:
+        return ""
+    # Once each shard key has a region, an unused key after it still splits a busy region.
+    unused = f"{nemesis.rng.choice(SHARDS)[:-1]}x{REGIONS_MAX - len(starts):02}/"
+    key = nemesis.rng.choice([each for each in SHARDS[1:] if each not in starts] or [unused])
+    return await _attempt(admin.split_region(SHARDED_SPACE, key), f"at {key}")
+
+
+async def move(nemesis: Nemesis) -> str:
+    testbed, rng = nemesis.testbed, nemesis.rng
+    region = rng.choice(await testbed.admin.regions())
+    hosts = [peer.node for peer in region.peers]
+    others = [node.node_id for node in testbed.config.nodes if node.node_id not in hosts]
+    if not others:
+        return ""
+    source, target = rng.choice(hosts), rng.choice(others)
+    detail = f"region {region.id} from node{source} to node{target}"
+    return await _attempt(testbed.admin.move_region(region.id, source, target), detail)
+
+
+async def disrupt(change: Callable[[Nemesis], Awaitable[str]], nemesis: Nemesis) -> str:
+    """Kill, partition or wipe a node while a region changes."""
+    fault = nemesis.rng.choice((kill, kill_all, partition, wipe))
+
+    async def strike() -> str:
+        await asyncio.sleep(nemesis.rng.random() ** 2 / 2)
+        return await fault(nemesis)
+
+    async with asyncio.TaskGroup() as tasks:
+        striking = tasks.create_task(strike())
+        detail = ""
+        with suppress(KvorumError):
+            detail = await change(nemesis)
+    return f"{detail or 'no change'}; {fault.__name__.replace('_', '-')}: {striking.result()}"
+
+
+async def permissions(nemesis: Nemesis) -> str:
+    client, admin = nemesis.client, nemesis.testbed.admin
+    with client.record(client.begin("deny")):
+        await admin.revoke_role(GUEST, GUEST)
+    await nemesis.hold()
+    with client.record(client.begin("allow")):
+        await until(partial(admin.grant_role, GUEST, GUEST), "a role to be granted")
+    return f"revoked and granted the role of {GUEST}"
+
+
+async def _set_outage(testbed: Testbed, name: str, *, active: bool) -> None:
+    """Announce a loss of data, which the cluster refuses while a quorum depends on that data."""
+    request = partial(testbed.admin.set_outage, testbed.config.node(name).node_id, active=active)
+    await until(request, f"the cluster to be able to spare {name}")
+
+
+async def _attempt(request: Awaitable[object], detail: str) -> str:
+    try:
+        await request
+    except KvorumError as error:
+        return f"{detail} ({type(error).__name__})"
+    return detail
+
+
+def _is_replaced(path: Path, file: BinaryIO) -> bool:
+    try:
+        return not os.path.samestat(path.stat(), os.fstat(file.fileno()))
+    except FileNotFoundError:
+        return True
+
+
+class FaultKind(NamedTuple):
+    """A function that injects a fault. It returns "" if there was nothing to do."""
+
+    inject: Callable[[Nemesis], Awaitable[str]]
+    needs: str = ""  # "sharded" or "auth"
+
+
+FAULTS = {
+    "kill": FaultKind(kill),
+    "kill-all": FaultKind(kill_all),
+    "pause": FaultKind(pause),
+    "partition": FaultKind(partition),
+    "depose": FaultKind(depose),
+    "wipe": FaultKind(wipe),
+    "damage": FaultKind(damage),
+    "member": FaultKind(member),
+    "transfer": FaultKind(transfer),
+    "compact": FaultKind(compact),
+    "split": FaultKind(split, "sharded"),
+    "move": FaultKind(move, "sharded"),
+    "disrupt-split": FaultKind(partial(disrupt, split), "sharded"),
+    "disrupt-move": FaultKind(partial(disrupt, move), "sharded"),
+    "permissions": FaultKind(permissions, "auth"),
+}
