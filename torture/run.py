@@ -1,6 +1,7 @@
 """Runs the workloads and the faults, and records the history."""
 
 import asyncio
+import logging
 import os
 import shutil
 import signal
@@ -33,8 +34,8 @@ def record_run(
 ) -> None:
     """Run in a new directory under `data`, and write the `history` and the nodes' `logs`.
 
-    This takes over the process: it removes the KVORUM_* variables, and a signal ends the run early.
-    `show` receives lines of progress.
+    This takes over the process: it removes the KVORUM_* variables, configures logging, and ends
+    the run early on a signal. `show` receives lines of progress.
     """
     for name in [name for name in os.environ if name.startswith(PREFIX)]:
         del os.environ[name]
@@ -45,6 +46,7 @@ def record_run(
     ):
         directory, recorder, problem = Path(temporary).absolute(), Recorder(file), ""
         recorder.add(settings)
+        logging.basicConfig(stream=log)  # clients warn about each lost lease
         show(f"Starting {settings.nodes} nodes in {directory}, with seed {settings.seed}")
         try:
             asyncio.run(_run(settings, directory, recorder, show))

@@ -18,8 +18,7 @@ from kvorum.cluster import changes
 from kvorum.cluster import members as members_module
 from kvorum.kv.client.op import raise_revision
 from tests.cluster.harness.cluster import until
-from tests.cluster.stress import turnover
-from tests.cluster.stress.turnover import TurnoverLoad
+from tests.cluster.harness.turnover import TurnoverLoad
 from tests.ports import reserve_base_port
 from tests.smalldisk import mounted
 
@@ -237,9 +236,20 @@ def test_adding_a_node_on_a_full_disk_says_why_it_waits(deployment, monkeypatch)
         assert "the disk of node2 is full" in deployment.run("member", "add", "node2", code=1)
 
 
-def test_no_request_fails_during_node_turnover(tmp_path):
+def test_no_request_fails_during_node_turnover(deployment):
     """One node is killed, wiped and replaced, and then all restart as in an upgrade."""
-    assert turnover.run(tmp_path, nodes=3, clerks=1, steps=4, seconds=0) == []
+    deployment.configure(1, 2, 3)
+    deployment.run("up", "--detach")
+    load = TurnoverLoad(0, f"127.0.0.1:{deployment.base_port + 1}")
+    until(lambda: load.written)
+
+    deployment.run("fault", "kill", "node1")
+    deployment.run("node", "start", "node1")
+    deployment.run("member", "rebuild", "node1")
+    deployment.run("member", "replace", "node1", "node4")
+    deployment.run("node", "restart")
+
+    assert load.end() == []
 
 
 def test_a_cluster_is_recovered_from_one_of_three_nodes(deployment):

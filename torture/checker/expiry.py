@@ -29,11 +29,11 @@ def check_expiry(replay: Replay, findings: Findings, calm_since: float) -> None:
     for deletion in replay.expiries:
         old = replay.store.get(deletion.key, deletion.revision - 1)
         witness = replay.sightings.first(deletion.revision, before=math.inf)
+        assert witness  # at least the watch that has reached the horizon
         if old.lease:
             ended.setdefault(old.lease, deletion.revision)
-        if witness and old.lease:
             _check_lease_end(calls[old.lease], witness, findings)
-        elif witness:
+        else:
             deadline, writer = replay.deadlines[old.value], replay.source(old.revision)
             _check_not_early(show(old), deadline, writer, witness, findings)
     for operation in replay.completed:

@@ -27,7 +27,6 @@ class Replay:
     def __init__(self, operations: list[Operation], findings: Findings) -> None:
         self.operations = sorted(operations, key=lambda each: (each.start, each.id))
         self.completed = [each for each in self.operations if each.is_ok]
-        self.sightings = Sightings((reached(each), each) for each in self.completed)
         audits = [each for each in self.completed if each.watch and not (each.prefix or each.at)]
         self.horizon = max(map(reached, audits), default=0)
         acknowledged = [
@@ -54,10 +53,15 @@ class Replay:
             if revision <= self.horizon:
                 self._apply(revision)
         self._check_none_is_lost()
+        self.sightings = Sightings((self.seen_by(each), each) for each in self.completed)
 
     def applied_at(self, operation: Operation) -> int:
         """Return the revision that an operation wrote, or 0 if there is none up to the horizon."""
         return self._applied_at.get(id(operation), 0)
+
+    def seen_by(self, operation: Operation) -> int:
+        """Return a revision that was committed by the time that a call succeeded."""
+        return max(reached(operation), self.applied_at(operation))
 
     def source(self, revision: int) -> Operation | None:
         """Return the operation that wrote a revision, or else one that reported it."""

@@ -6,7 +6,7 @@ from itertools import zip_longest
 from ..history import Operation, Version
 from .findings import Findings, Rule
 from .model import Store, show
-from .replay import Replay, reached
+from .replay import Replay
 
 
 def check_results(replay: Replay, findings: Findings) -> None:
@@ -55,7 +55,8 @@ def check_client_order(replay: Replay, findings: Findings) -> None:
 def _check_write_time(write: Operation, revision: int, replay: Replay, findings: Findings) -> None:
     findings.count(Rule.REAL_TIME)
     if witness := replay.sightings.first(revision, before=write.start):
-        message = f"a write got revision {revision} after a client had seen {reached(witness)}"
+        newer = replay.seen_by(witness)
+        message = f"a write got revision {revision} after a client had seen {newer}"
         findings.fail(Rule.REAL_TIME, message, write, witness)
 
 
@@ -79,7 +80,8 @@ def _check_read_time(read: Operation, replay: Replay, findings: Findings) -> Non
                 Rule.FRESH_READS, message, read, replay.source(old.revision), writer, seen
             )
             return
-    message = f"a call ran at revision {read.revision} after a client had seen {reached(witness)}"
+    newer = replay.seen_by(witness)
+    message = f"a call ran at revision {read.revision} after a client had seen {newer}"
     findings.fail(Rule.REAL_TIME, message, read, witness)
 
 

@@ -22,6 +22,7 @@ from typing import NamedTuple
 from kvorum.cluster.network import is_free
 from kvorum.cluster.testing import Cluster
 from kvorum.config import local_nodes
+from tests.cluster.harness.turnover import TurnoverLoad
 from tests.cluster.stress.hostile_bytes import (
     ZMTP_READY,
     browsers,
@@ -29,7 +30,6 @@ from tests.cluster.stress.hostile_bytes import (
     etcd_clients,
     handshakes,
 )
-from tests.cluster.stress.turnover import TurnoverLoad
 from tests.cluster.stress.witness import Witness
 
 NODES = 3
