@@ -96,6 +96,7 @@ nav:
           - Operate a cluster: operating.md
           - Back up and restore: backup.md
           - Check a cluster: doctor.md
+          - Test the guarantees: torture.md
           - Troubleshoot and recover: troubleshooting.md
           - Secure a cluster: security.md
           - Use the web page: web.md

@@ -17,7 +17,7 @@ from typing import BinaryIO, NamedTuple
 from ..client import KvorumError
 from .audit import Audit
 from .clients import VALUE_PATTERN, Client
-from .testbed import GUEST, SHARDED_SPACE, SHARDS, USER, Testbed, until
+from .testbed import GUEST, SHARDED_SPACE, SHARDS, STUBBORN_NODE, USER, Testbed, until
 
 REGIONS_MAX = 32
 """Regions never merge, and all of them share one machine."""
@@ -82,15 +82,24 @@ async def partition(nemesis: Nemesis) -> str:
     return " and ".join(sorted(names))
 
 
+async def no_quorum(nemesis: Nemesis) -> str:
+    """Freeze all nodes but a leader. Its pending writes commit later, and clients retry them."""
+    leader = await nemesis.pick_leader()
+    others = [node for node in nemesis.testbed.nodes.values() if node.name != leader]
+    for node in others:
+        node.pause()
+    await asyncio.sleep(nemesis.rng.uniform(2, 3))
+    for node in others:
+        node.resume()
+    return f"paused all but {leader}"
+
+
 async def depose(nemesis: Nemesis) -> str:
-    """Freeze a leader until it is replaced, and wake it where no peer can tell it so."""
-    node = nemesis.testbed.nodes[await nemesis.pick_leader()]
+    """Cut off a leader that does not notice, while the other nodes elect a new one."""
+    await _make_leader(nemesis.testbed, STUBBORN_NODE)
+    node = nemesis.testbed.nodes[STUBBORN_NODE]
     node.partition()
-    await asyncio.sleep(0.02)  # it has to read that command first
-    node.pause()
-    await asyncio.sleep(2)
-    node.resume()
-    await asyncio.sleep(0.5)
+    await asyncio.sleep(nemesis.rng.uniform(2, 3))
     node.heal()
     return node.name
 
@@ -153,16 +162,10 @@ async def member(nemesis: Nemesis) -> str:
 
 
 async def transfer(nemesis: Nemesis) -> str:
-    testbed, rng = nemesis.testbed, nemesis.rng
-    node = rng.choice([each for each in testbed.config.nodes if each.name != testbed.leader])
-    await until(partial(testbed.admin.transfer_leadership, node.node_id), "a leader transfer")
-    with suppress(KvorumError):  # the balancer may have moved the replica
-        for region in await testbed.admin.regions():
-            if any(peer.node == node.node_id for peer in region.peers):
-                await testbed.admin.transfer_region(region.id, node.node_id, timeout=5)
-                break
-    await asyncio.sleep(0.5)  # the transfer runs in the background
-    return f"to {node.name}"
+    testbed = nemesis.testbed
+    name = nemesis.rng.choice([each for each in testbed.nodes if each != testbed.leader])
+    await _make_leader(testbed, name)
+    return f"to {name}"
 
 
 async def compact(nemesis: Nemesis) -> str:
@@ -220,6 +223,23 @@ async def permissions(nemesis: Nemesis) -> str:
     return f"revoked and granted the role of {GUEST}"
 
 
+async def _make_leader(testbed: Testbed, name: str) -> None:
+    """Transfer the leadership of the system region to a node, and that of one other region."""
+    admin, node_id = testbed.admin, testbed.config.node(name).node_id
+
+    async def request() -> bool:
+        await admin.transfer_leadership(node_id)
+        await asyncio.sleep(0.3)  # the transfer runs in the background, and may time out
+        return testbed.leader == name
+
+    await until(request, f"{name} to become the leader")
+    with suppress(KvorumError):  # the balancer may have moved the replica
+        for region in await admin.regions():
+            if region.leader != node_id and any(peer.node == node_id for peer in region.peers):
+                await admin.transfer_region(region.id, node_id, timeout=5)
+                break
+
+
 async def _set_outage(testbed: Testbed, name: str, *, active: bool) -> None:
     """Announce a loss of data, which the cluster refuses while a quorum depends on that data."""
     request = partial(testbed.admin.set_outage, testbed.config.node(name).node_id, active=active)
@@ -253,6 +273,7 @@ FAULTS = {
     "kill-all": FaultKind(kill_all),
     "pause": FaultKind(pause),
     "partition": FaultKind(partition),
+    "no-quorum": FaultKind(no_quorum),
     "depose": FaultKind(depose),
     "wipe": FaultKind(wipe),
     "damage": FaultKind(damage),

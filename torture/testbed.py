@@ -20,6 +20,7 @@ from ..cluster.child import Child, ChildState, RestartPolicy
 from ..cluster.handle import ClusterHandle, Selector
 from ..cluster.logs import last_reason, log_path
 from ..cluster.testing import LAUNCHER, PORT_OFFSETS, reserve_ports
+from ..config import local_nodes
 from .history import Leader, Recorder, Settings
 
 SHARDED_SPACE = "sharded"
@@ -27,6 +28,12 @@ SHARDS = tuple(f"s{number:02}/" for number in range(12))
 
 USER, ETCD_USER, GUEST = "app", "etcd", "guest"
 """The users, each with a role of the same name. The guest's permission comes and goes."""
+
+STUBBORN_NODE = "node3"
+"""This node keeps leading when it is cut off, as it would if its clock were slow.
+
+The others step down so soon that a read would almost never reach a deposed leader.
+"""
 
 POLL_S = 0.1
 DEADLINE_S = 120.0
@@ -61,20 +68,13 @@ class Testbed:
         self.leader = "node1"
         self._logins: dict[str, Credentials] = {}
         self._may_exit: set[str] = set()
-        port, file = reserve_ports(settings.nodes, stack), directory / "config.yaml"
-        etcd = {"port": port + PORT_OFFSETS[-1] + 1 if "etcd" in settings.workloads else 0}
-        raft = {"lease_reads": settings.consistency == "lease"}
-        file.write_text(yaml.safe_dump({**CONFIG, "etcd": etcd, "raft": raft}))
-        handle = ClusterHandle.select(Selector(file, directory, settings.nodes, port))
+        self._port = reserve_ports(settings.nodes, stack)
+        names = [node.name for node in local_nodes(self._port, settings.nodes)]
+        self.nodes = {name: self._configure(name) for name in names}
+        selector = Selector(directory / "node1.yaml", directory, settings.nodes, self._port)
+        handle = ClusterHandle.select(selector)
         handle.ensure_key()
         self.config = handle.config
-        command = [sys.executable, str(LAUNCHER), "node", "run", f"--config={file}"]
-        command += [f"--data={directory}", f"--nodes={settings.nodes}", f"--base-port={port}"]
-        command += [f"--supervisor={os.getpid()}"]
-        self.nodes = {
-            name: Child(name, [*command, name], log_path(directory, name), RESTART)
-            for name in (node.name for node in self.config.nodes)
-        }
         stack.callback(self._close)
         self.operator = AsyncClerk(operator_target(self.config), codec="text")
         self.admin = self.operator.admin
@@ -152,6 +152,17 @@ class Testbed:
         await until(self._are_all_voters, "all nodes to be voters")
         if self.settings.sharded:
             await until(self._are_regions_settled, "all regions to have their replicas")
+
+    def _configure(self, name: str) -> Child:
+        settings, file = self.settings, self.directory / f"{name}.yaml"
+        etcd = {"port": self._port + PORT_OFFSETS[-1] + 1 if "etcd" in settings.workloads else 0}
+        has_leases = settings.consistency == "lease"
+        raft = {"lease_reads": has_leases, "check_quorum": has_leases or name != STUBBORN_NODE}
+        file.write_text(yaml.safe_dump({**CONFIG, "etcd": etcd, "raft": raft}))
+        command = [sys.executable, str(LAUNCHER), "node", "run", name, f"--config={file}"]
+        command += [f"--data={self.directory}", f"--nodes={settings.nodes}"]
+        command += [f"--base-port={self._port}", f"--supervisor={os.getpid()}"]
+        return Child(name, command, log_path(self.directory, name), RESTART)
 
     async def _are_all_voters(self) -> bool:
         statuses = await self.admin.statuses(self.target(USER).endpoints)

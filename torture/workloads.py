@@ -64,7 +64,7 @@ async def transactions(client: Client) -> None:
         when = tuple(map(client.last_read, read))
         await client.run("txn", shard, keys=read, when=when, writes=writes)
         return
-    reads = client.rng.choice([{"keys": read}, {"prefix": f"{group}k"}])
+    reads: dict[str, Any] = {"keys": read} if client.rng.random() < 0.5 else {"prefix": f"{group}k"}
     call = client.begin("transact", shard, writes=writes, **reads)
 
     async def attempt(transaction: AsyncTransaction[str]) -> None:

@@ -23,7 +23,7 @@ MUTANTS = [
         "        session.last_sequence, below = below - 1, session.last_sequence + 1\n"
         "        count = 0\n        for batch in session.results:\n",
         "A session forgets the writes whose results the client has not acknowledged.",
-        "--workloads transactions,locks,queue --faults kill-all --rounds 2",
+        "--workloads keys,transactions,ttls --faults no-quorum --rounds 1",
     ),
     Mutant(
         "deposed-leader-serves-reads",

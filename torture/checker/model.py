@@ -47,13 +47,12 @@ class Store:
 
     def apply(self, write: Write, revision: int) -> None:
         old = self.get(write.key, revision)
+        value, lease = write.value, write.lease
         match write.action:
             case "delete":
                 if old.value is not None:
                     self.add(Version(write.key, None, revision))
                 return
-            case "put":
-                value, lease = write.value, write.lease
             case "append":
                 value, lease = (old.value or "") + write.value, old.lease
             case "increment":
