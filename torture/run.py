@@ -42,11 +42,12 @@ def record_run(
     with (
         TemporaryDirectory(prefix="kvorum-torture-", dir=data) as temporary,
         history.open("wb") as file,
-        logs.open("w", encoding="utf-8") as log,
+        logs.open("a", encoding="utf-8") as log,
     ):
         directory, recorder, problem = Path(temporary).absolute(), Recorder(file), ""
         recorder.add(settings)
-        logging.basicConfig(stream=log)  # clients warn about each lost lease
+        log.truncate(0)
+        logging.basicConfig(filename=logs)  # clients warn about each lost lease
         show(f"Starting {settings.nodes} nodes in {directory}, with seed {settings.seed}")
         try:
             asyncio.run(_run(settings, directory, recorder, show))

@@ -148,6 +148,8 @@ PLANTED = {
         "early refusal": edit(EXPIRY, "renew", succeeded=False),
         "half a lease": edit(EXPIRY, "lease expired", events=(gone("x", 4), gone("y", 5))),
         "ignored revoke": EXPIRY | {"revoke": call("revoke", 5, lease=7, revision=2)},
+        "revived": edit(EXPIRY, "renew", start=11, end=12)
+        | {"revoke": call("revoke", 8, lease=7, revision=4)},
         "immortal key": without(EXPIRY, "key expired"),
         "immortal lease": without(EXPIRY, "lease expired"),
     },

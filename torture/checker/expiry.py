@@ -51,7 +51,10 @@ def _check_lease_end(calls: list[Operation], witness: Operation, findings: Findi
     effective = [each for each in calls if each.succeeded and each.outcome != "not-applied"]
     is_revoked = any(each.kind == "revoke" and each.start <= witness.end for each in effective)
     renewals = [each for each in effective if each.is_ok and each.ttl]
-    if renewals and not is_revoked:
+    if renewals and renewals[-1].start > witness.end:
+        message = f"lease {renewals[-1].lease} was renewed after it had ended"
+        findings.fail(Rule.EXPIRY, message, renewals[-1], witness)
+    elif renewals and not is_revoked:
         last = renewals[-1]
         _check_not_early(f"lease {last.lease}", last.start + last.ttl, last, witness, findings)
 
