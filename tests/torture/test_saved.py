@@ -34,7 +34,7 @@ def test_the_exit_code_gives_the_verdict(capsys):
     assert check_saved(settings, *operations, wrong, end) == 1
 
     page = Path("run.html").read_text()
-    assert "A read returned k = &lt;script&gt;" in page and "<script>" not in page
+    assert "a read returned k = &lt;script&gt;" in page and "<script>" not in page
 
 
 def test_an_outage_of_one_shard_key_is_not_hidden_by_the_others():

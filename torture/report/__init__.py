@@ -41,7 +41,7 @@ def _violation(violation: Violation, history: History) -> str:
     ]
     return (
         f'<section class="violation"><h2>Violation of {violation.rule.label}</h2>'
-        f"<p>{escape(violation.message[0].upper() + violation.message[1:])}.</p>"
+        f"<p>{escape(violation.message)}</p>"
         f"{timeline(calls, violation.operations[0], history.faults)}"
         f"{_table(('ID', 'Client', 'Start', 'End', 'Operation'), rows)}</section>"
     )
