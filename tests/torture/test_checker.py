@@ -202,6 +202,11 @@ def test_a_revocation_with_an_unknown_outcome_explains_an_early_end():
     assert violations(PLANTED[Rule.EXPIRY]["early lease"] | {"revoke": revoke}) == []
 
 
+def test_a_new_leader_may_renew_a_lease_that_the_old_one_was_about_to_expire():
+    refused = call("keep alive", 4, lease=7, ttl=1, succeeded=False)
+    assert violations(edit(EXPIRY, "grant", ttl=1) | {"refused": refused}) == []
+
+
 def test_a_fault_may_delay_an_expiry():
     late = history(PLANTED[Rule.EXPIRY]["immortal lease"].values())
     assert not check(late._replace(faults=[Fault("kill-all", 6, 55, "")])).findings.violations

@@ -38,7 +38,9 @@ def check_expiry(replay: Replay, findings: Findings, calm_since: float) -> None:
             _check_not_early(show(old), deadline, writer, witness, findings)
     for operation in replay.completed:
         if operation.lease in calls and not operation.succeeded:
-            _check_lease_end(calls[operation.lease], operation, findings)
+            # A leader refuses a renewal once it has proposed the expiry, which may never commit.
+            earlier = [each for each in calls[operation.lease] if each.start <= operation.end]
+            _check_lease_end(earlier, operation, findings)
     for version in replay.store.log:
         if version.lease in calls or version.value in replay.deadlines:
             lease_calls = calls.get(version.lease, [])
