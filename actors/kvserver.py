@@ -9,12 +9,9 @@ from typing import Any
 
 import zmq
 
-from ..kv.commands.command import approximate_size
-from ..kv.region.host import ResponseBudget
-from ..kv.region.reads import LARGE_BYTES
+from ..kv.region.host import LargeReply, ResponseBudget
 from ..kv.server.server import Server
 from ..messages import local_codec
-from ..messages.client import ReadResponse
 from ..messages.client_codec import encode, request_bytes_max
 from ..messages.hello import node_of
 from ..messages.local import Committed, ProposalRefused, Propose, RoleChanged
@@ -33,13 +30,6 @@ from .net.sockets import (
 )
 
 KVSERVER = b"kvserver"
-
-CHARGED_FRAME_BYTES_MIN = LARGE_BYTES // 16
-"""The encoded size below which a read response is too small to count toward the memory budget.
-
-The budget counts only responses with an `approximate_size` of at least `LARGE_BYTES`. That size is
-at most 16 times the encoded size, so it need not be computed for smaller responses.
-"""
 
 TIMED_FRAME_BYTES_MIN = 2_048
 """The minimum size of a client frame whose processing time is measured.
@@ -150,11 +140,10 @@ class KVServerActor(Actor):
         to_raft, to_state_writer, replies = self._server.turn(now // 1_000_000)
         router = self._listener.router
         for client, reply in replies:
-            frame = encode(reply)
-            if isinstance(reply, ReadResponse) and len(frame) >= CHARGED_FRAME_BYTES_MIN:
-                self._large_responses.send(router, client, reply, frame)
+            if isinstance(reply, LargeReply):
+                self._large_responses.send(router, client, reply)
             else:
-                send(router, [client, frame])
+                send(router, [client, encode(reply)])
         if to_raft:
             for message in to_raft:
                 if type(message) is Propose:
@@ -173,9 +162,10 @@ class KVServerActor(Actor):
         """
         if self._server.needs_turn:
             return min(1, until_tick_ms)
+        until_timer_ms = max(0, self._server.timers.due_ms - time.monotonic_ns() // 1_000_000)
         if self._large_responses:
-            return min(LARGE_RESPONSE_POLL_MS, until_tick_ms)
-        return until_tick_ms
+            return min(LARGE_RESPONSE_POLL_MS, until_timer_ms, until_tick_ms)
+        return min(until_timer_ms, until_tick_ms)
 
     def can_stop(self) -> bool:
         """Return whether the graceful shutdown has finished or timed out.
@@ -246,7 +236,7 @@ class KVServerActor(Actor):
 
 
 class LargeResponses:
-    """Sends large read responses, and tracks their memory until ZeroMQ has sent them."""
+    """Sends large responses, and tracks their memory until ZeroMQ has sent them."""
 
     def __init__(self, budget: ResponseBudget) -> None:
         self._budget = budget
@@ -255,17 +245,15 @@ class LargeResponses:
     def __len__(self) -> int:
         return len(self._unsent)
 
-    def send(self, socket: Socket, client: bytes, reply: ReadResponse, frame: bytes) -> None:
+    def send(self, socket: Socket, client: bytes, large: LargeReply) -> None:
         """Send a response, or drop it if the client is gone or its queue is full."""
-        size = sum(map(approximate_size, reply.values))
+        frame, size = encode(large.reply), large.reserved_bytes
         try:
             tracker = socket.send_multipart([client, frame], zmq.NOBLOCK, copy=False, track=True)
         except zmq.ZMQError as error:
             if error.errno not in (zmq.EAGAIN, zmq.EHOSTUNREACH):
                 raise
             tracker = None
-        if size < LARGE_BYTES:  # no memory was reserved for it
-            return
         if tracker is None:
             self._budget.release(client, size)
         else:

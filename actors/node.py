@@ -15,7 +15,7 @@ from ..config import OLDER, Config, ConfigError, raft_config
 from ..kv.placement.replicas import StoreSetup
 from ..kv.placement.settings import PlacementSettings
 from ..kv.region.host import Limits
-from ..kv.region.region import RegionSetup, load_machine
+from ..kv.region.replica import RegionSetup, load_machine
 from ..kv.server.admin import NodeInfo
 from ..kv.server.flush import FlushLimits
 from ..kv.server.metrics import HostProbe

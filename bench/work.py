@@ -21,13 +21,15 @@ from ..client import Request, op
 from ..kv.client.outcomes import NEVER, Completion, Ok
 from ..kv.client.reads import ReadCall
 from ..kv.client.router import Router
+from ..kv.client.watch import WatchLoop
 from ..kv.commands import encode
-from ..kv.region.host import Limits
-from ..kv.region.region import RegionSetup
+from ..kv.region.host import LargeReply, Limits
+from ..kv.region.replica import RegionSetup
 from ..kv.server.admin import NodeInfo
 from ..kv.server.flush import FlushLimits
 from ..kv.server.server import Server
 from ..messages import client_codec, envelope, local_codec
+from ..messages.client import WAIT
 from ..messages.local import LogWritten, StateFlushed
 from ..messages.peer import SYSTEM_REGION, HardState, Membership, PeerMessage, Snapshot
 from ..raft import core
@@ -101,6 +103,14 @@ class LockstepCluster:
         assert all(type(outcome) is Ok for _, outcome in completed)
         return [request.returns(*outcome) for (_, request), outcome in completed]
 
+    def watch(self, number: int, loop: WatchLoop) -> None:
+        """Send the calls that a watch of one client needs, as its consumer would before waiting."""
+        for _, request, stream in loop.calls(bool):
+            self._busy_clients.add(number)
+            self.clients[number].read(
+                WAIT, ReadCall(loop, encode(request.command), NEVER, 0, stream)
+            )
+
     def flush(self) -> None:
         """Let every node apply all entries, and then write its state to disk."""
         nodes = self.nodes.values()
@@ -108,7 +118,7 @@ class LockstepCluster:
             if not self._step():
                 self._tick()
         for node in nodes:
-            node.server.system.flush()
+            node.server.system.flushes.start()
         self._busy_servers.update(NODES)
         while self._step():
             pass
@@ -151,7 +161,8 @@ class LockstepCluster:
     def _turn_server(self, number: int) -> None:
         node = self.nodes[number]
         to_raft, to_state_writer, replies = node.server.turn(self._now_ms)
-        for client, reply in replies:
+        for client, queued in replies:
+            reply = queued.reply if isinstance(queued, LargeReply) else queued
             self._busy_clients.add(int(client))
             received = client_codec.decode_reply(client_codec.encode(reply))
             self.clients[int(client)].on_reply(NODES[number], received, self._now_ms / 1000)
@@ -161,7 +172,7 @@ class LockstepCluster:
         if to_state_writer:
             node.state.flush()
             node.server.on_state_writer(StateFlushed(SYSTEM_REGION))
-        if node.server.needs_turn and not node.server.system.proposals.is_delayed:
+        if node.server.needs_turn:
             self._busy_servers.add(number)
 
     def _turn_raft(self, number: int) -> None:
@@ -225,12 +236,17 @@ def _watch(size: int) -> Callable[[LockstepCluster], int]:
     """Return a workload in which one put is delivered to each of `size` watches on one prefix."""
 
     def run(cluster: LockstepCluster) -> int:
-        events = 0
+        after, events = max(client.revision for client in cluster.clients), 0
+        loops = [WatchLoop("key/", after=after) for _ in range(size)]
         for number in range(20):
-            after = max(client.revision for client in cluster.clients)
-            polls = [op.changes(b"key/", b"key0", after, consistency="wait")] * size
-            *responses, _ = cluster.run([*polls, _put(number)])
-            events += sum(len(response.events) for response in responses)
+            for client, loop in enumerate(loops):
+                cluster.watch(client, loop)
+            cluster.run([_put(number)])
+            for loop in loops:
+                loop.receive(0)
+                events += len(loop.events)
+                loop.events.clear()
+        assert events == 20 * size
         return events
 
     return run

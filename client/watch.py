@@ -11,6 +11,8 @@ import os
 import sys
 import threading
 import time
+import weakref
+from collections import deque
 from collections.abc import Callable, Generator
 from concurrent.futures import Future
 from contextlib import suppress
@@ -22,8 +24,8 @@ from ..actors.clerk.aio import AsyncTransport
 from ..actors.clerk.threaded import Transport
 from ..kv.client import op
 from ..kv.client.op import BYTES, Codec, Event, V, WatchResponse
-from ..kv.client.sharded_watch import ShardedWatchLoop, decode_cursor, encode_cursor
-from ..kv.client.watch import Position, WatchLoop, WatchRequest
+from ..kv.client.stream import Stream
+from ..kv.client.watch import Position, WatchCall, WatchLoop, decode_cursor, encode_cursor
 from .errors import ClerkClosed, Compacted, CrossShard
 
 logger = logging.getLogger("kvorum")
@@ -40,24 +42,160 @@ becoming a daemon.
 _AnyFuture = Future[WatchResponse] | asyncio.Future[WatchResponse]
 
 
+class _Calls:
+    """A watch's calls in flight, in one process and on one event loop.
+
+    The clerk refers to this object and not to the watch, so an abandoned watch can be collected.
+    """
+
+    def __init__(
+        self, transport: Transport | AsyncTransport, loop: WatchLoop, space: bytes
+    ) -> None:
+        self.process = os.getpid()
+        self.error: BaseException | None = None
+        self.is_closed = False
+        self._transport = transport
+        self._loop = loop
+        self._space = space
+        self._streams: dict[Stream, tuple[_AnyFuture, Callable[[], None]]] = {}
+        self._completed: deque[tuple[WatchCall, _AnyFuture]] = deque()
+
+    def wake(self, has_news: bool = True) -> None:  # noqa: FBT001, FBT002 - a callback
+        """Wake the consumer. Without news, a stream has only moved past unrelated revisions."""
+        raise NotImplementedError
+
+    def advance(self) -> None:
+        """Fill the loop's empty `events` with what has arrived, and send the calls that are due."""
+        loop = self._loop
+        while self._completed:
+            self._on_completed(*self._completed.popleft())
+        for stream in loop.receive(time.monotonic()):
+            if stream in self._streams:
+                _, resume = self._streams[stream]
+                resume()
+        if loop.events:
+            return
+        if self.error is not None:
+            if isinstance(self.error, Compacted):
+                self.error.revision = loop.revision
+            raise self.error
+        try:
+            for call in loop.calls(self.wake):
+                self._send(call)
+        except BaseException:  # no response will come, so start over in the next call
+            self._cancel_all()
+            loop.rewind(loop.positions)
+            raise
+
+    def close(self) -> None:
+        """Close the streams, and wake the consumer."""
+        self.is_closed = True
+        if self.process == os.getpid():
+            self._cancel_all()
+            self.wake()
+
+    def _send(self, call: WatchCall) -> None:
+        request = op.bind(call.request, self._space, BYTES)
+        future: _AnyFuture
+        if call.stream is None:
+            future = self._transport.submit(request)
+        else:
+            future, _ = self._streams[call.stream] = self._transport.open(request, call.stream)
+        future.add_done_callback(partial(self._on_done, call))
+        if self.is_closed:  # by another thread, which did not see this call
+            self.close()
+
+    def _cancel_all(self) -> None:
+        for stream in list(self._streams):
+            self._cancel(stream)
+
+    def _cancel(self, stream: Stream) -> None:
+        future, _ = self._streams[stream]
+        with suppress(RuntimeError):  # its event loop is closed
+            future.cancel()
+
+    def _on_done(self, call: WatchCall, future: _AnyFuture) -> None:
+        if not future.cancelled():
+            future.exception()  # otherwise asyncio logs the error of an abandoned watch
+            self._completed.append((call, future))
+            self.wake()
+
+    def _on_completed(self, call: WatchCall, future: _AnyFuture) -> None:
+        loop, error = self._loop, future.exception()
+        if error is None:
+            if unneeded := loop.on_response(call, future.result()):
+                self._cancel(unneeded)
+        elif isinstance(error, CrossShard) and not (loop.is_divided or loop.has_started):
+            loop.divide(loop.positions)
+        elif self.error is None:
+            self.error = error
+            self._cancel_all()  # other regions' events must not postpone the error for ever
+
+
+class _ThreadCalls(_Calls):
+    def __init__(self, transport: Transport, loop: WatchLoop, space: bytes) -> None:
+        super().__init__(transport, loop, space)
+        self._wakeups: SimpleQueue[None] = SimpleQueue()  # safe to use in a signal handler
+
+    def wake(self, has_news: bool = True) -> None:  # noqa: ARG002, FBT001, FBT002
+        if self._wakeups.empty():
+            self._wakeups.put(None)
+
+    def sleep(self, deadline: float) -> None:
+        """Wait until the watch should check again for new events."""
+        wait_s = max(0, min(deadline, self._loop.progress_at) - time.monotonic())
+        with suppress(Empty):
+            self._wakeups.get(timeout=None if wait_s == math.inf else wait_s)
+
+
+class _TaskCalls(_Calls):
+    def __init__(self, transport: AsyncTransport, loop: WatchLoop, space: bytes) -> None:
+        super().__init__(transport, loop, space)
+        self.event_loop = asyncio.get_running_loop()
+        self._wakeup: asyncio.Future[None] = self.event_loop.create_future()
+        self._timer: asyncio.TimerHandle | None = None
+
+    def wake(self, has_news: bool = True) -> None:  # noqa: FBT001, FBT002
+        if not has_news:  # waking thousands of idle tasks would stall the event loop
+            self._loop.skip_idle()
+        elif not (self._wakeup.done() or self.event_loop.is_closed()):
+            self._wakeup.set_result(None)
+
+    def sleep(self, deadline: float) -> asyncio.Future[None]:
+        """Return a future that completes when the watch should check again for new events."""
+        if self._wakeup.done():
+            self._wakeup = self.event_loop.create_future()
+        if self._timer is not None:
+            self._timer.cancel()
+        wake_at = min(deadline, self._loop.progress_at)
+        if wake_at != math.inf:
+            self._timer = self.event_loop.call_later(wake_at - time.monotonic(), self.wake)
+        return self._wakeup
+
+    def close_soon(self) -> None:
+        """Close the streams from any thread."""
+        if not self.is_closed and self.process == os.getpid():
+            with suppress(RuntimeError):  # the event loop is closed
+                self.event_loop.call_soon_threadsafe(self.close)
+
+
 class BaseWatch(Generic[V]):
     """The base class of `Watch` and `AsyncWatch`.
 
-    A watch requests more events from the server only as the caller consumes the buffered ones.
+    The server sends more events only as the caller consumes the buffered ones.
     """
 
+    _calls: _Calls
+
     def __init__(self, loop: WatchLoop, space: bytes, codec: Codec[V], cursor: str | None) -> None:
-        self._loop: WatchLoop | ShardedWatchLoop = loop
+        self._loop = loop
         if cursor is not None:
             if loop.has_started:
                 raise ValueError("pass either `after` or `cursor`, not both")
-            self._loop = ShardedWatchLoop(loop, decode_cursor(cursor, space, loop.range))
+            loop.divide(decode_cursor(cursor, space, loop.range))
         self._events = loop.events
         self._space = space
         self._codec = codec
-        self._in_flight: set[_AnyFuture] = set()  # at most two per region
-        self._responses: list[tuple[WatchRequest, _AnyFuture]] = []
-        self._error: BaseException | None = None
         self._is_closed = False
 
     @property
@@ -92,88 +230,17 @@ class BaseWatch(Generic[V]):
                 watch first reads the store's current revision.
         """
         self._loop.request_progress(revision)
-        self._wake()
+        self._calls.wake()
 
     def close(self) -> None:
         """Stop the watch, and end its iteration or callbacks."""
         self._is_closed = True
-        for future in list(self._in_flight):
-            with suppress(RuntimeError):  # its event loop is closed
-                future.cancel()
-        self._wake()
+        self._calls.close()
 
     def __repr__(self) -> str:
         start, end = self._loop.range
         state = " closed" if self._is_closed else ""
         return f"<{type(self).__name__} [{start!r}, {end!r}) revision={self.revision}{state}>"
-
-    def _submit(self, request: WatchRequest) -> _AnyFuture:
-        raise NotImplementedError
-
-    def _wake(self) -> None:
-        raise NotImplementedError
-
-    def _advance(self) -> bool:
-        """Process the responses received so far, and send new requests if no events are buffered.
-
-        Returns True if an event is ready or the watch is closed.
-        """
-        while self._responses:
-            self._process_response(*self._responses.pop(0))
-        if self._events or self._is_closed:
-            return True
-        if self._error is not None:
-            raise self._error
-        for request in self._loop.requests(time.monotonic()):
-            self._send(request)
-        return bool(self._events)
-
-    def _send(self, request: WatchRequest) -> None:
-        try:
-            future = self._submit(request)
-        except Exception as error:
-            self._error = error  # no response will come, so later calls must not wait for one
-            raise
-        self._in_flight.add(future)
-        future.add_done_callback(partial(self._on_done, request))
-        if self._is_closed:  # by another thread, which did not see this future
-            future.cancel()
-
-    def _on_done(self, request: WatchRequest, future: _AnyFuture) -> None:
-        self._in_flight.discard(future)
-        if not future.cancelled():
-            future.exception()  # otherwise asyncio logs the error of an abandoned watch
-            self._responses.append((request, future))
-            self._wake()
-
-    def _process_response(self, request: WatchRequest, future: _AnyFuture) -> None:
-        error = future.exception()
-        if error is None:
-            self._loop.on_response(request, future.result())
-        elif not isinstance(error, Compacted):
-            self._error = None if self._divide_by_region(error) else error
-        elif not self._loop.on_compacted(request, error.limit):
-            error.revision = self._loop.after
-            self._error = error
-
-    def _divide_by_region(self, error: BaseException) -> bool:
-        """Switch to one watch per region if `error` is `CrossShard`. Return whether it switched.
-
-        That error means that the watched range may span several regions. A watch that has already
-        started cannot switch.
-        """
-        loop = self._loop
-        if isinstance(error, CrossShard) and isinstance(loop, WatchLoop) and not loop.has_started:
-            self._loop = ShardedWatchLoop(loop)
-        return self._loop is not loop
-
-    def _forget_requests(self) -> None:
-        """Forget the requests in flight, so that they are sent again.
-
-        Needed after a fork or a change of event loop, when their responses can no longer arrive.
-        """
-        self._in_flight, self._responses = set(), []
-        self._loop.forget_requests()
 
     def _pop_event(self) -> Event[V]:
         event: Event[Any] = self._events.popleft()
@@ -201,6 +268,8 @@ class Watch(BaseWatch[V]):
     One thread consumes the events. Any thread may call `close` or `request_progress`.
     """
 
+    _calls: _ThreadCalls
+
     def __init__(
         self,
         transport: Transport,
@@ -211,25 +280,13 @@ class Watch(BaseWatch[V]):
     ) -> None:
         super().__init__(loop, space, codec, cursor)
         self._transport = transport
-        self._process = os.getpid()
-        self._wakeups: SimpleQueue[None] = SimpleQueue()  # safe to use in a signal handler
         self._checkpoint: list[Position] = []  # where a forked child process resumes the watch
-        while not self._loop.has_started:
-            self._start()
-
-    def _start(self) -> None:
-        """Fetch the revision at which the watch starts.
-
-        A watch that spans several regions needs one revision for each, so the caller repeats this
-        call until the watch has started.
-        """
-        try:
-            for request in self._loop.requests(time.monotonic()):
-                response = self._transport.call(op.bind(request, self._space, BYTES))
-                self._loop.on_response(request, response)
-        except CrossShard as error:
-            if not self._divide_by_region(error):
-                raise
+        self._connect()
+        while not loop.has_started:
+            transport.check_may_block()
+            self._calls.advance()
+            if not loop.has_started:
+                self._calls.sleep(math.inf)
 
     def poll(self, timeout: float = math.inf) -> Event[V] | None:
         """Return the next event, or None after `timeout` seconds or if the watch is closed.
@@ -281,7 +338,8 @@ class Watch(BaseWatch[V]):
             try:
                 with self, suppress(ClerkClosed):
                     while self._wait(math.inf):
-                        self._checkpoint = self._loop.checkpoint
+                        if not self._loop.is_divided:  # that takes a pass over all events
+                            self._checkpoint = self._loop.positions
                         try:
                             callback(self._pop_event())
                         except Exception:
@@ -295,11 +353,11 @@ class Watch(BaseWatch[V]):
             threading.Thread(target=run, args=(delay_s,), name=THREAD_NAME, daemon=True).start()
 
         def resume() -> None:
-            self._reset_if_forked()
             self._loop.rewind(self._checkpoint)
+            self._connect()
             start(FORK_GRACE_S)
 
-        self._checkpoint = self._loop.checkpoint
+        self._checkpoint = self._loop.positions
         if in_children:
             _resume_in_child[self] = resume
         start(0)
@@ -322,29 +380,23 @@ class Watch(BaseWatch[V]):
     def _wait(self, timeout: float) -> bool:
         """Wait until there is an event. Return False on timeout, or if the watch is closed."""
         deadline = time.monotonic() + timeout
-        self._reset_if_forked()
-        while not (self._events or self._advance()):
-            self._checkpoint = self._loop.checkpoint
-            self._transport.check_may_block()
-            now = time.monotonic()
-            if now >= deadline:
-                return False
-            wait_s = max(0, min(deadline, self._loop.progress_at) - now)
-            with suppress(Empty):
-                self._wakeups.get(timeout=None if wait_s == math.inf else wait_s)
+        while not (self._events or self._is_closed):
+            self._checkpoint = self._loop.positions
+            if self._calls.process != os.getpid():
+                self._loop.rewind(self._checkpoint)
+                self._connect()
+            self._calls.advance()
+            if not self._events:
+                self._checkpoint = self._loop.positions
+                self._transport.check_may_block()
+                if time.monotonic() >= deadline:
+                    return False
+                self._calls.sleep(deadline)
         return not self._is_closed
 
-    def _reset_if_forked(self) -> None:
-        if self._process != os.getpid():
-            self._process, self._wakeups = os.getpid(), SimpleQueue()
-            self._forget_requests()
-
-    def _submit(self, request: WatchRequest) -> Future[WatchResponse]:
-        return self._transport.submit(op.bind(request, self._space, BYTES))
-
-    def _wake(self) -> None:
-        if self._wakeups.empty():
-            self._wakeups.put(None)
+    def _connect(self) -> None:
+        self._calls = _ThreadCalls(self._transport, self._loop, self._space)
+        weakref.finalize(self, self._calls.close)
 
 
 _resume_in_child: dict[Watch[Any], Callable[[], None]] = {}
@@ -373,6 +425,8 @@ class AsyncWatch(BaseWatch[V]):
     later write.
     """
 
+    _calls: _TaskCalls
+
     def __init__(
         self,
         transport: AsyncTransport,
@@ -383,11 +437,9 @@ class AsyncWatch(BaseWatch[V]):
     ) -> None:
         super().__init__(loop, space, codec, cursor)
         self._transport = transport
-        self._event_loop = asyncio.get_running_loop()
-        self._wakeup: asyncio.Future[None] = self._event_loop.create_future()
-        self._timer: asyncio.TimerHandle | None = None
         self._task: asyncio.Task[None] | None = None
-        self._advance()  # start now, not when the first event is requested
+        self._connect()
+        self._calls.advance()  # start now, not when the first event is requested
 
     async def poll(self, timeout: float = math.inf) -> Event[V] | None:
         """Return the next event, or None after `timeout` seconds or if the watch is closed.
@@ -456,9 +508,9 @@ class AsyncWatch(BaseWatch[V]):
 
     async def __aenter__(self) -> Self:
         while not (self._loop.has_started or self._is_closed):
-            if not (self._responses or self._error):
-                await asyncio.shield(self._sleep(math.inf))  # the task of `each` waits for it too
             self._advance()
+            if not self._loop.has_started:
+                await asyncio.shield(self._calls.sleep(math.inf))  # the task of `each` waits too
         return self
 
     async def __aexit__(self, *_: object) -> None:
@@ -466,53 +518,25 @@ class AsyncWatch(BaseWatch[V]):
 
     async def _wait(self, timeout: float) -> bool:
         """Wait until there is an event. Return False on timeout, or if the watch is closed."""
-        if self._events:
-            return not self._is_closed
-        if self._event_loop is not asyncio.get_running_loop():
-            self._event_loop = asyncio.get_running_loop()
-            self._wakeup = self._event_loop.create_future()
-            self._forget_requests()
-        loop, has_ended = self._loop, self._error or self._is_closed
-        if timeout == math.inf and isinstance(loop, WatchLoop) and loop.is_simple and not has_ended:
-            await self._receive_directly(loop)
         deadline = time.monotonic() + timeout
-        while not (self._events or self._advance()):
-            if time.monotonic() >= deadline:
-                return False
-            await self._sleep(deadline)
+        while not (self._events or self._is_closed):
+            self._advance()
+            if not self._events:
+                if time.monotonic() >= deadline:
+                    return False
+                await self._calls.sleep(deadline)
         return not self._is_closed
 
-    async def _receive_directly(self, loop: WatchLoop) -> None:
-        """Send the watch's next long-poll request, await the response and buffer its events."""
-        # This fast path saves a third of the time per event when many watches share one request.
-        future: asyncio.Future[Any] = self._submit(loop.next())
-        self._wakeup = future
-        try:
-            if response := await future:
-                self._events += loop.take(response)
-            else:  # woken by `close` or `request_progress`
-                future.cancel()
-        except Compacted as error:
-            error.revision = self._loop.after
-            raise
+    def _advance(self) -> None:
+        if self._calls.event_loop is not asyncio.get_running_loop():
+            self._calls.close_soon()
+            self._loop.rewind(self._loop.positions)
+            self._connect()
+        self._calls.advance()
 
-    def _sleep(self, deadline: float) -> asyncio.Future[None]:
-        """Return a future that completes when the watch should check again for new events."""
-        if self._wakeup.done():
-            self._wakeup = self._event_loop.create_future()
-        if self._timer is not None:
-            self._timer.cancel()
-        wake_at = min(deadline, self._loop.progress_at)
-        if wake_at != math.inf:
-            self._timer = self._event_loop.call_later(wake_at - time.monotonic(), self._wake)
-        return self._wakeup
-
-    def _submit(self, request: WatchRequest) -> asyncio.Future[WatchResponse]:
-        return self._transport.submit_shared(op.bind(request, self._space, BYTES))
-
-    def _wake(self) -> None:
-        if not (self._wakeup.done() or self._event_loop.is_closed()):
-            self._wakeup.set_result(None)
+    def _connect(self) -> None:
+        self._calls = _TaskCalls(self._transport, self._loop, self._space)
+        weakref.finalize(self, self._calls.close_soon)
 
 
 _tasks: set[asyncio.Task[None]] = set()

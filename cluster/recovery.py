@@ -13,7 +13,7 @@ from ..kv.client.op import set_member
 from ..kv.commands import encode
 from ..kv.commands.compact import RaiseRevision
 from ..kv.commands.regions import RecoverRegion
-from ..kv.region.region import load_machine
+from ..kv.region.replica import load_machine
 from ..kv.state.machine import INITIAL_FEATURE_LEVEL, StateMachine
 from ..messages.access import OPERATOR
 from ..messages.codec import INTEGER_MAX, encode_membership

@@ -11,7 +11,7 @@ from typing import NamedTuple
 
 from ..kv.commands.command import Command, Rejected
 from ..kv.commands.regions import AdvanceRegion, DropPeer, RecoverRegion
-from ..kv.region.region import load_machine
+from ..kv.region.replica import load_machine
 from ..kv.state.machine import StateMachine
 from ..kv.state.regions import CatalogEditor
 from ..messages.hello import NODE_IDS

@@ -7,6 +7,7 @@ Reads are idempotent and need only a request ID.
 
 from typing import Any, NamedTuple
 
+from .history import Row
 from .peer import SYSTEM_REGION
 
 VERSION = 1
@@ -22,8 +23,8 @@ LINEARIZABLE, LEASE, STALE, WAIT, RENEW = 0, 1, 2, 3, 4
 """The consistency levels of a read request.
 
 A LINEARIZABLE read is confirmed by a quorum, and a LEASE read by the leader's lease. A STALE read
-uses the node's local state without confirmation. WAIT is a stale read that the server holds until
-it has events to report; before it reports a missing space, the node catches up to a read index.
+uses the node's local state without confirmation. WAIT is never sent: a client turns such a read
+into `OpenWatch`.
 RENEW marks a request of lease renewals, which the leader serves like a linearizable read.
 """
 
@@ -196,33 +197,78 @@ class ReadResponse(NamedTuple):
     values: tuple[Any, ...]
 
 
-class WatchUpdate(NamedTuple):
-    """One of several responses to a watch request that has the REPEAT option.
-
-    Unless `is_last` is set, the server keeps the request open and sends the next events without
-    being asked. An update can be lost, so the client must check that `after` is the revision that
-    it has reached.
-    """
-
-    request_id: int
-    revision: int  # the store's revision when the events were read
-    after: int  # the result has the events after this revision
-    is_last: int
-    values: tuple[Any, ...]  # one result
-
-
-class CancelRead(NamedTuple):
-    """Cancel a watch's long-poll ReadRequest. The server does not respond."""
-
-    request_id: int  # of the read to cancel
-    region: int = SYSTEM_REGION
-
-
 class Busy(NamedTuple):
     """The server is making progress on a long command, so the client should keep waiting."""
 
     request_id: int  # of a long read; 0 if a write delays all of the client's requests
     region: int
+
+
+# Watches
+
+
+class OpenWatch(NamedTuple):
+    """Start a stream of the changes to a range. The request's ID identifies the watch."""
+
+    request_id: int
+    credit: int  # the server sends events until their bytes have used this up
+    operations: tuple[Operation, ...]  # one `Changes`, with the range and the starting position
+    region: int = SYSTEM_REGION
+
+
+class ContinueWatch(NamedTuple):
+    """Add to a watch's credit, and optionally ask for an update once it reaches a revision."""
+
+    request_id: int  # of the watch
+    credit: int
+    report_revision: int = 0
+    region: int = SYSTEM_REGION
+
+
+class CloseWatch(NamedTuple):
+    """End a watch. The server does not respond."""
+
+    request_id: int  # of the watch
+    region: int = SYSTEM_REGION
+
+
+class CheckWatches(NamedTuple):
+    """Keep this connection's watches alive, and ask for an update on each of them."""
+
+    request_id: int
+    region: int = SYSTEM_REGION
+
+
+class WatchUpdate(NamedTuple):
+    """States which events a watch has between two positions in the history.
+
+    A position is a revision, and an offset into the next revision. A message can be lost, so the
+    client must check that the update starts at the position that it has reached.
+    """
+
+    watch: int
+    from_revision: int
+    from_offset: int
+    revision: int
+    offset: int
+    page: int  # an index into `WatchEvents.pages`
+    code: int  # unless it is OK, the watch has ended with this error
+    limit: int  # the number that belongs to the error code
+
+
+Change = tuple[Row, Row | None]
+"""A key after a change, and before it if the watch asked for that."""
+
+
+class WatchEvents(NamedTuple):
+    """What happened to a connection's watches. A change appears once, however many it matches."""
+
+    request_id: int  # if not 0, this answers a CheckWatches, and unlisted watches are not open
+    region: int
+    revision: int  # the store's current revision
+    changes: tuple[Change, ...]
+    pages: tuple[tuple[int, ...], ...]  # each is the credit it uses, then indexes into `changes`
+    updates: tuple[WatchUpdate, ...]
 
 
 # Status and monitoring. These need no login, except for ClientsRequest.
@@ -405,7 +451,10 @@ ClientRequest = (
     | OpenSession
     | WriteRequest
     | ReadRequest
-    | CancelRead
+    | OpenWatch
+    | ContinueWatch
+    | CloseWatch
+    | CheckWatches
     | StatusRequest
     | CountersRequest
     | MembersRequest
@@ -421,7 +470,7 @@ ClientReply = (
     | SessionOpened
     | WriteResponse
     | ReadResponse
-    | WatchUpdate
+    | WatchEvents
     | Busy
     | Status
     | ErrorResponse

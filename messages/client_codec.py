@@ -4,6 +4,8 @@ Decoding validates everything except the fields of operations (see kv/commands/v
 """
 
 from collections.abc import Callable
+from functools import partial
+from itertools import chain
 from typing import Any, get_type_hints
 
 import msgpack
@@ -13,11 +15,14 @@ from .client import (
     BatchResult,
     BootstrapRequest,
     Busy,
-    CancelRead,
+    Change,
+    CheckWatches,
     ClientList,
     ClientReply,
     ClientRequest,
     ClientsRequest,
+    CloseWatch,
+    ContinueWatch,
     CounterList,
     Counters,
     CountersRequest,
@@ -29,6 +34,7 @@ from .client import (
     MemberList,
     MembersRequest,
     OpenSession,
+    OpenWatch,
     Operation,
     PeerList,
     PeersRequest,
@@ -45,6 +51,7 @@ from .client import (
     StatusRequest,
     TraceRow,
     WatchedRange,
+    WatchEvents,
     WatchUpdate,
     Welcome,
     WriteRequest,
@@ -87,9 +94,12 @@ TAGS: dict[type, int] = {  # part of the wire format: never reuse a tag
     Login: 8,
     SamplesRequest: 10,
     ClientsRequest: 11,
-    CancelRead: 12,
+    CloseWatch: 12,
     PeersRequest: 13,
     BootstrapRequest: 14,
+    OpenWatch: 15,
+    ContinueWatch: 16,
+    CheckWatches: 17,
     Welcome: 65,
     SessionOpened: 66,
     WriteResponse: 67,
@@ -105,7 +115,7 @@ TAGS: dict[type, int] = {  # part of the wire format: never reuse a tag
     Busy: 77,
     Sealed: 78,
     PeerList: 79,
-    WatchUpdate: 80,
+    WatchEvents: 81,
 }
 _FIRST_REPLY_TAG = 65
 
@@ -139,6 +149,8 @@ def decode_reply(frame: bytes) -> ClientReply:
     if array[0] < _FIRST_REPLY_TAG:
         raise CodecError("expected a response, got a request")
     reply: ClientReply = _read_message(array)
+    if type(reply) is WatchEvents:
+        _check_indexes(reply)
     return reply
 
 
@@ -257,12 +269,35 @@ def _read_members(value: object) -> tuple[ListedMember, ...]:
 
 def _read_rows(value: object) -> tuple[TraceRow, ...]:
     rows = _read_array(value)
-    for row in rows:
-        if set(map(type, _read_array(row))) != {int}:
-            raise CodecError("expected an array of integers")
-        _read_integer(min(row))
-        _read_integer(max(row))
+    if set(map(type, rows)) - {tuple} or not all(rows):
+        raise CodecError("expected an array of integers")
+    fields = [0, *chain.from_iterable(rows)]
+    if set(map(type, fields)) != {int} or min(fields) < 0 or max(fields) > INTEGER_MAX:
+        raise CodecError("expected an array of non-negative 64-bit integers")
     return rows
+
+
+def _read_changes(value: object) -> tuple[Change, ...]:
+    changes = _read_array(value)
+    if set(map(type, changes)) - {tuple} or set(map(len, changes)) - {2}:
+        raise CodecError("a change must be an array of [row, previous row]")
+    return changes
+
+
+def _read_updates(value: object) -> tuple[WatchUpdate, ...]:
+    rows = _read_rows(value)
+    if set(map(len, rows)) - {len(WatchUpdate._fields)}:
+        raise CodecError("a watch update has the wrong number of fields")
+    return tuple(map(partial(tuple.__new__, WatchUpdate), rows))
+
+
+def _check_indexes(message: WatchEvents) -> None:
+    for update in message.updates:
+        if update.page >= len(message.pages):
+            raise CodecError("a watch update refers to a missing page")
+    for _, *indexes in message.pages:
+        if indexes and max(indexes) >= len(message.changes):
+            raise CodecError("a page refers to a missing change")
 
 
 def _read_watches(value: object) -> tuple[WatchedRange, ...]:
@@ -283,6 +318,8 @@ _READERS: dict[object, _Reader] = {
     tuple[ListedMember, ...]: _read_members,
     tuple[TraceRow, ...]: _read_rows,
     tuple[WatchedRange, ...]: _read_watches,
+    tuple[Change, ...]: _read_changes,
+    tuple[WatchUpdate, ...]: _read_updates,
 }
 
 

@@ -12,7 +12,6 @@ import weakref
 from asyncio import AbstractEventLoop, Future, TimerHandle, get_running_loop
 from collections.abc import Callable, Iterable
 from contextlib import suppress
-from copy import copy
 from functools import partial
 from typing import Any, TypeVar
 
@@ -21,9 +20,8 @@ from ...kv.client.op import Request, to_seconds
 from ...kv.client.outcomes import NEVER, Completion, Failed, Ok
 from ...kv.client.reads import ReadCall
 from ...kv.client.router import Router
-from ...kv.client.session import CALLS_MAX
+from ...kv.client.stream import Stream
 from ...kv.commands import encode
-from ...kv.commands.command import Command
 from ...kv.commands.validate import SizeLimits
 from ...messages.client import WAIT
 from ...messages.errors import ErrorCode
@@ -69,8 +67,8 @@ class AsyncTransport:
     def submit(self, request: Request[T] | NodeRequest[T]) -> Future[T]:
         """Queue a request for sending, and return a future for its result.
 
-        Cancelling the future of a long-poll read, as used by watches, also cancels it on the
-        server. Any other request may still be executed.
+        Cancelling the future of a waiting read also cancels it on the server. Any other request
+        may still be executed.
         """
         runner = self._runners.get(get_running_loop()) or self._attach(request)
         return runner.submit(request)
@@ -84,14 +82,15 @@ class AsyncTransport:
         """
         return call
 
-    def submit_shared(self, request: Request[T]) -> Future[T]:
-        """Send a watch's long-poll read, and return a future for its result.
+    def open(self, request: Request[T], stream: Stream) -> tuple[Future[T], Callable[[], None]]:
+        """Open a watch's stream.
 
-        If an identical read is already in flight, no new one is sent, and both callers receive the
-        same result object.
+        Returns:
+            A future that completes when the stream ends, and closes the stream if it is cancelled;
+            and the function to call when `stream.needs_resume`.
         """
         runner = self._runners.get(get_running_loop()) or self._attach(request)
-        return runner.submit_shared(request)
+        return runner.open(request, stream)
 
     def close(self) -> None:
         """Fail all pending calls, and close the connections."""
@@ -150,7 +149,6 @@ class AsyncRunner:
         self._batcher = _batcher_for(loop)
         self._timeout = timeout
         self._make_error = make_error
-        self._shared_reads: dict[Command, _SharedRead] = {}
         self._is_closed = False
 
     def submit(self, request: Request[T] | NodeRequest[T]) -> Future[T]:
@@ -174,14 +172,13 @@ class AsyncRunner:
             self._batcher.schedule(self)
         return future
 
-    def submit_shared(self, request: Request[T]) -> Future[T]:
-        shared = self._shared_reads.get(request.command)
-        if request.consistency != WAIT:
-            return self.submit(request)
-        if shared is None or shared.call.done() or len(shared.waiters) >= CALLS_MAX:
-            forget = partial(self._forget_shared, request.command)
-            shared = self._shared_reads[request.command] = _SharedRead(self.submit(request), forget)
-        return shared.join()
+    def open(self, request: Request[T], stream: Stream) -> tuple[Future[T], Callable[[], None]]:
+        future: Future[T] = self.loop.create_future()
+        read = ReadCall((future, request), encode(request.command), NEVER, stream=stream)
+        self.router.read(WAIT, read)
+        future.add_done_callback(partial(self._cancel_if_cancelled, read))
+        self._batcher.schedule(self)
+        return future, partial(self._resume, read)
 
     def on_readable(self, descriptors: Iterable[int] | None) -> None:
         """Read responses from the readable sockets, and wake the tasks that await them."""
@@ -203,7 +200,6 @@ class AsyncRunner:
     def move_to(self, loop: AbstractEventLoop) -> None:
         """Move the connections from a closed event loop to `loop`. Pending calls are dropped."""
         self.router.close()
-        self._shared_reads.clear()
         self.loop, self._batcher = loop, _batcher_for(loop)
         for descriptor in self.connections.descriptors:
             self._watch(descriptor)
@@ -221,14 +217,14 @@ class AsyncRunner:
         if not self.loop.is_closed():
             self.deliver(completed)
 
+    def _resume(self, read: ReadCall) -> None:
+        self.router.resume(read)
+        self._batcher.schedule(self)
+
     def _cancel_if_cancelled(self, read: ReadCall, future: Future[Any]) -> None:
         if future.cancelled() and not self._is_closed:
             self.router.cancel(read)
             self._batcher.schedule(self)
-
-    def _forget_shared(self, command: Command, shared: "_SharedRead") -> None:
-        if self._shared_reads.get(command) is shared:
-            del self._shared_reads[command]
 
     def _watch(self, descriptor: int) -> None:
         self.loop.add_reader(descriptor, self.on_readable, (descriptor,))
@@ -236,56 +232,6 @@ class AsyncRunner:
     def _unwatch(self, descriptor: int) -> None:
         if not self.loop.is_closed():
             self.loop.remove_reader(descriptor)
-
-
-class _SharedRead:
-    """A long-poll read shared by several watches. It is cancelled once all of them cancel."""
-
-    def __init__(self, call: Future[Any], forget: Callable[["_SharedRead"], None]) -> None:
-        self.call = call
-        self._forget = forget
-        self.waiters: set[_Waiter] = set()
-        call.add_done_callback(self._on_done)
-
-    def join(self) -> Future[Any]:
-        waiter = _Waiter(self)
-        self.waiters.add(waiter)
-        return waiter
-
-    def leave(self, waiter: "_Waiter") -> None:
-        self.waiters.discard(waiter)
-        if not self.waiters:
-            self.call.cancel()
-
-    def _on_done(self, call: Future[Any]) -> None:
-        self._forget(self)
-        waiters, self.waiters = self.waiters, set()
-        if call.cancelled():
-            return
-        error = call.exception()
-        for waiter in waiters:
-            if waiter.done():
-                continue
-            if error is None:
-                waiter.set_result(call.result())
-            else:
-                waiter.set_exception(copy(error))  # each watch adds its own revision
-
-
-class _Waiter(Future[Any]):
-    """The future through which one watch awaits a long-poll read shared with other watches.
-
-    `cancel` is overridden to unsubscribe the watch from the shared read immediately. A done
-    callback would unsubscribe it one event loop iteration later.
-    """
-
-    def __init__(self, shared: _SharedRead) -> None:
-        super().__init__(loop=shared.call.get_loop())
-        self._shared = shared
-
-    def cancel(self, msg: Any = None) -> bool:  # noqa: ANN401 - as in Future
-        self._shared.leave(self)  # even if it is done: a watch wakes its consumer that way
-        return super().cancel(msg)
 
 
 class Batcher:

@@ -16,6 +16,7 @@ from collections import deque
 from collections.abc import Callable, Iterable
 from concurrent.futures import Future, InvalidStateError
 from contextlib import suppress
+from functools import partial
 from queue import Empty, SimpleQueue
 from typing import Any, Generic, Protocol, TypeVar
 
@@ -25,6 +26,7 @@ from ...kv.client.outcomes import Completion, Failed, Ok
 from ...kv.client.reads import ReadCall
 from ...kv.client.router import Router
 from ...kv.client.session import ACKNOWLEDGE_S
+from ...kv.client.stream import Stream
 from ...kv.commands import encode
 from ...kv.commands.validate import SizeLimits
 from ...messages.client import WAIT
@@ -107,7 +109,7 @@ class _FutureCall(Future[T]):
         super().__init__()
         self.request = request
         if request.consistency != WAIT:
-            self.set_running_or_notify_cancel()  # only a long-poll read can be cancelled
+            self.set_running_or_notify_cancel()  # only a waiting read can be cancelled
 
     def complete(self, outcome: Ok | Exception) -> None:
         with suppress(InvalidStateError):  # cancelled, or already completed
@@ -169,13 +171,12 @@ class Transport:
 
     def submit(self, request: Request[T]) -> Future[T]:
         """Send a request, and return a future for its result."""
-        runner = self._current_runner(request)
-        future = _FutureCall(request)
-        read = runner.submit(future)
-        if read is not None and request.consistency == WAIT:
-            future.add_done_callback(lambda _: runner.cancel_if_cancelled(future, read))
-        runner.ensure_running()
+        future, _ = self._submit(request, None)
         return future
+
+    def open(self, request: Request[T], stream: Stream) -> tuple[Future[T], Callable[[], None]]:
+        """Open a watch's stream; see `AsyncTransport.open`."""
+        return self._submit(request, stream)
 
     def check_may_block(self) -> None:
         """Raise RuntimeError if called from a future's callback.
@@ -191,6 +192,17 @@ class Transport:
             self.is_closed = True
         if self._runner is not None:
             self._runner.close()
+
+    def _submit(
+        self, request: Request[T], stream: Stream | None
+    ) -> tuple[Future[T], Callable[[], None]]:
+        runner = self._current_runner(request)
+        future = _FutureCall(request)
+        read = runner.submit(future, stream)
+        if read is not None and request.consistency == WAIT:
+            future.add_done_callback(lambda _: runner.cancel_if_cancelled(future, read))
+        runner.ensure_running()
+        return future, partial(runner.resume, future, read)
 
     def _current_runner(self, request: AnyRequest) -> "Runner":
         runner = self._runner
@@ -248,7 +260,7 @@ class Runner:
         self._thread = threading.Thread(target=self._run, name="kvorum-clerk", daemon=True)
         self._thread.start()
 
-    def submit(self, call: _Call) -> ReadCall | None:
+    def submit(self, call: _Call, stream: Stream | None = None) -> ReadCall | None:
         """Queue a request for the I/O loop.
 
         For a key-value read, returns the handle with which the read can be cancelled. For any other
@@ -268,13 +280,18 @@ class Runner:
             arguments = call, encode(request.command), deadline, SYSTEM_REGION, idle_timeout_s
             self._enqueue(call, self.router.write, arguments)
         else:
-            read = ReadCall(call, encode(request.command), deadline, idle_timeout_s)
+            read = ReadCall(call, encode(request.command), deadline, idle_timeout_s, stream)
             self._enqueue(call, self.router.read, (request.consistency, read))
             return read
         return None
 
+    def resume(self, call: _Call, read: ReadCall | None) -> None:
+        """Let the server continue a watch's stream."""
+        self._enqueue(call, self.router.resume, (read,))
+        self.ensure_running()
+
     def cancel_if_cancelled(self, future: _FutureCall[Any], read: ReadCall) -> None:
-        """Tell the server to abandon a long-poll read if the caller has cancelled `future`."""
+        """Tell the server to abandon a waiting read if the caller has cancelled `future`."""
         if not future.cancelled():
             return
         future.set_running_or_notify_cancel()

@@ -8,18 +8,18 @@ Compares are the conditions of a transaction: `op.version("a") == 0`, `op.exists
 """
 
 import math
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping
 from datetime import timedelta
 from enum import Enum
 from functools import partial
-from itertools import repeat
+from itertools import repeat, zip_longest
 from operator import attrgetter, eq, gt, index, lt, ne
 from typing import TYPE_CHECKING, Any, Generic, Literal, NamedTuple, SupportsIndex, overload
 
 from ...messages.client import LEASE as LEASE_READ
-from ...messages.client import LINEARIZABLE, RENEW, STALE, VALUE_BYTES_LIMIT, WAIT
+from ...messages.client import LINEARIZABLE, RENEW, STALE, VALUE_BYTES_LIMIT, WAIT, Change
 from ...messages.codec import INTEGER_MAX
-from ...messages.history import KeyRange, Row
+from ...messages.history import KeyRange
 from ...messages.meta import Alarm, BackupRecord
 from ...messages.regions import (
     REPLICAS_MAX,
@@ -628,8 +628,8 @@ def changes(  # noqa: PLR0913
 
     If `after` is omitted, the result has no events, only the store's current revision.
 
-    `consistency="wait"` makes this a long poll: any node may serve it, and responds once there is
-    an event or a minute has passed.
+    `consistency="wait"` lets any node serve the read, and waits until there is an event or a minute
+    has passed.
 
     If the changes of a single revision do not fit in one page, they are all returned anyway. Pass
     `large_revisions=False` to get a `LargeRevision` error instead.
@@ -638,6 +638,7 @@ def changes(  # noqa: PLR0913
     options |= PAGED * (not large_revisions)
     command = Changes(Bound(to_bytes(start)), Bound(to_bytes(end)), after, options)
     level = WAIT if consistency == "wait" else consistency_code(consistency)
+    level = STALE if level == WAIT and after == NOW else level
     return Request(command, timeout, level, _watch_response)
 
 
@@ -697,7 +698,7 @@ def _watch_response(raw: tuple[Any, ...], codec: Codec[Any]) -> WatchResponse[An
     revision, rows, previous, offset, *scope = raw
     if offset:
         raise LargeRevision(revision)
-    events = make_events(rows, previous)
+    events = make_events(zip_longest(rows, previous))
     if codec is not BYTES:
         events = [decode_event(event, codec) for event in events]
     if not scope:
@@ -712,17 +713,15 @@ def _changes_page(raw: tuple[Any, ...], codec: Codec[Any]) -> ChangesPage[Any]:
     return ChangesPage(*_watch_response((revision, rows, previous, 0), codec), offset)
 
 
-def make_events(rows: Iterable[Row], previous: Sequence[Row | None]) -> list[Event]:
+def make_events(changes: Iterable[Change]) -> list[Event]:
     """Build watch events from each key's row after the change and, if known, its previous row."""
-    befores = [row and _item(row[0], row[1:], BYTES) for row in previous] or repeat(None)
-    return [
-        _new(Event, (key, value if version else None, modified, version, old, created, expiry, 0))
-        if expiry >= 0
-        else Event(key, value, modified, version, old, created, 0, -expiry)
-        for (key, created, modified, version, value, expiry), old in zip(
-            rows, befores, strict=False
-        )
-    ]
+    events = []
+    for (key, created, modified, version, value, expiry), before in changes:
+        previous = before and _item(key, before[1:], BYTES)
+        lease, deadline_ms = (expiry, 0) if expiry >= 0 else (0, -expiry)
+        fields = key, value if version else None, modified, version, previous, created
+        events.append(_new(Event, (*fields, lease, deadline_ms)))
+    return events
 
 
 # Writes

@@ -14,6 +14,7 @@ from ...messages.client import (
     MemberList,
     Operation,
     Sealed,
+    WatchEvents,
     Welcome,
     WriteResponse,
 )
@@ -28,8 +29,9 @@ from .follow_up import PARTIAL_OPCODES, FollowedCall, follow_up, is_complete
 from .login import Authenticator, Credentials
 from .outcomes import NEVER, Completion, Failed, Ok, Outcome, Token, Unknown
 from .reads import ReadCall
-from .session import WATCH_LOST_S, Observer, Outgoing, Session, SharedState
+from .session import Observer, Outgoing, Session, SharedState
 from .shards import ROUTED_TOKENS, RoutedCall, ShardRouter, named_space
+from .subscriptions import CHECK_INTERVAL_S
 
 ID_BITS = 41
 """Each session has its own range of 2**ID_BITS request IDs.
@@ -65,7 +67,7 @@ class Router:
         credentials: Credentials | None = None,
         *,
         observer: Observer | None = None,
-        watch_lost_s: float = WATCH_LOST_S,
+        watch_check_s: float = CHECK_INTERVAL_S,
     ) -> None:
         self._set_limits(SizeLimits())
         self._initial_endpoints = tuple(endpoints)
@@ -77,7 +79,7 @@ class Router:
             Authenticator(credentials),
             self._completed,
             observer or Observer(),
-            watch_lost_s,
+            watch_check_s,
             self.shards.check_route,
         )
         self._has_unsent_follow_ups = False
@@ -178,7 +180,9 @@ class Router:
             call.token = None
         elif operation[-1] is not None and not region and (space := named_space(operation)):
             timeouts = call.deadline, call.idle_timeout_s
-            call.token = RoutedCall(call.token, operation, consistency, *timeouts, space)
+            call.token = RoutedCall(
+                call.token, operation, consistency, *timeouts, space, call.stream
+            )
             self.shards.submit(call.token)
         else:
             self.send_read(consistency, call, region)
@@ -199,12 +203,19 @@ class Router:
         session.read(consistency, call)
 
     def cancel(self, call: ReadCall, region: int = SYSTEM_REGION) -> None:
-        """Cancel a long-poll read. It produces no result, and its server is told to drop it."""
+        """Cancel a watch. It produces no result, and its server is told to drop it."""
         if type(call.token) is RoutedCall:
             self.shards.cancel(call.token)
             call.token = None
         elif call.token is not None:
             self.session(region).cancel(call)
+
+    def resume(self, call: ReadCall) -> None:
+        """Give a watch credit for the events that were consumed; see `Stream.needs_resume`."""
+        if type(call.token) is not RoutedCall:
+            self.session().resume(call)
+        elif call.token.read is not None:
+            self.session(call.token.region).resume(call.token.read)
 
     def abandon(self, region: int) -> None:
         """End the pending calls to a region that does not exist."""
@@ -237,7 +248,7 @@ class Router:
             isinstance(reply, ErrorResponse) and reply.session
         ):
             self._on_write_reply(endpoint, reply, now)
-        elif type(reply) is Busy:
+        elif isinstance(reply, (Busy, WatchEvents)):
             if session := self._sessions.get(reply.region):
                 session.on_reply(endpoint, reply, now)
         else:

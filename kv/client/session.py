@@ -15,7 +15,6 @@ from ...messages.client import (
     VERSION,
     WAIT,
     Busy,
-    CancelRead,
     ClientReply,
     ClientRequest,
     ErrorResponse,
@@ -26,11 +25,10 @@ from ...messages.client import (
     MembersRequest,
     OpenSession,
     Operation,
-    ReadRequest,
     ReadResponse,
     Sealed,
     SessionOpened,
-    WatchUpdate,
+    WatchEvents,
     Welcome,
     WriteRequest,
     WriteResponse,
@@ -40,6 +38,7 @@ from ...messages.errors import ErrorCode
 from .login import Authenticator
 from .outcomes import NEVER, Completion, Failed, Token
 from .reads import ReadCall, ReadQueue
+from .subscriptions import RETRIED, Subscriptions
 from .write_queue import Bounds, WriteQueue
 
 CALLS_MAX = 65_536
@@ -102,16 +101,6 @@ Normally a region's peers report that it has been split, but they may all be dow
 """
 
 ENDPOINTS_MAX = 128
-
-PROBE_S = 5.0
-"""While only watches are pending, how often to check that the server is still alive."""
-
-WATCH_LOST_S = 65.0
-"""How long a client waits for the response to a long poll before it resends the request.
-
-Servers respond within a minute. A request can be lost if, for example, the connection broke and was
-restored while this process was blocked.
-"""
 
 MEMBERS_S = 5.0
 """How often a client with pending calls refreshes its list of cluster members.
@@ -211,7 +200,7 @@ class SharedState(NamedTuple):
     authenticator: Authenticator
     completed: list[Completion]  # sessions append, the router drains
     observer: Observer
-    watch_lost_s: float
+    watch_check_s: float
     check_route: Callable[[int, float], None]  # takes the region and the time
 
 
@@ -605,23 +594,19 @@ class Handshake:
         is_sent: A Hello has been sent to the current server.
         is_unanswered: The server has sent nothing since the last Hello.
         is_logging_in: A Login request is in flight, and other requests must wait for it.
-        probe_at: The time of the next liveness check.
     """
 
-    def __init__(self, now: float) -> None:
+    def __init__(self) -> None:
         self.is_sent = False
         self.is_unanswered = False
         self.is_logging_in = False
-        self.probe_at = now
 
-    def on_sent(self, now: float, *, with_login: bool) -> None:
+    def on_sent(self, *, with_login: bool) -> None:
         self.is_sent = self.is_unanswered = True
         self.is_logging_in |= with_login
-        self.probe_at = now + PROBE_S
 
-    def on_message(self, now: float) -> None:
+    def on_message(self) -> None:
         self.is_unanswered = False
-        self.probe_at = now + PROBE_S
 
     def on_login_ended(self) -> None:
         self.is_logging_in = False
@@ -658,11 +643,11 @@ class Session:
         self._shared = shared
         self._completed = shared.completed
         self._selector = ServerSelector(endpoints, random, now)
-        self._handshake = Handshake(now)
+        self._handshake = Handshake()
         self._writer = Writer(region, random, now, shared.completed)
         self._writes = self._writer.queue
         self._reads = ReadQueue(CALLS_MAX, region)
-        self._watches = ReadQueue(CALLS_MAX, region)  # their responses may take a minute
+        self._watches = Subscriptions(CALLS_MAX, region, shared.watch_check_s)
         self._read_flow_control = FlowControl(random)
         self._outbox: list[Outgoing] = []  # for a previous server, to be sent in the next turn
         self._members_at = now + MEMBERS_S if len(self.endpoints) > 1 else now
@@ -703,12 +688,16 @@ class Session:
         if self._is_at_follower and consistency != STALE:
             self._is_at_follower = False
             self._handshake.repeat()  # the Welcome will name the leader
-        if not (self._watches if consistency == WAIT else self._reads).submit(consistency, call):
+        is_watch = consistency == WAIT
+        if not (self._watches.submit(call) if is_watch else self._reads.submit(consistency, call)):
             self._completed.append((call.token, Failed(ErrorCode.QUEUE_FULL)))
             call.token = None
 
     def cancel(self, call: ReadCall) -> None:
         self._watches.cancel(call)
+
+    def resume(self, call: ReadCall) -> None:
+        self._watches.resume(call)
 
     def fail_oversized_writes(self, size: int) -> None:
         """Fail the pending writes that would not fit into a request of `size` bytes."""
@@ -733,7 +722,7 @@ class Session:
         self._now = now
         self._selector.on_message(endpoint, now)
         if endpoint == self._selector.endpoint:
-            self._handshake.on_message(now)
+            self._handshake.on_message()
         if handler := self._HANDLERS.get(type(reply)):
             handler(self, endpoint, reply)
 
@@ -748,6 +737,7 @@ class Session:
         self._writes.write_off(endpoint)
         if endpoint == self._selector.endpoint:
             self._switch("unreachable")
+            self._outbox.clear()
 
     def turn(self, now: float) -> list[Outgoing]:
         """Fail the requests whose deadline has passed, and return the messages to send."""
@@ -755,18 +745,11 @@ class Session:
         watches = self._watches
         if now >= self._writes.due or now >= self._reads.due or now >= watches.due:
             self._expire(now)
-        if now >= watches.lost_at:
-            watches.resend_lost(now)
-        if watches.early_results:
-            self._completed += watches.claim_early_results()
         messages, self._outbox = self._outbox, []
-        if watches.cancelled:
-            messages += self._cancellations()
+        if watches.closes:
+            messages += self._closes()
         if self.has_work and now >= self._selector.not_before:
             messages += self._requests()
-        if now >= watches.unclaimed_at:  # after the new polls have joined their requests
-            watches.drop_unclaimed()
-            messages += self._cancellations()
         if now >= self._writer.acknowledge_at:
             messages.append((self.endpoint, self._writer.acknowledge(now)))
         return messages
@@ -774,14 +757,14 @@ class Session:
     def due(self, now: float) -> float:
         """Return the time of the next timeout or retry, when the caller must call `turn()`."""
         writes, reads, watches = self._writes, self._reads, self._watches
-        ack_at, unclaimed_at = self._writer.acknowledge_at, watches.unclaimed_at
+        ack_at = self._writer.acknowledge_at
         if not self.has_work:
-            return min(ack_at, unclaimed_at)
+            return now if watches.closes else ack_at
         if writes.pending or reads.pending or self._handshake.is_unanswered or watches.has_unsent:
             due = self._selector.due(now)
         else:
-            due = self._handshake.probe_at
-        due = min(due, ack_at, unclaimed_at, writes.due, reads.due, watches.due, watches.lost_at)
+            due = watches.check_at if watches.check_at > now else now + CHECK_S
+        due = min(due, ack_at, writes.due, reads.due, watches.due)
         for resume_at in (self._writer.flow_control.not_before, self._read_flow_control.not_before):
             if now < resume_at < due:
                 due = resume_at
@@ -793,9 +776,8 @@ class Session:
         for queue in (self._reads, self._watches):
             self._completed += queue.expire(now, self._read_flow_control.code)
 
-    def _cancellations(self) -> list[Outgoing]:
-        cancelled = self._watches.take_cancelled()
-        return [(self.endpoint, CancelRead(each, self._region)) for each in cancelled]
+    def _closes(self) -> list[Outgoing]:
+        return [(self.endpoint, each) for each in self._watches.take_closes()]
 
     def _requests(self) -> list[Outgoing]:
         messages: list[Outgoing] = []
@@ -812,7 +794,7 @@ class Session:
             selector.reset_timers(now)
 
         requests: list[ClientRequest] = []
-        if not handshake.is_sent or (self._watches.in_flight and now >= handshake.probe_at):
+        if not handshake.is_sent:
             requests += self._start_handshake()
         if not handshake.is_logging_in:
             if self._writes.pending:
@@ -829,20 +811,24 @@ class Session:
 
     def _start_handshake(self) -> list[ClientRequest]:
         authenticator = self._shared.authenticator
-        self._handshake.on_sent(self._now, with_login=authenticator.is_required)
+        self._handshake.on_sent(with_login=authenticator.is_required)
         hello = Hello(self._next_id(), VERSION, self._region)
         if authenticator.is_required:
             return [hello, authenticator.request(self._next_id())]
         self._handshake.on_login_ended()  # another region's session may have given up on the login
         return [hello]
 
-    def _read_requests(self) -> list[ReadRequest]:
-        first_id = self._request_id + 1
-        requests = self._reads.requests(first_id, self._read_flow_control.window)
+    def _read_requests(self) -> list[ClientRequest]:
+        requests: list[ClientRequest] = []
+        if self._reads.pending:
+            requests += self._reads.requests(self._request_id + 1, self._read_flow_control.window)
+            self._request_id += len(requests)
         if self._watches.pending:
-            lost_at = self._now + self._shared.watch_lost_s
-            requests += self._watches.requests(first_id + len(requests), CALLS_MAX, lost_at)
-        self._request_id += len(requests)
+            requests += self._watches.requests(self._next_id, self._now)
+            if self._now >= self._watches.check_at:
+                self._handshake.on_sent(with_login=False)  # the Welcome reveals a new leader
+                hello = Hello(self._next_id(), VERSION, self._region)
+                requests += hello, self._watches.check(self._next_id(), self._now)
         return requests
 
     def _on_timeout(self, action: Action) -> list[Outgoing]:
@@ -850,7 +836,6 @@ class Session:
         if action is Action.FIND_LEADER:
             hello = Hello(self._next_id(), VERSION, self._region)
             return [(target, hello) for target in selector.search_targets(now)]
-        endpoint, long_polls = selector.endpoint, self._watches.sent_ids
         if action is Action.SWITCH:
             selector.on_silence(now)
             self._switch("not responding")
@@ -861,10 +846,8 @@ class Session:
                 self._handshake.repeat()
             self._writes.write_off(selector.endpoint)
             self._resend_all()
-        if selector.endpoint != endpoint:
-            return []
-        # A slow server still holds the old long polls, which count against its limit on watches.
-        return [(endpoint, CancelRead(each, self._region)) for each in long_polls]
+        messages, self._outbox = self._outbox, []
+        return messages
 
     def _next_id(self) -> int:
         self._request_id += 1
@@ -877,7 +860,7 @@ class Session:
             return
         needs_leader = self._writes.pending or self._watches.pending or not self._reads.all_stale
         if (is_current and needs_leader) or self._selector.is_overdue(self._now):
-            self._redirect("not the leader", reply.leader)
+            self._switch("not the leader", reply.leader)
         elif is_current:
             self._is_at_follower = True
 
@@ -900,10 +883,6 @@ class Session:
                 self.revision = reply.revision
 
     def _on_read_response(self, endpoint: str, reply: ReadResponse) -> None:
-        if completed := self._watches.on_response(reply):
-            self._completed += completed
-            self.revision = max(self.revision, reply.revision)
-            return
         if reply.revision >= self.revision:
             self.revision = reply.revision
         elif self._reads.is_stale(reply, self.revision) and _SEALED not in reply.values:
@@ -911,7 +890,7 @@ class Session:
             self.stale_responses += 1
             self._reads.resend(reply.request_id)
             if endpoint == self.endpoint:
-                self._redirect("stale response")
+                self._switch("stale response")
             return
         completed = self._reads.on_response(reply)
         self._completed += completed
@@ -920,12 +899,14 @@ class Session:
         else:
             self._selector.on_result(self._now)  # a partial response must not widen the window
 
-    def _on_watch_update(self, _: str, reply: WatchUpdate) -> None:
-        # The connection may break unnoticed while the application handles these events. The next
-        # poll would then join a request that no longer exists, so it must not wait for long.
-        lost_at = self._now + min(PROBE_S, self._shared.watch_lost_s)
-        self._completed += self._watches.on_update(reply, self._now, lost_at)
+    def _on_watch_events(self, endpoint: str, reply: WatchEvents) -> None:
+        if endpoint != self.endpoint:
+            return
         self.revision = max(self.revision, reply.revision)
+        self._completed += self._watches.on_events(reply, self._now)
+        for update in reply.updates:
+            if update.code and update.code in RETRIED:
+                self._on_error(endpoint, ErrorResponse(0, update.watch, update.code, ""))
 
     def _on_sealed(self, _: str, reply: Sealed) -> None:
         self._writer.on_sealed(reply)
@@ -958,14 +939,14 @@ class Session:
         if is_write:
             is_latest = self._writer.on_error(endpoint, reply, is_current=is_current)
         else:
-            is_latest = self._reads.resend(reply.number) or self._watches.resend(reply.number)
+            is_latest = self._reads.resend(reply.number) or self._watches.reopen(reply.number)
         is_acknowledgement = is_write and not self.has_work
         if not is_current or not (is_latest or is_acknowledgement):
             return
         if reply.code == ErrorCode.UNAUTHENTICATED:
             self._log_in(endpoint)
         elif reply.code in REDIRECTS:
-            self._redirect("not the leader", reply.leader)
+            self._switch("not the leader", reply.leader)
         elif is_write:
             self._shared.observer.on_retry(endpoint, "it cannot accept writes now")
             self._writer.back_off(reply, self._now)
@@ -1012,7 +993,7 @@ class Session:
             self._fail_writes_without_session()
         elif reply.code == ErrorCode.REGION_NOT_FOUND and not reply.session:
             if endpoint == self.endpoint and reply.number >= self._first_id:
-                self._redirect("the region is not on this node", reply.leader)
+                self._switch("the region is not on this node", reply.leader)
         else:
             return False
         return True
@@ -1038,17 +1019,6 @@ class Session:
                 self._shared.observer.on_server_change(self._result_from, endpoint)
             self._result_from = endpoint
 
-    def _redirect(self, cause: str, leader: str | None = None) -> None:
-        """Switch to another server, after cancelling the pending watch requests on the current one.
-
-        Use this when the current server is still reachable. `leader` is the address to switch to,
-        if known, and `cause` is reported as the reason for the retry.
-        """
-        watches = self._watches
-        watches.cancelled += watches.sent_ids
-        self._outbox += self._cancellations()
-        self._switch(cause, leader)
-
     def _switch(self, cause: str, leader: str | None = None) -> None:
         """Switch to another server, and resend all pending calls to that server.
 
@@ -1058,6 +1028,8 @@ class Session:
             self._shared.observer.on_retry(self.endpoint, cause)
             if self._region and self._selector.record_switch(self._now):
                 self._shared.check_route(self._region, self._now)
+        self._watches.reopen_all()
+        self._outbox += self._closes()  # they count against the old server's limits
         if leader is None:
             self._selector.try_next(self._now)
         else:
@@ -1071,7 +1043,6 @@ class Session:
     def _resend_all(self) -> None:
         self._writer.resend_all()
         self._reads.resend_all()
-        self._watches.resend_all()
 
     _HANDLERS: ClassVar[dict[type, Callable[["Session", str, Any], None]]] = {
         Welcome: _on_welcome,
@@ -1079,7 +1050,7 @@ class Session:
         SessionOpened: _on_session_opened,
         WriteResponse: _on_write_response,
         ReadResponse: _on_read_response,
-        WatchUpdate: _on_watch_update,
+        WatchEvents: _on_watch_events,
         Sealed: _on_sealed,
         Busy: _on_busy,
         MemberList: _on_members,

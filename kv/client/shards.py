@@ -48,6 +48,7 @@ from ..commands.watch import Changes
 from .outcomes import NEVER, Completion, Failed, Ok, Outcome, Token, Unknown
 from .reads import ReadCall
 from .routes import Route, Routes
+from .stream import Stream
 
 LIST_INTERVAL_S, LIST_TIMEOUT_S = 0.02, 5.0
 """The pause before a space's regions are listed again, and the timeout of one listing."""
@@ -92,6 +93,7 @@ class RoutedCall:
     deadline: float
     idle_timeout_s: float
     space: bytes
+    stream: Stream | None = None  # for a watch
     number: int = 0  # the order of submission
     route: Route | None = None
     region: int = 0  # the route's region, or an ancestor that is asked for its history
@@ -100,6 +102,7 @@ class RoutedCall:
     compacted: Failed | None = None  # the result if no ancestor has the history either
     whole_range: KeyRange | None = None  # for one region's part of a call: the range of that call
     was_misrouted: bool = False
+    position: tuple[int, int] | None = None  # of its stream, when it was last dispatched
 
 
 @dataclass(slots=True, eq=False)
@@ -135,7 +138,7 @@ class Sessions(Protocol):
         """Submit a validated read to a region."""
 
     def cancel(self, call: ReadCall, region: int, /) -> None:
-        """Cancel a long poll."""
+        """Cancel a watch."""
 
     def abandon(self, region: int, /) -> None:
         """End the pending calls to a region that does not exist."""
@@ -202,7 +205,7 @@ class ShardRouter:
         self._dispatch(call)
 
     def cancel(self, call: RoutedCall) -> None:
-        """Cancel a long poll: a watch request that is waiting on the server for events."""
+        """Cancel a watch."""
         call.token = None
         if call.read is not None:
             self._sessions.cancel(call.read, call.region)
@@ -263,6 +266,7 @@ class ShardRouter:
             routes = self._spaces[call.space] = Routes()
         operation, sharding = call.operation, routes.sharding
         call.scope = call.compacted = None
+        call.position = call.stream.position if call.stream else None
         if sharding is None:
             self._send(call, routes.all[0])
         elif code := sharding_error(operation, call.space, sharding):
@@ -325,10 +329,8 @@ class ShardRouter:
     def _read(self, call: RoutedCall, region: int) -> None:
         assert call.consistency is not None
         operation = _with_range(call.operation, call.scope) if call.scope else call.operation
-        call.region, call.read = (
-            region,
-            ReadCall(call, operation, call.deadline, call.idle_timeout_s),
-        )
+        call.region = region
+        call.read = ReadCall(call, operation, call.deadline, call.idle_timeout_s, call.stream)
         self._sessions.send_read(call.consistency, call.read, region)
 
     def _on_result(self, call: RoutedCall, outcome: Outcome) -> None:
@@ -343,7 +345,11 @@ class ShardRouter:
             self._finish(call, Ok(value, outcome.revision) if call.scope else outcome)
             return
         parent = routes.parent_of(call.region) if call.consistency is not None else 0
-        if outcome.code is ErrorCode.COMPACTED and parent and isinstance(outcome, Failed):
+        has_advanced = call.stream and call.stream.position != call.position
+        if has_advanced and call.token is not None and outcome.code in _REROUTED | _MISROUTED:
+            call.was_misrouted = False
+            self._dispatch(call)  # another region may have the history from its new position
+        elif outcome.code is ErrorCode.COMPACTED and parent and isinstance(outcome, Failed):
             call.compacted = outcome
             self._read(call, parent)
         elif outcome.code is ErrorCode.SHARDED and _uses_other_spaces(call):

@@ -1,37 +1,82 @@
-"""The client's watch loop: repeated long-poll reads, each resuming where the last one ended.
+"""The application's end of a watch: turns streams into events and progress notifications.
+
+A watch normally has one stream. In a sharded space, each region counts its own revisions, so the
+range is divided into *segments* with one stream each. When a region splits, its segment is divided
+too. Both parts resume from the same revision, because the new regions continue the old numbering.
 
 As in etcd, a progress notification tells the caller that all changes up to a revision have been
-delivered. To produce one, the loop reads the current revision and then the changes up to it, while
-the long poll stays in flight. An event can therefore arrive twice, and the loop drops the
-duplicate.
+delivered. To produce one, the loop reads the current revision and waits for the stream to reach it.
 """
 
 import math
+from base64 import urlsafe_b64decode, urlsafe_b64encode
 from collections import deque
-from collections.abc import Callable
-from functools import partial
-from typing import Any
+from collections.abc import Callable, Iterable
+from dataclasses import dataclass, field
+from typing import NamedTuple
 
+import msgpack
+
+from ...messages.client import WAIT
+from ...messages.history import KeyRange
+from ..commands.command import Bound
+from ..commands.scan import PINNED
 from ..commands.watch import ESTABLISHED, NOW, Changes
-from .op import Event, Request, Text, WatchResponse, changes, key_range, to_bytes
-
-WatchRequest = Request[WatchResponse]
+from .op import (
+    Event,
+    LargeRevision,
+    Request,
+    ScopedWatchResponse,
+    Text,
+    WatchResponse,
+    changes,
+    key_range,
+    make_events,
+    to_bytes,
+)
+from .stream import Stream
 
 Position = tuple[bytes, bytes, int]
 """A key range, and the revision up to which its events have been delivered."""
 
 
-class WatchLoop:
-    """The client-side state of one watch. It delivers each event exactly once and in order.
+@dataclass(slots=True, eq=False)
+class Segment:
+    """The part of a watch that one region serves."""
 
-    It does no I/O. The caller sends what `requests` returns, reports the results with `on_response`
-    and `on_compacted`, and consumes `events`. The arguments are those of `Clerk.watch`.
+    start: bytes
+    end: bytes
+    after: int  # all events up to this revision have been taken from the stream
+    wanted_revision: int = 0  # for a progress notification; NOW until it has been read
+    is_reading: bool = False  # the current revision has been requested
+    is_established: bool = False  # `after` comes from a server
+    stream: Stream | None = None
+    incomplete: list[Event] = field(default_factory=list)  # the first events of a large revision
+
+    @property
+    def awaited_revision(self) -> int:
+        """The known revision that the stream has yet to reach, or 0."""
+        return self.wanted_revision if self.after < self.wanted_revision < NOW else 0
+
+
+class WatchCall(NamedTuple):
+    """A request that opens a segment's stream or, without a stream, reads its current revision."""
+
+    segment: Segment
+    request: Request[WatchResponse]
+    stream: Stream | None
+
+
+class WatchLoop:
+    """The state of one watch. It delivers each event exactly once and in order.
+
+    It does no I/O. Whenever `events` is empty, the caller runs `receive` and sends `calls`. It
+    passes their results to `on_response`. The arguments are those of `Clerk.watch`.
 
     Attributes:
         events: The received events that the application has not consumed yet.
-        after: The revision up to which all events have been received.
         progress_at: When the next periodic progress notification is due.
-        progress_s: The interval between those notifications, in seconds.
+        is_divided: Whether the watch may have several segments, and so has no single revision.
     """
 
     def __init__(  # noqa: PLR0913
@@ -56,189 +101,181 @@ class WatchLoop:
             raise ValueError(f"progress must be a positive number of seconds, not {progress}")
         self.range = key_range(prefix, start, end)
         self.events: deque[Event] = deque()
-        self.after = NOW if after is None else after
         self.progress_at = math.inf
-        self._options: dict[str, Any] = {
-            "previous": previous,
-            "puts": puts,
-            "deletes": deletes,
-            "large_revisions": large_revisions,
-        }
-        self._changes: Callable[..., WatchRequest] = partial(changes, *self.range, **self._options)
-        self._poll_template = self._changes(consistency="wait", timeout=math.inf)
-        self.progress_s = progress or math.inf
-        self._waiting_request: WatchRequest | None = None
-        self._progress_request: WatchRequest | None = None
-        self.is_progress_requested = False
-        self._requested_revision = 0  # from request_progress, which any thread may call
-        self._progress_revision = 0  # the next notification must reach it; 0 if not yet known
-        self._is_established = False  # a server has accepted the starting revision
-        self._is_compacted = False  # only the waiting read can still report what changed
+        self.is_divided = False
+        self._template = changes(previous=previous, puts=puts, deletes=deletes)
+        self._allows_large_revisions = large_revisions
+        self._progress_s = progress or math.inf
+        self._segments = [Segment(*self.range, NOW if after is None else after)]
+        self._requested: deque[int] = deque()  # by `request_progress`, which any thread may call
+        self._is_notifying = False  # the segments have a wanted revision
 
     @property
     def has_started(self) -> bool:
-        """Whether the revision that the watch starts from is known.
-
-        A watch that starts from "now" must first learn the current revision from a server.
-        """
-        return self.after != NOW
-
-    @property
-    def is_simple(self) -> bool:
-        """Whether the caller may use the fast path, `next` and `take`, to get this watch's events.
-
-        The fast path only sends one long poll after another. It requires that the watch knows its
-        start revision, has no request in flight, and needs no progress notifications.
-        """
-        in_flight = self._waiting_request or self._progress_request
-        needs_progress = (
-            self.is_progress_requested or self._requested_revision or self._progress_revision
-        )
-        return (
-            self.after != NOW and not (in_flight or needs_progress) and self.progress_s == math.inf
-        )
+        """Whether the starting revision is known. Without `after`, it comes from a server."""
+        return all(segment.after != NOW for segment in self._segments)
 
     @property
     def revision(self) -> int:
-        """The revision up to which all events have been consumed; 0 before the watch starts."""
-        if self.events and not self.events[0].is_progress:
-            return self.events[0].revision - 1
-        if self.events:
-            return self.events[0].revision
-        return self.after if self.has_started else 0
+        """The revision up to which all events have been consumed; 0 if there is none."""
+        after = self._segments[0].after
+        if self.is_divided or after == NOW:
+            return 0
+        return self.events[0].revision - (not self.events[0].is_progress) if self.events else after
 
     @property
     def positions(self) -> list[Position]:
-        """Where to resume this watch, as `[(start, end, last consumed revision)]`.
+        """Where to resume each segment, as `(start, end, last consumed revision)`."""
+        positions = []
+        for segment in self._segments:
+            start, end, after = segment.start, segment.end, segment.after
+            waiting = (each for each in self.events if each.key and start <= each.key)
+            event = next((each for each in waiting if not end or each.key < end), None)
+            positions.append((start, end, event.revision - 1 if event else after))
+        return positions
 
-        The list has one item here. A watch on a sharded space can return several.
-        """
-        return [(*self.range, self.revision if self.has_started else NOW)]
-
-    checkpoint = positions
-
-    def for_range(self, start: bytes, end: bytes, after: int) -> "WatchLoop":
-        """Return a copy of this watch that covers `[start, end)` and starts after revision `after`.
-
-        The copy keeps the event filters, but produces no periodic progress notifications.
-        """
-        return WatchLoop(start=start, end=end, after=after, **self._options)
-
-    def next(self) -> WatchRequest:
-        """Return the watch's next request.
-
-        This is normally a long poll for new events. If the watch has no starting revision yet, the
-        request reads the store's current revision instead.
-        """
-        if self.after == NOW:
-            return self._changes(NOW)
-        start, end, _, options, *_ = self._poll_template.command
-        options |= ESTABLISHED * self._is_established
-        return Request(Changes(start, end, self.after, options), *self._poll_template[1:])
-
-    def take(self, response: WatchResponse) -> list[Event]:
-        """Return the new events in a response, and move the watch past the response's revision.
-
-        Events that an earlier response already contained are left out.
-        """
-        after, events, self._is_established = self.after, response.events, True
-        if response.revision > after or after == NOW:
-            self.after = response.revision
-        if events and events[0].revision <= after:
-            return [event for event in events if event.revision > after]
-        return events
-
-    def request_progress(self, revision: int = 0) -> None:
-        """Request a progress notification, to be delivered once the watch has reached `revision`.
-
-        A `revision` of 0 stands for the store's current revision.
-        """
-        if revision:
-            self._requested_revision = max(self._requested_revision, revision)
-        else:
-            self.is_progress_requested = True
-
-    def requests(self, now: float) -> list[WatchRequest]:
-        """Return the watch requests that should be sent now.
-
-        Call this only after consuming all buffered events in `self.events`. The call may append a
-        progress notification to that buffer.
-        """
-        requests = []
-        if self._waiting_request is None:
-            self._waiting_request = self.next()
-            requests.append(self._waiting_request)
-        if self._progress_request is None and self.after != NOW and not self._is_compacted:
-            self._progress_request = self._next_progress_request(now)
-            if self._progress_request is not None:
-                self.progress_at = math.inf
-                requests.append(self._progress_request)
-        return requests
-
-    def on_response(self, request: WatchRequest, response: WatchResponse) -> None:
-        """Buffer the response's events, followed by a progress notification if one is now due."""
-        if request is self._waiting_request:
-            self._waiting_request, self._is_compacted = None, False
-            self.events += self.take(response)
-            if self.events:
-                self.progress_at = math.inf
-            return
-        self._progress_request = None
-        if self._progress_revision:
-            self.events += self.take(response)
-        else:
-            self._progress_revision = response.revision
-        self._add_progress_if_reached()
-
-    def on_compacted(self, request: WatchRequest, first_available: int) -> bool:
-        """Handle a COMPACTED error for `request`, and return whether the watch can continue.
-
-        `first_available` is the oldest revision whose events remain. The watch must end if it still
-        needs older events, or if it asked for a revision far in the future, which servers report
-        with the same error. Only a failed long poll ends the watch, not a failed progress request.
-        """
-        assert isinstance(request.command, Changes)
-        is_ahead = first_available <= request.command.after + 1
-        has_gap = is_ahead or first_available > self.after + 1
-        if request is self._waiting_request:
-            self._waiting_request = None
-            return not has_gap
-        self._progress_request, self._is_compacted = None, has_gap
-        return True
-
-    def forget_requests(self) -> None:
-        """Treat the watch's requests in flight as lost, so that they are sent again.
-
-        Call this when their responses can no longer arrive, such as after a fork.
-        """
-        self.is_progress_requested |= (
-            self._progress_request is not None and not self._progress_revision
-        )
-        self._waiting_request = self._progress_request = None
+    def divide(self, positions: list[Position]) -> None:
+        """Let the watch span several regions, starting at `positions`."""
+        self.is_divided = True
+        self.rewind(positions)
 
     def rewind(self, positions: list[Position]) -> None:
-        """Drop the buffered events, and resume the watch from an earlier revision.
-
-        `positions` must hold exactly one `(start key, end key, revision)` tuple. The keys are
-        ignored, and the watch continues after the revision.
-        """
+        """Drop the buffered events and forget the calls in flight, and resume at `positions`."""
         self.events.clear()
-        ((_, _, self.after),) = positions
+        wanted = NOW if self._is_notifying else 0
+        self._segments = [Segment(*position, wanted) for position in positions]
 
-    def _next_progress_request(self, now: float) -> WatchRequest | None:
-        if self._requested_revision and not self._progress_revision:
-            self._progress_revision, self._requested_revision = self._requested_revision, 0
-            self._add_progress_if_reached()
-        if self._progress_revision:
-            return self._changes(self.after, timeout=math.inf)
-        if self.is_progress_requested or now >= self.progress_at:
-            self.is_progress_requested = False
-            return self._changes(NOW, timeout=math.inf)
-        if self.progress_at == math.inf:
-            self.progress_at = now + self.progress_s
+    def request_progress(self, revision: int = 0) -> None:
+        """Request a progress notification at `revision`, or by default at the current revision."""
+        if revision and self.is_divided:
+            raise ValueError("cannot wait for a revision: each watched region counts its own")
+        self._requested.append(revision or NOW)
+
+    def receive(self, now: float) -> list[Stream]:
+        """Move what has arrived into `events`, and return the streams that must be resumed.
+
+        Raises:
+            LargeRevision: The next revision is large, and the watch does not allow that.
+        """
+        if not self._is_notifying and (self._requested or now >= self.progress_at):
+            requested = [self._requested.popleft() for _ in range(len(self._requested))]
+            self._is_notifying, self.progress_at = True, math.inf
+            for segment in self._segments:
+                segment.wanted_revision = max(requested, default=NOW)
+        resumed, is_lagging = [], False
+        for segment in self._segments:
+            self._take(segment)
+            is_lagging |= segment.after < segment.wanted_revision or segment.after == NOW
+            if segment.stream and segment.stream.needs_resume(segment.awaited_revision):
+                resumed.append(segment.stream)
+        if self._is_notifying and not is_lagging:
+            self._is_notifying = False
+            self.events.append(
+                Event(b"", None, 0 if self.is_divided else self._segments[0].after, 0)
+            )
+        if self.events:
+            self.progress_at = math.inf
+        elif self.progress_at == math.inf and not self._is_notifying:
+            self.progress_at = now + self._progress_s
+        return resumed
+
+    def skip_idle(self) -> None:
+        """Move past the revisions in which the streams have reported no events."""
+        for segment in self._segments:
+            if segment.stream and not (segment.stream.has_batches or segment.incomplete):
+                self._take(segment)
+
+    def calls(self, notify: Callable[[bool], object]) -> list[WatchCall]:
+        """Return the calls to send. A new stream will report its deliveries to `notify`."""
+        calls = []
+        for segment in self._segments:
+            if NOW in (segment.after, segment.wanted_revision) and not segment.is_reading:
+                segment.is_reading = True
+                timeout = None if segment.after == NOW else math.inf
+                calls.append(WatchCall(segment, self._request(segment, NOW, timeout), None))
+            # Open only once all segments have started: buffered events would delay the others.
+            if segment.stream is None and self.has_started:
+                segment.stream = Stream(segment.after, 0, notify)
+                segment.stream.needs_resume(segment.awaited_revision)
+                request = self._request(segment, segment.after, math.inf)._replace(consistency=WAIT)
+                calls.append(WatchCall(segment, request, segment.stream))
+        return calls
+
+    def on_response(self, call: WatchCall, response: WatchResponse) -> Stream | None:
+        """Handle the result of a call. Return a stream that is no longer needed, if any."""
+        segment = call.segment
+        if segment not in self._segments:
+            return None
+        keys = segment.start, segment.end
+        if isinstance(response, ScopedWatchResponse) and response.scope != keys:
+            self._take(segment)
+            (_, middle), wanted = response.scope, NOW if self._is_notifying else 0
+            halves = (segment.start, middle), (middle, segment.end)
+            index = self._segments.index(segment)
+            self._segments[index : index + 1] = [
+                Segment(*each, segment.after, wanted) for each in halves
+            ]
+            return segment.stream
+        segment.is_reading = False
+        if segment.after == NOW:
+            segment.after, segment.is_established = response.revision, True
+        else:
+            segment.wanted_revision = response.revision
         return None
 
-    def _add_progress_if_reached(self) -> None:
-        if self.after >= self._progress_revision:
-            self._progress_revision = 0
-            self.events.append(Event(b"", None, self.after, 0))
+    def _request(
+        self, segment: Segment, after: int, timeout: float | None
+    ) -> Request[WatchResponse]:
+        template = self._template.command
+        assert isinstance(template, Changes)
+        options = template.options | PINNED * self.is_divided | ESTABLISHED * segment.is_established
+        command = Changes(Bound(segment.start), Bound(segment.end), after, options)
+        return self._template._replace(command=command, timeout=timeout)
+
+    def _take(self, segment: Segment) -> None:
+        """Move the complete revisions of a segment's stream into `events`."""
+        while segment.stream:
+            if segment.incomplete and not self._allows_large_revisions:
+                if self.events:
+                    return
+                raise LargeRevision(segment.after)
+            batch, revision = segment.stream.take()
+            if batch is not None:
+                batch.events = batch.events or make_events(batch.changes)
+                segment.incomplete += batch.events
+            if segment.incomplete and segment.incomplete[-1].revision <= revision:
+                self.events += segment.incomplete
+                segment.incomplete.clear()
+            segment.after = max(segment.after, revision)
+            if batch is None:
+                return
+
+
+def encode_cursor(space: bytes, positions: Iterable[Position]) -> str:
+    """Encode a watch's resume points, `(start, end, revision)` for each range, as a cursor."""
+    return urlsafe_b64encode(msgpack.packb((space, list(positions)))).decode()
+
+
+def decode_cursor(cursor: str, space: bytes, keys: KeyRange) -> list[Position]:
+    """Decode the cursor of a watch on `keys` in `space`, or raise ValueError."""
+    try:
+        origin, rows = msgpack.unpackb(urlsafe_b64decode(cursor))
+        origin = to_bytes(origin)
+        positions = [(start, end, after) for start, end, after in rows]
+    except (ValueError, TypeError) as error:
+        raise ValueError(f"{cursor!r} is not the cursor of a watch") from error
+    # With another space's revisions, the watch would skip events or wait forever.
+    if origin != space:
+        raise ValueError(
+            f"the cursor belongs to a watch in {_describe(origin)}, not in {_describe(space)};"
+            " resume it there, or start a new watch without a cursor"
+        )
+    starts, ends = [each[0] for each in positions], [each[1] for each in positions]
+    is_valid = all(list(map(type, each)) == [bytes, bytes, int] for each in positions)
+    if not (positions and is_valid) or [*starts, keys[1]] != [keys[0], *ends]:
+        raise ValueError("the cursor belongs to a watch on other keys")
+    return positions
+
+
+def _describe(space: bytes) -> str:
+    return f"the space {space.decode(errors='replace')!r}" if space else "the default space"

@@ -25,10 +25,10 @@ Servers ignore it.
 """
 
 ESTABLISHED = 16
-"""An option bit that marks the long polls of a watch that has already received a response.
+"""An option bit that marks a watch whose starting revision a server has already accepted.
 
-The server may answer such a poll several times (see `WatchUpdate`). It also returns compacted
-events that it has not deleted yet, so that a compaction between two polls does not end the watch.
+Such a watch also gets the compacted events that the server has not deleted yet, so that a
+compaction does not end it just because it is slightly behind.
 """
 
 NOW = INTEGER_MAX

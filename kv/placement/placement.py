@@ -73,7 +73,7 @@ class Placement:
     ) -> None:
         self._regions = regions
         self._system = regions[SYSTEM_REGION]
-        self.replicas = Replicas(self._system.server_id, regions, host, setup, on_stopped)
+        self.replicas = Replicas(self._system.replica.server_id, regions, host, setup, on_stopped)
         self._host = host
         self._setup = setup
         self._interval_ms = setup.settings.report_ms
@@ -132,7 +132,7 @@ class Placement:
         The code is REGION_GONE if the region no longer exists. Otherwise it is REGION_NOT_FOUND,
         and the address is that of a node that hosts the region, or "" if none is known.
         """
-        catalog, node = self.catalog, node_of(self._system.server_id)
+        catalog, node = self.catalog, node_of(self._system.replica.server_id)
         record = catalog.regions.get(region)
         if region <= catalog.last_region and not (record and (record.peers or not record.children)):
             return ErrorCode.REGION_GONE, ""
@@ -194,12 +194,14 @@ class Placement:
                 self._reported_ms, self.replicas.is_report_due = now_ms, False
             return []
         changed = self.replicas.turn(self.catalog, now_ms)
-        if not self._system.is_caught_up_leader:
+        if not self._system.replica.is_caught_up_leader:
             self._controller = None
         elif self._controller is None:
             self._controller, self._reported_to = Controller(self._setup.settings), 0
             self._controller_since_ms = now_ms
-        is_urgent = self.replicas.is_report_due or self._reported_to != self._system.role.leader_id
+        is_urgent = (
+            self.replicas.is_report_due or self._reported_to != self._system.replica.role.leader_id
+        )
         divisor = URGENT_DIVISOR if is_urgent else CHANGING_DIVISOR if self._is_changing else 1
         if now_ms - self._reported_ms >= self._interval_ms // divisor:
             self._report()
@@ -239,15 +241,17 @@ class Placement:
         catalog, system = self.catalog, self._system
         self._reports = self.replicas.reports(catalog)
         self.replicas.is_report_due = False
-        self._reported_ms, self._reported_to = self._now_ms, system.role.leader_id
+        self._reported_ms, self._reported_to = self._now_ms, system.replica.role.leader_id
         records = filter(None, (catalog.regions.get(report.region) for report in self._reports))
         self._is_changing = any(record.is_changing for record in records)
         free_bytes = self._setup.free_bytes() if self._host.disk.has_space else 0
         status = StoreStatus(free_bytes, tuple(self._reports))
-        if system.is_leader:
-            self._on_status(system.server_id, status)
-        elif leader := system.role.leader_id:
-            report = StoreReport(SYSTEM_REGION, system.server_id, leader, encode_status(status))
+        if system.replica.is_leader:
+            self._on_status(system.replica.server_id, status)
+        elif leader := system.replica.role.leader_id:
+            report = StoreReport(
+                SYSTEM_REGION, system.replica.server_id, leader, encode_status(status)
+            )
             self._host.outbox.to_raft.append(report)
 
     def _on_status(self, store: int, status: StoreStatus) -> None:
@@ -255,7 +259,7 @@ class Placement:
             self._is_decision_due |= self._controller.on_report(store, status, self._now_ms)
 
     def _decide(self, controller: Controller) -> None:
-        if self._system.has_internal_operations:
+        if self._system.writes.has_internal_operations:
             return
         self._decided_ms, self._is_decision_due = self._now_ms, False
         cluster = self._cluster()
@@ -275,7 +279,7 @@ class Placement:
     def _cluster(self) -> Cluster:
         system, host = self._system, self._host
         members = system.machine.catalog.members
-        now_ms = system.machine.sessions.clock_ms + system.unlogged_ms
+        now_ms = system.machine.sessions.clock_ms + system.replica.clock.unlogged_ms
         return Cluster(
             self.catalog,
             system.machine.membership.servers(),

@@ -45,7 +45,8 @@ from ..commands import encode
 from ..commands.regions import Seal
 from ..region.hash_check import CHECK_INTERVAL_MS, StateMismatch
 from ..region.host import Host
-from ..region.region import DurableState, MachineFactory, Region, RegionSetup
+from ..region.region import Region
+from ..region.replica import DurableState, MachineFactory, RegionSetup
 from ..state.machine import StateMachine
 from ..state.regions import initial_state
 from .reports import PeerMeter
@@ -190,7 +191,7 @@ class Replicas:
         """Permanently stop this node's damaged replica of `region`. Other regions keep running."""
         if region in self._regions:
             self._setup.log_event("peer_damaged", "error", region=region, reason=reason)
-            peer = self._regions[region].server_id
+            peer = self._regions[region].replica.server_id
             self._stop(peer, self._peers[peer], is_kept=True)
 
     def on_message(
@@ -210,7 +211,7 @@ class Replicas:
             self._start(*message)
         elif isinstance(message, CopyPrepared):
             if region := self._regions.get(message.region):
-                local = self._peers[region.server_id]
+                local = self._peers[region.replica.server_id]
                 local.is_prepared = message.children == tuple(child.peer for child in local.copy)
         elif isinstance(message, PeerStopped):
             local = self._peers[message.peer]
@@ -277,7 +278,7 @@ class Replicas:
             self.is_report_due = True
         elif sealed_index or self._now_ms - local.flushed_at_ms >= SPLIT_FLUSH_MS:
             local.flushed_at_ms = self._now_ms
-            region.flush()
+            region.flushes.start()
         if record.state is RegionState.SEALING and shard and not sealed_index:
             region.propose_internal([_SEAL])
         return region
@@ -300,7 +301,7 @@ class Replicas:
         local.copy, local.is_prepared = tuple(children), False
         self._host.outbox.to_state_writer.append(CopyState(record.id, local.copy))
         for region, peer, *_ in children if sealed else ():
-            parent = self._regions[record.id].server_id
+            parent = self._regions[record.id].replica.server_id
             self._peers[peer] = _LocalPeer(region, Phase.CREATING, parent)
 
     def _own_peer(self, record: RegionRecord) -> int:

@@ -59,11 +59,11 @@ class PeerMeter:
         if now_ms - self._measured_at_ms >= self._settings.report_ms:
             self._measure_load(now_ms)
         keys, membership = machine.keyspaces[REGION_DATABASE], machine.membership
-        flags = LEADS * region.is_leader | SEALED * machine.is_sealed
+        flags = LEADS * region.replica.is_leader | SEALED * machine.is_sealed
         flags |= VOTES * (self._peer in membership.voters and not membership.outgoing)
         flags |= HOT * (self._hot_intervals >= HOT_REPORTS)
         split_key = b""
-        if region.is_leader and machine.shard and not machine.is_sealed:
+        if region.replica.is_leader and machine.shard and not machine.is_sealed:
             is_large = keys.live_bytes > self._settings.region_bytes_max
             if is_large:
                 split_key = _middle_boundary(keys, machine.shard)
@@ -76,8 +76,8 @@ class PeerMeter:
             self._peer,
             flags,
             record.generation if record else 0,
-            region.role.term,
-            node_of(region.role.leader_id),
+            region.replica.role.term,
+            node_of(region.replica.role.leader_id),
             machine.applied_index,
             keys.live_bytes,
             keys.live_keys,

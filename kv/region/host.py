@@ -2,18 +2,18 @@
 
 from collections import Counter
 from collections.abc import Callable, Mapping
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
 from ...messages.client import ClientReply, ErrorResponse
 from ...messages.errors import ErrorCode
 from ...messages.local import DiskSpace, ToRaft, ToStateWriter
 from ...messages.payload import NO_QUOTAS, LogRequest, PeerFlags, Quotas, SessionOpen
-from ...messages.peer import SYSTEM_REGION
 from ..commands import specs_in
+from ..state.machine import StateMachine
+from ..timers import Timers
 
-if TYPE_CHECKING:
-    from ..state.machine import StateMachine
-    from .region import Region
+LARGE_BYTES = 65_536
+"""Responses of at least this size are charged to the response budget."""
 
 UNSENT_BYTES_MAX = 33_554_432
 """The limit for large responses that are queued for one client. Further reads are OVERLOADED."""
@@ -47,12 +47,19 @@ class Limits(NamedTuple):
     watches_per_user: int = 0  # on this node; 0 for no quota
 
 
+class LargeReply(NamedTuple):
+    """A response, and the memory that the actor must release once ZeroMQ has sent it."""
+
+    reply: ClientReply
+    reserved_bytes: int
+
+
 class Outgoing(NamedTuple):
     """The messages to send at the end of one event loop iteration."""
 
     to_raft: list[ToRaft]
     to_state_writer: list[ToStateWriter]
-    replies: list[tuple[bytes, ClientReply]]  # with the ID of each client's connection
+    replies: list[tuple[bytes, ClientReply | LargeReply]]  # with each client's connection ID
 
 
 class Outbox:
@@ -61,7 +68,7 @@ class Outbox:
     def __init__(self) -> None:
         self.to_raft: list[ToRaft] = []
         self.to_state_writer: list[ToStateWriter] = []
-        self.replies: list[tuple[bytes, ClientReply]] = []
+        self.replies: list[tuple[bytes, ClientReply | LargeReply]] = []
         self.refusals = Counter[int](dict.fromkeys(_ALERTING_CODES, 0))  # by code, since startup
 
     def refuse(self, client: bytes, response: ErrorResponse) -> None:
@@ -106,6 +113,8 @@ class ResponseBudget:
 
     def has_capacity(self, client: bytes, size: int) -> bool:
         """Return whether another response of `size` bytes may be queued for the client."""
+        if size < LARGE_BYTES:
+            return True
         fits_client = (
             client not in self._by_client or self._by_client[client] + size <= UNSENT_BYTES_MAX
         )
@@ -117,10 +126,13 @@ class ResponseBudget:
         used = sum(each for other, each in unsent if self._account_of(other) == account)
         return used + size <= USER_UNSENT_BYTES_MAX
 
-    def reserve(self, client: bytes, size: int) -> None:
-        """Charge a response of `size` bytes to the memory budget for unsent responses."""
+    def reserve(self, client: bytes, reply: ClientReply, size: int) -> ClientReply | LargeReply:
+        """Charge a response of `size` bytes if it is large, and return what to queue for it."""
+        if size < LARGE_BYTES:
+            return reply
         self._total += size
         self._by_client[client] = self._by_client.get(client, 0) + size
+        return LargeReply(reply, size)
 
     def release(self, client: bytes, size: int) -> None:
         """Return `size` bytes to the memory budget, after a response was sent or dropped."""
@@ -174,15 +186,15 @@ class SystemReplica:
             membership change.
     """
 
-    def __init__(self, regions: Mapping[int, "Region"]) -> None:
+    machine: StateMachine
+
+    def __init__(self) -> None:
         self.may_authorize = False
         self.peer_flags: Callable[[], PeerFlags] = tuple
-        self._regions = regions
 
-    @property
-    def machine(self) -> "StateMachine":
-        """The state machine of this node's replica of the system region (the main Raft group)."""
-        return self._regions[SYSTEM_REGION].machine
+    def on_loaded(self, machine: StateMachine) -> None:
+        """Use the state machine that the system region has loaded from disk."""
+        self.machine = machine
 
 
 class Host(NamedTuple):
@@ -197,3 +209,6 @@ class Host(NamedTuple):
     user_of: Callable[[bytes], bytes | None]  # the user that a connection has logged in as
     account_of: Callable[[bytes], bytes]  # whose share of the node a connection uses
     system: SystemReplica
+    timers: Timers
+    wake: Callable[[int], None]  # gives a region a turn
+    is_flush_behind: Callable[[], bool]  # whether writes must wait until a flush frees memory

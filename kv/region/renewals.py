@@ -10,14 +10,13 @@ the leader is deposed before that, the next leader renews all leases.
 """
 
 from collections import deque
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
 from ...messages.client import ReadRequest, ReadResponse
 from ...messages.errors import ErrorCode
 from .host import Host
-
-if TYPE_CHECKING:
-    from .region import Region
+from .proposals import Proposals
+from .replica import Replica
 
 PROMISED_MAX = 50_000
 """The most leases whose renewal the leader has accepted but not yet applied through the log.
@@ -34,6 +33,16 @@ RESPONSE_DELAY_MS_MAX = 100
 Waiting means that later reads normally see the renewal.
 """
 
+GRACE_DELAYS = 3
+"""After delaying writes, a leader postpones lease expiry by this multiple of the longest delay.
+
+If a new lease is first renewed in a transaction, a long command can delay each of three steps: the
+response to the grant, proposing the renewal, and applying the renewal.
+"""
+
+GRACE_MS_MIN = 1_000
+"""After a leader has delayed writes, it postpones lease expiry for at least this long."""
+
 _OK = int(ErrorCode.OK)  # looking up and packing an enum member is slow
 
 
@@ -47,8 +56,9 @@ class _DelayedResponse(NamedTuple):
 class Renewals:
     """Tracks the lease renewals that a leader has accepted, until their log entry is applied."""
 
-    def __init__(self, region: "Region", host: Host) -> None:
-        self._region = region
+    def __init__(self, replica: Replica, host: Host, proposals: Proposals) -> None:
+        self._proposals = proposals
+        self._replica = replica
         self._host = host
         self._promised: dict[int, int] = {}  # from lease ID to the first proposal that includes it
         self._responses: deque[_DelayedResponse] = deque()
@@ -59,29 +69,24 @@ class Renewals:
     @property
     def needs_entry(self) -> bool:
         """Whether an accepted lease renewal is not yet part of any applied log entry."""
-        return self._last_needed > self._region.proposals.last_applied
+        return self._last_needed > self._proposals.last_applied
 
-    @property
-    def is_unproposed(self) -> bool:
-        """Whether an accepted lease renewal has not yet been included in a proposed log entry."""
-        return self._last_needed > self._region.proposals.last_proposed
-
-    def serve(self, client: bytes, request: ReadRequest, now_ms: int) -> int:
+    def serve(self, client: bytes, request: ReadRequest) -> int:
         """Handle a lease renewal request, and return the number of leases in it.
 
         Call this only after Raft's ReadIndex check has confirmed leadership for the request.
         """
-        region, user = self._region, self._host.user_of(client)
+        replica, user = self._replica, self._host.user_of(client)
         count = sum([len(leases) for _, leases in request.operations])
-        if not region.is_leader:
-            region.redirect(client, 0, request.request_id)
+        if not replica.is_leader:
+            replica.redirect(client, 0, request.request_id)
         elif count > REQUEST_LEASES_MAX:
-            region.refuse(client, 0, request.request_id, ErrorCode.TOO_LARGE)
-        elif len(self._promised) + count > PROMISED_MAX or not region.is_caught_up_leader:
-            region.refuse(client, 0, request.request_id, ErrorCode.OVERLOADED)
+            replica.refuse(client, 0, request.request_id, ErrorCode.TOO_LARGE)
+        elif len(self._promised) + count > PROMISED_MAX or not replica.is_caught_up_leader:
+            replica.refuse(client, 0, request.request_id, ErrorCode.OVERLOADED)
         else:
-            self._last_needed = region.proposals.last_proposed + 1
-            guard, expired_ms = region.machine.auth.guard(user), self._latest_expired_deadline()
+            self._last_needed = self._proposals.last_proposed + 1
+            guard, expired_ms = replica.machine.auth.guard(user), self._latest_expired_deadline()
             values = [
                 self._renew(leases, expired_ms)
                 if guard is None or self._may_renew(user, leases)
@@ -89,7 +94,7 @@ class Renewals:
                 for _, leases in request.operations
             ]
             response = ReadResponse(request.request_id, 0, 0, tuple(values))
-            due_ms = now_ms + RESPONSE_DELAY_MS_MAX
+            due_ms = self._host.timers.now_ms + RESPONSE_DELAY_MS_MAX
             self._responses.append(_DelayedResponse(self._last_needed, due_ms, client, response))
         return count
 
@@ -103,6 +108,7 @@ class Renewals:
             elapsed_ms: How far the entry advances the state machine's clock.
             grace_ms: How far past its deadline a lease must be for the entry to expire it.
         """
+        self._applied_clock_ms = self._replica.machine.sessions.clock_ms
         self._unapplied[proposal] = elapsed_ms, grace_ms
         return tuple(self._promised)
 
@@ -110,33 +116,33 @@ class Renewals:
         """Forget a proposal that Raft refused. Later proposals include its lease renewals."""
         self._unapplied.pop(proposal, None)
 
-    def on_applied(self, now_ms: int) -> None:
+    def on_applied(self) -> None:
         """Stop tracking the lease renewals in the log entry that was just applied.
 
         Also respond to the clients that were waiting for those renewals.
         """
-        applied = self._region.proposals.last_applied
-        self._applied_clock_ms = self._region.machine.sessions.clock_ms
+        applied = self._proposals.last_applied
+        self._applied_clock_ms = self._replica.machine.sessions.clock_ms
         self._unapplied.pop(applied, None)
         if self._promised:
             self._promised = {
                 lease: proposal for lease, proposal in self._promised.items() if proposal > applied
             }
         if self._responses:
-            self.send_responses(now_ms)
+            self.send_responses()
 
-    def send_responses(self, now_ms: int) -> None:
+    def send_responses(self) -> None:
         """Respond to the lease renewals whose log entry has been applied or is taking too long.
 
         A renewal succeeds in both cases, because the leader applies it before it expires any lease.
         The short wait only lets later reads see the renewal.
         """
-        region, responses = self._region, self._responses
+        replica, responses, now_ms = self._replica, self._responses, self._host.timers.now_ms
         while responses and (
-            responses[0].proposal <= region.proposals.last_applied or responses[0].due_ms <= now_ms
+            responses[0].proposal <= self._proposals.last_applied or responses[0].due_ms <= now_ms
         ):
             _, _, client, response = responses.popleft()
-            response = response._replace(revision=region.machine.revision)
+            response = response._replace(revision=replica.machine.revision)
             self._host.outbox.replies.append((client, response))
 
     def on_deposed(self) -> None:
@@ -146,7 +152,7 @@ class Renewals:
         self._last_needed = 0
 
     def _may_renew(self, user: bytes | None, leases: tuple[int, ...]) -> bool:
-        states = filter(None, map(self._region.machine.leases.get, leases))
+        states = filter(None, map(self._replica.machine.leases.get, leases))
         return all(owner in (None, user) for _, _, owner in states)
 
     def _renew(self, leases: tuple[int, ...], expired_ms: int) -> tuple[int, ...]:
@@ -156,7 +162,7 @@ class Renewals:
         is at or before `expired_ms`. Return the status code OK followed by each lease's TTL, which
         is 0 if the lease was not renewed.
         """
-        table, result = self._region.machine.leases, [_OK]
+        table, result = self._replica.machine.leases, [_OK]
         for lease in leases:
             state = table.get(lease)
             if state and (lease in self._promised or table.deadline(state) > expired_ms):
@@ -178,3 +184,41 @@ class Renewals:
             clock_ms += elapsed_ms
             expired_ms = max(expired_ms, clock_ms - grace_ms)
         return expired_ms
+
+
+class LeaseGrace:
+    """Computes the grace period by which the leader postpones lease expiry after a write stall.
+
+    A long command or a flush stalls all writes, so a new lease could expire before its client even
+    receives the grant. The grace period is a multiple of the longest recent stall. Grace periods do
+    not add up, so the leases of dead clients still expire if stalls keep occurring.
+
+    Attributes:
+        ms: The current grace period.
+    """
+
+    def __init__(self) -> None:
+        self.ms = 0
+        self._until_ms = 0
+        self._unblocked_at_ms: int | None = None  # the last time that writes could be proposed
+        self._was_blocked = False
+
+    def blocked_ms(self, now_ms: int) -> int:
+        """Return for how many ms this region has been unable to propose writes, or 0 if it can."""
+        return now_ms - (self._unblocked_at_ms or 0) if self._was_blocked else 0
+
+    def update(self, now_ms: int, *, is_blocked: bool) -> None:
+        """Start a grace period for leases when a write stall ends, and end it once it has passed.
+
+        `is_blocked` says whether writes are stalled now.
+        """
+        if self._was_blocked and not is_blocked and self._unblocked_at_ms is not None:
+            grace_ms = GRACE_DELAYS * (now_ms - self._unblocked_at_ms)
+            # A shorter delay must not shorten the period that a longer one is still owed.
+            if grace_ms >= self.ms or now_ms >= self._until_ms:
+                self.ms, self._until_ms = grace_ms, now_ms + max(GRACE_MS_MIN, grace_ms)
+        elif self.ms and not is_blocked and now_ms >= self._until_ms:
+            self.ms = 0
+        if not is_blocked or self._unblocked_at_ms is None:
+            self._unblocked_at_ms = now_ms
+        self._was_blocked = is_blocked

@@ -1,393 +1,375 @@
-"""The server side of watches, which are long polls: reads that wait until their range changes.
+"""The server side of watches, which are streams with credit.
 
-After each response, the client polls again from the revision it has reached. A node therefore never
-buffers events for a slow client, and a client that switches to another node misses none. To save
-round trips, a client can let the node repeat its poll a few times (decision 0060).
+The server keeps only a position and a credit for each watch, and reads its events from the history.
+It therefore buffers nothing for a slow client, and a client that reopens a watch on another node
+misses nothing.
 """
 
-from bisect import bisect_left
-from collections import Counter, OrderedDict
-from collections.abc import Iterable, Iterator
-from dataclasses import dataclass
-from itertools import chain, islice, takewhile
-from typing import TypeVar
+from collections import Counter
+from dataclasses import dataclass, field
+from enum import Enum, auto
+from itertools import islice
 
-from ...messages.access import USERS
-from ...messages.client import ReadRequest, WatchedRange
-from ...messages.codec import CodecError
+from ...messages.access import OPERATOR, READ, USERS
+from ...messages.client import CheckWatches, ContinueWatch, OpenWatch, WatchedRange, WatchUpdate
+from ...messages.errors import ErrorCode
 from ...messages.history import KeyRange, position_of
-from ...messages.meta import Space
-from ..commands import OPCODES, decode
+from ...messages.peer import SYSTEM_REGION
+from ..commands import decode, encode
+from ..commands.command import Rejected
 from ..commands.scan import PINNED
-from ..commands.watch import ESTABLISHED, Changes
-from ..state.machine import StateMachine
-from ..state.system import Revisions
+from ..commands.watch import ESTABLISHED, PAGE_BYTES, Changes
+from ..state.txn import ReadView
+from .host import Host
+from .range_index import RangeIndex
+from .replica import Replica
+from .scheduler import Job, Lane, Scheduler
+from .watch_pages import EMPTY_PAGE, MessageBuilder, Page, PageReader
 
-T = TypeVar("T")
+WATCHES_MAX, WATCHES_PER_CLIENT_MAX = 65_536, 8_192
+"""The most watches in one region, and per connection. Further ones are refused as OVERLOADED."""
 
-WATCHES_MAX = 65_536
-"""The most polls that may wait in one region. Further ones are refused as OVERLOADED."""
+SILENCE_MS_MAX = 30_000
+"""A connection's watches are dropped after this long without `CheckWatches`."""
 
-WATCHES_PER_CLIENT_MAX = 8_192
+LEADERLESS_MS_MAX = 1_000
+"""After this long without a known leader, a node redirects its watch clients to other nodes.
 
-POLL_MS_MAX = 60_000
-"""A poll is answered after this long even without events, because its client may be gone."""
-
-REPEAT_MS = 2_000
-"""A poll is repeated only this long after it has arrived, so a quiet watch uses plain polls."""
-
-UPDATES_MAX, UPDATES_PER_CLIENT = 32, 256
-"""A poll gets at most UPDATES_MAX responses, and at most its share of UPDATES_PER_CLIENT.
-
-This limits what a client that has stopped reading leaves in the socket's queue.
+The node may be partitioned from the cluster, in which case its watches would get no events.
 """
 
-UPDATE_BYTES_MAX = 16_384
-"""A poll is not repeated after a result of this size."""
-
-WATCHES_PER_TURN = 1_000
-"""The most watch requests run in one event loop iteration, so that others are not starved."""
-
-PREFIX_LOOKUPS_PER_RANGE = 5
-"""Checking one watched range costs about as much as looking up this many prefixes of a key."""
+UPDATE_BYTES = 32
+"""The approximate size of an update without its events."""
 
 SAMPLED_MAX, RANGES_MAX = 10_000, 100
 """`top_ranges` examines at most SAMPLED_MAX watches and returns at most RANGES_MAX ranges."""
 
 
+class State(Enum):
+    """What a watch is waiting for."""
+
+    OPENING = auto()  # its first turn in the scheduler
+    QUEUED = auto()  # a later turn
+    IDLE = auto()  # a change to its range
+    BLOCKED = auto()  # credit
+    CLOSED = auto()
+
+
 @dataclass(slots=True, eq=False)
-class WaitingWatch:
-    """One long-poll request of a watch."""
+class Watch:
+    """One open watch."""
 
     client: bytes
-    request_id: int
-    command: Changes  # its `after` advances past revisions that did not touch the range
-    deadline_ms: int
-    requested_after: int  # the revision that the client would resume from
-    stem: bytes  # a prefix of every key in its range
-    account: bytes  # whose share of the node it uses
-    user: bytes | None = None  # whose quota it counts against
-    repeats: int = 0  # how often it has been kept open after a response
-    has_found_space: bool = False  # it has been suspended, so a space of that name existed
-    is_confirmed: bool = False  # the node has applied a read index that it requested for this poll
+    id: int
+    user: bytes | None  # whose quota it counts against
+    space: bytes
+    command: Changes  # the range and options that it was opened with
+    credit: int
+    position: tuple[int, int]  # the revision and offset up to which it has no unsent events
+    sent: tuple[int, int]  # the position that the client knows of
+    report_revision: int = 0  # if set, the client gets an update there even without events
+    state: State = State.OPENING
 
     @property
-    def space(self) -> bytes:
-        """The name of the watched keyspace."""
-        return self.command.space or b""
-
-    @property
-    def may_predate_space(self) -> bool:
-        """Whether its revision may have come from an earlier space with the same name."""
-        is_resumed = self.command.options & (ESTABLISHED | PINNED)
-        return bool(is_resumed) and self.space not in (b"", USERS)
+    def trigger(self) -> KeyRange:
+        """The range whose changes wake it. The empty key stands for every revision."""
+        return (b"", b"") if self.report_revision else (self.command.start, self.command.end)
 
 
-OrderedSet = dict[WaitingWatch, None]
-"""A set that iterates in insertion order, which keeps simulations deterministic.
+@dataclass(slots=True)
+class Connection:
+    """The watches of one client."""
 
-The order of a built-in `set` would depend on memory addresses.
-"""
+    account: bytes
+    checked_ms: int
+    check_id: int = 0  # of the `CheckWatches` that waits for its turn
+    watches: dict[int, Watch] = field(default_factory=dict)
 
-OrderedQueue = OrderedDict[WaitingWatch, None]
-"""An ordered set from which the oldest element can be removed in constant time."""
+
+@dataclass(slots=True)
+class IdleWatches:
+    """The watches of one space that have no unsent events up to `revision`."""
+
+    revision: int
+    index: RangeIndex[Watch] = field(default_factory=RangeIndex)
 
 
 class Watches:
-    """The long-poll requests of a region's watches.
+    """The watches of one region.
 
-    A poll is due, suspended or confirming. A due poll is queued to be checked for new events. A
-    suspended poll found no events, and waits for a watched key to change. A confirming poll did not
-    find its space or revision, and waits for a read index. Due polls are served round-robin by user
-    or connection, so a client with thousands of watches does not delay others.
+    While there are `connections`, each turn must call `wake`, run the scheduler, and call `send`.
     """
 
-    def __init__(self) -> None:
-        self._by_request = OrderedDict[tuple[bytes, int], WaitingWatch]()  # in deadline order
-        self._due: OrderedDict[bytes, OrderedQueue] = OrderedDict()  # by account
-        self._suspended: OrderedQueue = OrderedDict()  # oldest first
-        self._confirming: dict[WaitingWatch, ReadRequest] = {}  # with their placeholders
-        self._indexes: dict[bytes, RangeIndex] = {}  # of the suspended polls, by space
-        self._count_by_client = Counter[bytes]()
+    def __init__(self, replica: Replica, host: Host, scheduler: Scheduler) -> None:
+        self.count = 0
+        self.connections: dict[bytes, Connection] = {}  # least recently checked first
+        self._replica = replica
+        self._host = host
+        self._scheduler = scheduler
         self._count_by_user = Counter[bytes | None]()
+        self._idle: dict[bytes, IdleWatches] = {}  # by space
+        self._users_revision = self._compacted = 0  # as of the last `wake`
+        self._leaderless_since_ms: int | None = None
+        # These last for one turn.
+        self._reader: PageReader | None = None
+        self._views: dict[bytes, ReadView | None] = {}  # by connection
+        self._messages: dict[bytes, MessageBuilder] = {}
 
-    def __len__(self) -> int:
-        return len(self._by_request)
-
-    @property
-    def has_due(self) -> bool:
-        """Whether any long poll is queued to be checked for new events."""
-        return bool(self._due)
-
-    @property
-    def only_due_account(self) -> bytes | None:
-        """The user or connection that owns all the long polls that are ready to run.
-
-        The value is None if no poll is ready, or if the ready polls have several owners.
-        """
-        return next(iter(self._due)) if len(self._due) == 1 else None
-
-    def has_capacity(self, client: bytes) -> bool:
-        """Return whether this client may add another long poll."""
-        return len(self) < WATCHES_MAX and self._count_by_client[client] < WATCHES_PER_CLIENT_MAX
-
-    def count_of(self, user: bytes | None) -> int:
-        """Return the number of a user's pending long polls."""
-        return self._count_by_user[user]
-
-    def add(
-        self, client: bytes, request: ReadRequest, now_ms: int, account: bytes, user: bytes | None
-    ) -> None:
-        """Add a long poll, replacing the client's earlier one with the same ID.
-
-        Raises:
-            CodecError: The request does not consist of exactly one `Changes` command.
-        """
-        if len(request.operations) != 1 or request.operations[0][0] != OPCODES[Changes]:
-            raise CodecError("a watch request must contain exactly one operation, of type Changes")
+    def open(self, client: bytes, request: OpenWatch) -> None:
+        """Open a watch from a validated request, replacing any with the same ID."""
         command = decode(request.operations[0])
         assert isinstance(command, Changes)
-        self.cancel(client, request.request_id)
-        deadline_ms, stem = now_ms + POLL_MS_MAX, _stem(command.start, command.end)
-        watch = WaitingWatch(
-            client, request.request_id, command, deadline_ms, command.after, stem, account, user
+        self.close(client, request.request_id)
+        connection, user = self._connection(client), self._host.user_of(client)
+        space, start = command.space or b"", (command.after, command.offset)
+        watch = Watch(
+            client, request.request_id, user, space, command, request.credit, start, start
         )
-        self._by_request[client, request.request_id] = watch
-        self._add_due(watch)
-        self._count_by_client[client] += 1
+        if command.offset:  # the client holds back the first part of that revision
+            watch.report_revision = command.after + 1
+        connection.watches[watch.id] = watch
+        self.count += 1
         self._count_by_user[user] += 1
-
-    def cancel(self, client: bytes, request_id: int) -> None:
-        """Remove a watch's long-poll request without responding, if it is still pending."""
-        if watch := self._by_request.get((client, request_id)):
-            self.remove(watch)
-
-    def remove(self, watch: WaitingWatch) -> None:
-        """Remove a watch's long-poll request."""
-        del self._by_request[watch.client, watch.request_id]
-        if watch in self._due.get(watch.account, ()):
-            _discard(self._due, watch.account, watch)
-        if watch in self._suspended:
-            del self._suspended[watch]
-            self._unindex(watch)
-        self._confirming.pop(watch, None)
-        self._count_by_user[watch.user] -= 1
-        self._count_by_client[watch.client] -= 1
-        if not self._count_by_client[watch.client]:
-            del self._count_by_client[watch.client]
-
-    def pop_due(self, skipped: bytes | None = None) -> WaitingWatch | None:
-        """Dequeue the next watch request (a long poll) to check for new events, or return None.
-
-        The requests of `skipped`, a user or connection that is being throttled, stay queued. The
-        caller must pass the returned request to `suspend`, `start_confirming`, `repeat` or
-        `remove`.
-        """
-        for account, watches in self._due.items():
-            if account != skipped:
-                watch, _ = watches.popitem(last=False)
-                if watches:
-                    self._due.move_to_end(account)
-                else:
-                    del self._due[account]
-                return watch
-        return None
-
-    def suspend(self, watch: WaitingWatch, revision: int) -> None:
-        """Suspend a long poll that found no events, until a key that it watches changes.
-
-        `revision` is the store's current revision.
-        """
-        self._suspended[watch], watch.has_found_space = None, True
-        if (space := watch.space) not in self._indexes:
-            self._indexes[space] = RangeIndex(revision)
-        self._indexes[space].add(watch)
-
-    def start_confirming(self, watch: WaitingWatch, placeholder: ReadRequest) -> None:
-        """Set a long poll aside while `placeholder` waits for a read index on its behalf."""
-        self._confirming[watch] = placeholder
-
-    def confirming(self, client: bytes, placeholder: ReadRequest) -> WaitingWatch | None:
-        """Return the long poll of a placeholder, or None if it has been removed or replaced."""
-        watch = self._by_request.get((client, placeholder.request_id))
-        return watch if watch and self._confirming.get(watch) is placeholder else None
-
-    def confirm(self, watch: WaitingWatch) -> None:
-        """Queue a long poll again, because its read index has been applied."""
-        del self._confirming[watch]
-        watch.is_confirmed = True
-        self._add_due(watch)
-
-    def overdue(self, now_ms: int) -> list[WaitingWatch]:
-        """Return the long polls that are still confirming after their deadline."""
-        return [watch for watch in self._expired(now_ms) if watch in self._confirming]
-
-    def may_repeat(self, watch: WaitingWatch, now_ms: int) -> bool:
-        """Return whether a watch's long-poll request may stay open after its next response.
-
-        The client then receives further events without sending a new request. The number of
-        responses to one request and the request's age are limited.
-        """
-        if not watch.command.options & ESTABLISHED or watch.command.offset:
-            return False
-        share = UPDATES_PER_CLIENT // self._count_by_client[watch.client]
-        arrived_ms = watch.deadline_ms - POLL_MS_MAX
-        return watch.repeats + 1 < min(UPDATES_MAX, share) and now_ms - arrived_ms < REPEAT_MS
-
-    def repeat(self, watch: WaitingWatch, after: int, revision: int) -> None:
-        """Keep a long poll open after a response, so that the client need not send it again.
-
-        The poll continues with the events after revision `after`. `revision` is the store's current
-        revision.
-        """
-        watch.command, watch.requested_after = _starting_after(watch.command, after), after
-        watch.repeats += 1
-        if after == revision:
-            self.suspend(watch, revision)
+        quota = self._host.limits.watches_per_user
+        total = max(self.count, self._scheduler.sizes[Lane.WATCH])  # closed ones may be queued
+        if user != OPERATOR and 0 < quota < self._count_by_user[user]:
+            self._end(watch, ErrorCode.WATCH_QUOTA_EXCEEDED, quota)
+        elif total > WATCHES_MAX or len(connection.watches) > WATCHES_PER_CLIENT_MAX:
+            self._end(watch, ErrorCode.OVERLOADED)
+        elif self._is_in_named_space(watch):
+            # A lagging node may lack the space, or still have an older one of the same name.
+            self._scheduler.add_linearizable(self._job(watch))
         else:
-            self._add_due(watch)
+            self._scheduler.add(self._job(watch))
 
-    def wake(self, machine: StateMachine, now_ms: int) -> None:
-        """Wake the suspended long polls that may now need a response.
+    def resume(self, client: bytes, request: ContinueWatch) -> None:
+        """Give a watch more credit, or a revision to report."""
+        if watch := self._find(client, request.request_id):
+            watch.credit += request.credit
+            self._queue(watch)
+            watch.report_revision = request.report_revision or watch.report_revision
 
-        A poll wakes when a key that it watches was written or deleted, when the poll times out, or
-        when its start revision was compacted. `pop_due` then returns the poll.
-        """
-        for name, index in list(self._indexes.items()) if self._indexes else ():
-            self._wake_space(index, machine.catalog.spaces.get(name), machine)
-        self._resume([watch for watch in self._expired(now_ms) if watch in self._suspended])
-        while self._suspended:
-            watch = next(iter(self._suspended))
-            is_compacted = watch.requested_after < machine.compacted and watch.space != USERS
-            if not is_compacted:
+    def close(self, client: bytes, watch_id: int) -> None:
+        """Remove a watch if it is open, without telling its client."""
+        if watch := self._find(client, watch_id):
+            if watch.state is State.IDLE:
+                self._idle[watch.space].index.remove(watch.trigger, watch)
+            watch.state = State.CLOSED
+            del self.connections[client].watches[watch_id]
+            self.count -= 1
+            self._count_by_user[watch.user] -= 1
+
+    def check(self, client: bytes, request: CheckWatches) -> None:
+        """Keep a connection's watches alive, and queue a job that lists them."""
+        connection = self._connection(client)
+        self.connections[client] = self.connections.pop(client)
+        if request.request_id and not connection.check_id:
+            job = Job(Lane.WATCH, connection.account, client, 0, self._list, connection)
+            self._scheduler.add(job)
+        connection.check_id = request.request_id or connection.check_id
+        connection.checked_ms = self._host.timers.now_ms
+
+    def wake(self) -> None:
+        """Queue the idle watches that the entries applied since the last turn may affect."""
+        machine, system = self._replica.machine, self._host.system
+        if self._replica.id != SYSTEM_REGION and not system.may_authorize:
+            self.redirect_all()
+        affects_all = machine.is_sealed or system.machine.users_revision != self._users_revision
+        self._users_revision = system.machine.users_revision
+        for name, idle in list(self._idle.items()):
+            revision = self._revision_of(name)
+            if revision != idle.revision or affects_all:
+                for watch in idle.index.all() if affects_all else self._affected(name, idle):
+                    self._queue(watch)
+                idle.revision = revision
+                if not idle.index:
+                    del self._idle[name]
+        if machine.compacted != self._compacted:
+            self._compacted = machine.compacted
+            for watch in self._all():  # each client needs a position at which it can reopen
+                if watch.sent < (machine.compacted, 0) and watch.space != USERS:
+                    self._queue(watch)
+                    watch.report_revision = watch.report_revision or machine.compacted
+
+    def send(self) -> None:
+        """Send one message to each connection that has updates."""
+        self._reader, self._views = None, {}
+        for client in list(self._messages):
+            self._send(client)
+
+    def expire(self, now_ms: int) -> None:
+        """Drop the watches of silent clients, and all watches if there has long been no leader."""
+        replica = self._replica
+        is_current = replica.is_leader or replica.leader_endpoint or replica.machine.is_sealed
+        if is_current or not self.count:
+            self._leaderless_since_ms = None
+        elif self._leaderless_since_ms is None:
+            self._leaderless_since_ms = now_ms
+        elif now_ms - self._leaderless_since_ms >= LEADERLESS_MS_MAX:
+            self._leaderless_since_ms = None
+            self.redirect_all()
+        while self.connections:
+            client, connection = next(iter(self.connections.items()))
+            if now_ms - connection.checked_ms < SILENCE_MS_MAX:
                 break
-            # After a compaction, respond now so that the client has a revision it can resume from.
-            watch.deadline_ms = min(watch.deadline_ms, now_ms)
-            self._resume([watch])
+            for watch_id in list(connection.watches):
+                self.close(client, watch_id)
+            del self.connections[client]
 
-    def oldest(self, count: int) -> list[WaitingWatch]:
-        """Return up to `count` pending watch requests (long polls), without removing them.
-
-        Those that are due to be checked for new events are listed first.
-        """
-        return list(islice(chain(*self._due.values(), self._confirming, self._suspended), count))
+    def redirect_all(self) -> None:
+        """End all watches, so that their clients reopen them on another node."""
+        for watch in self._all():
+            self._end(watch, ErrorCode.NOT_LEADER)
+        self.send()
 
     def top_ranges(self) -> tuple[WatchedRange, ...]:
         """Return the most watched ranges, based on a sample if there are very many watches."""
-        sample = islice(self._by_request.values(), SAMPLED_MAX)
+        sample = islice(self._all(), SAMPLED_MAX)
         counts = Counter([(each.space, each.command.start, each.command.end) for each in sample])
         return tuple([WatchedRange(*key, count) for key, count in counts.most_common(RANGES_MAX)])
 
-    def _expired(self, now_ms: int) -> Iterator[WaitingWatch]:
-        return takewhile(lambda watch: watch.deadline_ms <= now_ms, self._by_request.values())
+    def _all(self) -> list[Watch]:
+        return [watch for each in self.connections.values() for watch in each.watches.values()]
 
-    def _wake_space(self, index: "RangeIndex", space: Space | None, machine: StateMachine) -> None:
-        """Wake the idle watches on `space` for which a watched key has changed.
+    def _find(self, client: bytes, watch_id: int) -> Watch | None:
+        connection = self.connections.get(client)
+        return connection.watches.get(watch_id) if connection else None
 
-        `index` holds those watches. All of them are woken if the changed keys cannot be determined
-        quickly.
-        """
-        if space is None or space.create_revision > index.revision or machine.is_sealed:
-            self._resume(list(index.all()))  # the keys have been dropped, or have moved elsewhere
+    def _connection(self, client: bytes) -> Connection:
+        account = self._host.account_of(client)
+        if client not in self.connections:
+            self.connections[client] = Connection(account, self._host.timers.now_ms)
+        self.connections[client].account = account  # the client may have logged in since
+        return self.connections[client]
+
+    def _is_in_named_space(self, watch: Watch) -> bool:
+        return bool(watch.space) and self._replica.id == SYSTEM_REGION
+
+    def _revision_of(self, space: bytes) -> int:
+        machine = self._replica.machine
+        return machine.users_revision if space == USERS else machine.revision
+
+    def _affected(self, name: bytes, idle: IdleWatches) -> list[Watch]:
+        machine = self._replica.machine
+        space = machine.catalog.spaces.get(name)
+        if space is None or not machine.has_events(space, idle.revision):
+            return idle.index.all()
+        keys = machine.keyspaces[space.database].changed_keys(position_of(idle.revision + 1, 0))
+        return idle.index.all() if keys is None else idle.index.matching([b"", *keys])
+
+    def _job(self, watch: Watch) -> Job:
+        account = self.connections[watch.client].account
+        return Job(Lane.WATCH, account, watch.client, watch.id, self._serve, watch)
+
+    def _queue(self, watch: Watch) -> None:
+        if watch.state is State.IDLE:
+            idle = self._idle[watch.space]
+            idle.index.remove(watch.trigger, watch)
+            watch.position = max(watch.position, (idle.revision, 0))
+        elif watch.state is not State.BLOCKED:
             return
-        revision = machine.last_revision(Revisions.of(space))
-        if revision != index.revision:
-            keys = machine.keyspaces[space.database].changed_keys(
-                position_of(index.revision + 1, 0)
-            )
-            self._resume(list(index.all() if keys is None else index.matching(keys)))
-            index.revision = revision
+        watch.state = State.QUEUED
+        self._scheduler.add(self._job(watch))
 
-    def _resume(self, watches: list[WaitingWatch]) -> None:
-        for watch in watches:
-            # Skip the revisions already examined: they have no events, and may be compacted by now.
-            examined = self._indexes[watch.space].revision
-            if watch.command.after < examined and not watch.command.offset:
-                watch.command = _starting_after(watch.command, examined)
-            del self._suspended[watch]
-            self._unindex(watch)
-            self._add_due(watch)
+    def _serve(self, client: bytes, watch: Watch) -> int:
+        """Send a watch its next page, decide what it waits for next, and return the work done."""
+        if watch.state is State.CLOSED:
+            return 0
+        machine = self._replica.machine
+        reader = self._reader = self._reader or PageReader(ReadView(machine, None, 0))
+        reader.view.reset_steps()
+        try:
+            page = self._read(watch, reader)
+        except Rejected as rejected:
+            self._end(watch, rejected.code, rejected.limit)
+            return reader.view.steps
+        steps, revision = reader.view.steps, self._revision_of(watch.space)
+        if page.changes and watch.credit <= 0:
+            watch.state = State.BLOCKED
+            return steps
+        watch.position = page.revision, page.offset
+        if is_reported := 0 < watch.report_revision <= page.revision:
+            watch.report_revision = 0
+        _, sent_offset = watch.sent
+        if page.changes or is_reported or (sent_offset and not page.offset):
+            steps += self._update(watch, page)
+        if page.revision < revision or machine.is_sealed:
+            watch.state = State.QUEUED
+            self._scheduler.add(self._job(watch))
+        else:
+            watch.state = State.IDLE
+            if watch.space not in self._idle:
+                self._idle[watch.space] = IdleWatches(revision)
+            self._idle[watch.space].index.add(watch.trigger, watch)
+        if page.changes and self._messages[client].size >= PAGE_BYTES:
+            self._send(client)
+        return steps
 
-    def _add_due(self, watch: WaitingWatch) -> None:
-        if watch.account not in self._due:
-            self._due[watch.account] = OrderedDict()
-        self._due[watch.account][watch] = None
+    def _read(self, watch: Watch, reader: PageReader) -> Page:
+        """Return a watch's next page, or raise Rejected with the error that ends the watch."""
+        replica, client, is_new = self._replica, watch.client, watch.state is State.OPENING
+        start, end, _, options, _, space = watch.command
+        after, offset = watch.position
+        command = Changes(start, end, after, options | ESTABLISHED * (not is_new), offset, space)
+        if client not in self._views:
+            self._views[client] = replica.read_view(self._host.user_of(client))
+        if (view := self._views[client]) is None:
+            raise Rejected(ErrorCode.UNAUTHENTICATED)
+        if replica.machine.shard and (code := replica.read_error(encode(command))):
+            raise Rejected(code)
+        if view.guard is not None:
+            view.guard.check(READ, watch.space, start, end)
+        try:
+            return reader.read(command)
+        except Rejected as rejected:
+            if rejected.code != ErrorCode.FUTURE_REVISION:
+                raise
+            if is_new and options & (ESTABLISHED | PINNED) and self._is_in_named_space(watch):
+                # This node is not lagging, so the revision is from a dropped sharded space.
+                oldest = replica.machine.oldest_retained(view.catalog.spaces[watch.space])
+                raise Rejected(ErrorCode.COMPACTED, oldest + 1) from None
+            return Page(after, offset, (), 0)
 
-    def _unindex(self, watch: WaitingWatch) -> None:
-        index = self._indexes[watch.space]
-        index.remove(watch)
-        if index.is_empty:
-            del self._indexes[watch.space]
+    def _list(self, client: bytes, connection: Connection) -> int:
+        """Answer a connection's `CheckWatches`."""
+        if self.connections.get(client) is not connection:
+            return 0
+        self._messages.setdefault(client, MessageBuilder())
+        for watch in list(connection.watches.values()):
+            if watch.state is State.BLOCKED:  # its credit may have been lost, so have it reopened
+                self.close(client, watch.id)
+                continue
+            if watch.state is State.IDLE:
+                watch.position = max(watch.position, (self._idle[watch.space].revision, 0))
+            self._update(watch, EMPTY_PAGE)
+        self._send(client, connection.check_id)
+        connection.check_id = 0
+        return 2 * len(connection.watches)
 
+    def _end(self, watch: Watch, code: int, limit: int = 0) -> None:
+        self._update(watch, EMPTY_PAGE, code, limit)
+        self.close(watch.client, watch.id)
 
-class RangeIndex:
-    """Finds the watch requests whose key ranges contain any of a set of changed keys.
+    def _update(self, watch: Watch, page: Page, code: int = 0, limit: int = 0) -> int:
+        """Tell the client a watch's position and the events before it. Return the work done."""
+        message = self._messages.get(watch.client)
+        if message is None:
+            message = self._messages[watch.client] = MessageBuilder()
+        steps_before, index = message.steps, message.index_of(page)
+        message.updates.append(
+            WatchUpdate(watch.id, *watch.sent, *watch.position, index, code, limit)
+        )
+        watch.sent = watch.position
+        watch.credit -= page.size
+        return message.steps - steps_before
 
-    Ranges are indexed by their *stem*, the common prefix of their start and end. Every key in a
-    range starts with its stem, so a changed key need not be compared with all ranges.
-
-    Attributes:
-        revision: The last revision whose changed keys have been matched against these watches.
-    """
-
-    def __init__(self, revision: int) -> None:
-        self.revision = revision
-        self._by_stem: dict[bytes, dict[KeyRange, OrderedSet]] = {}
-        self._stem_lengths = Counter[int]()
-
-    @property
-    def is_empty(self) -> bool:
-        return not self._by_stem
-
-    def add(self, watch: WaitingWatch) -> None:
-        if watch.stem not in self._by_stem:
-            self._by_stem[watch.stem] = {}
-            self._stem_lengths[len(watch.stem)] += 1
-        self._by_stem[watch.stem].setdefault(watch.command[:2], {})[watch] = None
-
-    def remove(self, watch: WaitingWatch) -> None:
-        ranges = self._by_stem[watch.stem]
-        _discard(ranges, watch.command[:2], watch)
-        if not ranges:
-            del self._by_stem[watch.stem]
-            self._stem_lengths[length := len(watch.stem)] -= 1
-            if not self._stem_lengths[length]:
-                del self._stem_lengths[length]
-
-    def matching(self, keys: Iterable[bytes]) -> Iterator[WaitingWatch]:
-        """Yield each watch request whose range contains at least one of the keys."""
-        changed = sorted(set(keys))
-        stems: Iterable[bytes] = self._by_stem
-        if len(changed) * len(self._stem_lengths) < PREFIX_LOOKUPS_PER_RANGE * len(self._by_stem):
-            prefixes = {key[:length] for length in self._stem_lengths for key in changed}
-            stems = sorted(prefixes & self._by_stem.keys())
-        for stem in stems:
-            for (start, end), watches in self._by_stem[stem].items():
-                index = bisect_left(changed, start)
-                if index < len(changed) and (not end or changed[index] < end):
-                    yield from watches
-
-    def all(self) -> Iterator[WaitingWatch]:
-        return chain(*(each for ranges in self._by_stem.values() for each in ranges.values()))
-
-
-def _starting_after(command: Changes, after: int) -> Changes:
-    return tuple.__new__(Changes, (*command[:2], after, *command[3:]))  # `_replace` is slower
-
-
-def _stem(start: bytes, end: bytes) -> bytes:
-    """Return the longest common prefix of `start` and `end`.
-
-    Every key in `[start, end)` has this prefix.
-    """
-    length = min(len(start), len(end))
-    difference = int.from_bytes(start[:length]) ^ int.from_bytes(end[:length])
-    return start[: length - (difference.bit_length() + 7) // 8]
-
-
-def _discard(
-    groups: dict[T, OrderedSet] | dict[T, OrderedQueue], key: T, watch: WaitingWatch
-) -> None:
-    del groups[key][watch]
-    if not groups[key]:
-        del groups[key]
+    def _send(self, client: bytes, check_id: int = 0) -> None:
+        message, budget = self._messages.pop(client), self._host.response_budget
+        size = message.size + UPDATE_BYTES * len(message.updates)
+        if budget.has_capacity(client, size):
+            events = message.build(check_id, self._replica.id, self._replica.machine.revision)
+            self._host.outbox.replies.append((client, budget.reserve(client, events, size)))
+            return
+        for update in message.updates:
+            self.close(client, update.watch)
+            self._replica.refuse(client, 0, update.watch, ErrorCode.OVERLOADED)

@@ -30,14 +30,14 @@ from ...messages.client import (
 from ...messages.errors import ErrorCode
 from ...messages.hello import node_of
 from ...messages.local import DesiredMembers, LogStatus, LogStatusRequest
-from ...messages.meta import ENDPOINT, MemberAddress, Members
+from ...messages.meta import ENDPOINT, MemberAddress
 from ...messages.peer import SYSTEM_REGION
-from ...messages.regions import NO_REGIONS, REPORT_NUMBERS, RegionCatalog
+from ...messages.regions import REPORT_NUMBERS
 from ..placement.placement import Placement
 from ..region.host import Host
 from ..region.region import Region
 from ..region.watches import RANGES_MAX
-from .metrics import HostProbe, OperationTotals, SampleHistory, ServerMetrics
+from .metrics import SAMPLE_MS, HostProbe, OperationTotals, SampleHistory, ServerMetrics
 
 JOINING = "the node is catching up with the cluster and does not vote yet"
 JOINING_DISK_FULL = "the node cannot catch up with the cluster, because its disk is full"
@@ -103,23 +103,18 @@ class Admin:
         self._host = host
         self._endpoints = endpoints
         self._regions = regions
-        self._system = regions[SYSTEM_REGION]
+        self._system = regions[SYSTEM_REGION].replica
         self._metrics = metrics
         self._probe = probe
         self._placement = placement
         self._totals = OperationTotals()
         self._samples = SampleHistory()
-        self._announced: tuple[Members, RegionCatalog] = {}, NO_REGIONS
         self._status_requests: dict[int, list[tuple[bytes, StatusRequest | CountersRequest]]] = {}
         self._listings: deque[tuple[bytes, ListingRequest]] = deque()
         self._raft_views: deque[tuple[bytes, RaftViewRequest]] = deque()
         self._raft_view_client = b""  # whose request Raft is working on
         self._raft_view_at_ms = -RAFT_VIEW_INTERVAL_MS
-
-    @property
-    def has_work(self) -> bool:
-        """Whether some requests were deferred to the next event loop iteration."""
-        return bool(self._listings)
+        host.timers.call_within(0, self._take_sample)
 
     @property
     def waiting_for_raft(self) -> int:
@@ -140,8 +135,10 @@ class Admin:
             self._status_requests.setdefault(region, []).append((client, request))
         elif isinstance(request, RaftViewRequest) and len(self._raft_views) < QUEUED_MAX:
             self._raft_views.append((client, request))
+            self._schedule_raft_view()
         elif isinstance(request, ListingRequest) and len(self._listings) < QUEUED_MAX:
             self._listings.append((client, request))
+            self._host.timers.call_within(0, self._serve_listings)
         else:
             self._system.refuse(client, 0, request.request_id, ErrorCode.OVERLOADED)
 
@@ -150,6 +147,7 @@ class Admin:
         if isinstance(message, RaftView):
             self._reply(self._raft_view_client, message)
             self._raft_view_client = b""
+            self._schedule_raft_view()
             return
         counters: CounterList = ()
         for client, request in self._status_requests.pop(message.region, ()):
@@ -165,33 +163,42 @@ class Admin:
         for client, request in self._status_requests.pop(region, ()):
             self._system.refuse(client, 0, request.request_id, ErrorCode.REGION_NOT_FOUND)
 
-    def turn(self, now_ms: int) -> None:
-        """Do the administrative work of one event loop iteration.
-
-        This records the periodic metrics, passes membership changes to Raft, and serves queued
-        requests.
-        """
-        if now_ms >= self._samples.due_ms:
-            self._take_sample(now_ms)
+    def announce_members(self) -> None:
+        """Pass the desired membership in the catalog on to Raft."""
         catalog = self._system.machine.catalog
-        if catalog.members != self._announced[0] or catalog.regions is not self._announced[1]:
-            self._announce_members()
-        if not (self._listings or self._raft_views):
+        members, regions = catalog.members, catalog.regions
+        if not members:
             return
+        active = {node: member for node, member in members.items() if member}
+        peers = tuple((node, _valid_endpoint(member.peer)) for node, member in active.items())
+        removed = tuple(members.keys() - active.keys() - regions.nodes())  # drain a store first
+        learners = tuple(node for node, member in active.items() if not member.votes)
+        self._host.outbox.to_raft.append(DesiredMembers(SYSTEM_REGION, peers, removed, learners))
+        for node, member in active.items():
+            if _valid_endpoint(member.client):
+                self._endpoints[node] = member.client
+
+    def _serve_listings(self) -> None:
         for _ in range(min(LISTINGS_PER_TURN, len(self._listings))):
-            self._serve_listing(*self._listings.popleft(), now_ms)
-        if not self._raft_views or self._raft_view_client:
-            return
-        if now_ms - self._raft_view_at_ms >= RAFT_VIEW_INTERVAL_MS:
-            self._raft_view_client, request = self._raft_views.popleft()
-            self._raft_view_at_ms = now_ms
-            self._host.outbox.to_raft.append(request)
+            self._serve_listing(*self._listings.popleft(), self._host.timers.now_ms)
+        if self._listings:
+            self._host.timers.call_within(1, self._serve_listings)
+
+    def _schedule_raft_view(self) -> None:
+        if self._raft_views and not self._raft_view_client:
+            delay_ms = self._raft_view_at_ms + RAFT_VIEW_INTERVAL_MS - self._host.timers.now_ms
+            self._host.timers.call_within(delay_ms, self._request_raft_view)
+
+    def _request_raft_view(self) -> None:
+        self._raft_view_client, request = self._raft_views.popleft()
+        self._raft_view_at_ms = self._host.timers.now_ms
+        self._host.outbox.to_raft.append(request)
 
     def _reply(self, client: bytes, reply: ClientReply) -> None:
         self._host.outbox.replies.append((client, reply))
 
     def _welcome(self, client: bytes, request: Hello) -> None:
-        region = self._regions[request.region]
+        region = self._regions[request.region].replica
         if request.version != VERSION:
             region.refuse(client, 0, request.request_id, ErrorCode.BAD_VERSION)
             return
@@ -208,7 +215,7 @@ class Admin:
         self._reply(client, welcome)
 
     def _status(self, request_id: int, log: LogStatus) -> Status:
-        region, info = self._regions[log.region], self._info
+        region, info = self._regions[log.region].replica, self._info
         membership = region.machine.membership
         voters = [("voter", node_of(server)) for server in sorted(membership.voters)]
         learner_ids = sorted({*membership.learners, *membership.learners_next})
@@ -246,7 +253,7 @@ class Admin:
         draining = sorted(removed & catalog.regions.nodes()) if removed else ()
         changing = [("draining", node) for node in draining]
         if system.is_leader:  # only the leader's clock advances between log entries
-            reserved = catalog.reserved_servers(machine.sessions.clock_ms + system.unlogged_ms)
+            reserved = catalog.reserved_servers(system.now_ms)
             stopping = sorted(reserved & machine.membership.servers())
             changing += [("stopping", node_of(server)) for server in stopping]
         return changing
@@ -278,11 +285,11 @@ class Admin:
             ("compacted", machine.compacted),
             ("sessions", len(machine.sessions)),
             ("leases", len(machine.leases)),
-            ("watches", sum(len(region.reads.watches) for region in regions)),
+            ("watches", sum(region.watches.count for region in regions)),
             ("spaces", len(machine.catalog.spaces) + len(machine.catalog.regions.spaces)),
             ("waiting_write_bytes", self._host.write_budget.used_bytes),
             ("waiting_reads", sum(region.reads.waiting for region in regions)),
-            ("waiting_for_leader", sum(region.parked for region in regions)),
+            ("waiting_for_leader", sum(len(region.replica.parked) for region in regions)),
             ("disk_full", int(not self._host.disk.has_space)),
             ("backup_time_s", machine.catalog.backups.backup_time_ms // 1000),
             ("auth_enabled", int(machine.auth.is_enabled)),
@@ -293,7 +300,7 @@ class Admin:
         )
 
     def _region_counters(self) -> CounterList:
-        sharded = (each for each in self._regions.values() if each is not self._system)
+        sharded = (each.replica for each in self._regions.values() if each.id != SYSTEM_REGION)
         led = (each.machine for each in sharded if each.is_leader and not each.machine.is_sealed)
         return (
             ("leader_operations", self._totals.leader_writes),
@@ -301,7 +308,9 @@ class Admin:
             *self._placement.counters(),
         )
 
-    def _take_sample(self, now_ms: int) -> None:
+    def _take_sample(self) -> None:
+        now_ms = self._host.timers.now_ms
+        self._host.timers.call_within(SAMPLE_MS - now_ms % SAMPLE_MS, self._take_sample)
         system, totals, latency = self._system, self._totals, self._metrics.latency
         totals.update(self._regions.values())
         self._samples.add(
@@ -316,20 +325,6 @@ class Admin:
             *self._probe.memory_and_disk_bytes(),
             *([totals.leader_writes] if self._placement.is_needed else ()),
         )
-
-    def _announce_members(self) -> None:
-        catalog = self._system.machine.catalog
-        members, regions = self._announced = catalog.members, catalog.regions
-        if not members:
-            return
-        active = {node: member for node, member in members.items() if member}
-        peers = tuple((node, _valid_endpoint(member.peer)) for node, member in active.items())
-        removed = tuple(members.keys() - active.keys() - regions.nodes())  # drain a store first
-        learners = tuple(node for node, member in active.items() if not member.votes)
-        self._host.outbox.to_raft.append(DesiredMembers(SYSTEM_REGION, peers, removed, learners))
-        for node, member in active.items():
-            if _valid_endpoint(member.client):
-                self._endpoints[node] = member.client
 
     def _serve_listing(self, client: bytes, request: ListingRequest, now_ms: int) -> None:
         if isinstance(request, MembersRequest):
@@ -366,13 +361,13 @@ class Admin:
 
     def _list_clients(self, request_id: int) -> ClientList:
         sessions = self._system.machine.sessions
-        now_ms = sessions.clock_ms + self._system.unlogged_ms
+        now_ms = self._system.now_ms
         # Anyone who knows a session's ID can write in it, so only its low bits are listed.
         rows = tuple(
             (session.id % 2**16, now_ms - session.used_at_ms, session.last_sequence)
             for session in sessions.most_recent(SESSIONS_LISTED)
         )
-        ranges = [each for one in self._regions.values() for each in one.reads.watches.top_ranges()]
+        ranges = [each for one in self._regions.values() for each in one.watches.top_ranges()]
         ranges.sort(key=lambda watched: -watched.clients)
         return ClientList(request_id, rows, tuple(ranges[:RANGES_MAX]))
 

@@ -10,6 +10,7 @@ from ...messages.client import (
     Login,
     LoginResponse,
     OpenSession,
+    OpenWatch,
     Operation,
     ReadRequest,
     WriteRequest,
@@ -19,14 +20,15 @@ from ...messages.errors import ErrorCode
 from ...messages.payload import SessionOpen, SessionWrite
 from ...messages.peer import SYSTEM_REGION
 from ...messages.regions import RegionState
-from ..auth import Authorizer
 from ..commands import COMMANDS, OPCODES, decode, specs_in
 from ..commands.leases import Renew, Revoke
 from ..commands.spans import region_error
 from ..commands.validate import SizeLimits, UnknownOperation, Validator
+from ..commands.watch import Changes
 from ..region.host import Limits, Outbox, SystemReplica
 from ..region.proposals import OPERATION_COST, Pending
 from ..region.region import Region
+from ..region.replica import Replica
 
 LOGINS_MAX = 65_536
 """The maximum number of authenticated connections. At the limit, a new login evicts the oldest."""
@@ -89,7 +91,7 @@ class Admission:
     def __init__(
         self, regions: Mapping[int, Region], limits: Limits, operator_digest: bytes, outbox: Outbox
     ) -> None:
-        self.system = SystemReplica(regions)
+        self.system = SystemReplica()
         self._outbox = outbox
         sizes = SizeLimits(limits.key_bytes_max, limits.value_bytes_max)
         self._regions = regions
@@ -101,10 +103,6 @@ class Admission:
         self._failed_logins = RateLimiter(FAILED_LOGINS_MAX)
         self._session_opens = RateLimiter(SESSION_OPENS_MAX)
 
-    @property
-    def _auth(self) -> Authorizer:
-        return self._regions[SYSTEM_REGION].machine.auth
-
     def admit_write(self, region: Region, client: bytes, request: WriteRequest, size: int) -> bool:
         """Check a write request of `size` bytes, and pass it to its region to be proposed.
 
@@ -114,50 +112,49 @@ class Admission:
         Raises:
             CodecError: An operation is malformed.
         """
+        replica = region.replica
         session, first_sequence, acknowledged_below, operations, _ = request
-        if region.machine.is_sealed:
-            response = region.machine.sealed_response(session, first_sequence)
+        if replica.machine.is_sealed:
+            response = replica.machine.sealed_response(session, first_sequence)
             self._outbox.replies.append((client, response))
             return False
-        if not region.is_leader:  # validating a large request takes longer than decoding it
-            region.redirect(client, session, first_sequence)
+        if not replica.is_leader:  # validating a large request takes longer than decoding it
+            replica.redirect(client, session, first_sequence)
             return False
         user = self.user_of(client)
-        if (problem := self._check_write(region, user, operations)) is not None:
+        if (problem := self._check_write(replica, user, operations)) is not None:
             index, code = problem
-            region.refuse(client, session, first_sequence + index, code)
+            replica.refuse(client, session, first_sequence + index, code)
             return False
         size += len(user or b"")  # the log entry includes the user's name
         cost = size + OPERATION_COST * len(operations)
         size += OPERATION_OVERHEAD_BYTES * len(operations)
-        fields = session, first_sequence, acknowledged_below, operations, user
-        write = tuple.__new__(SessionWrite, fields)  # twice as fast as calling the class
-        account = b"" if user is None else self._user_account(user)
-        pending = tuple.__new__(Pending, (client, session, first_sequence, size, cost, account))
-        region.submit(pending, write, changes_members=self._write_validator.changes_members)
+        write = SessionWrite(session, first_sequence, acknowledged_below, operations, user)
+        account, changes_members = self.account_of(client), self._write_validator.changes_members
+        region.submit(
+            Pending(client, account, session, first_sequence, size, cost, write, changes_members)
+        )
         return True
 
-    def admit_read(self, region: Region, client: bytes, request: ReadRequest) -> bool:
-        """Submit a read request to its region. Return False if it is refused.
+    def admit_read(self, region: Region, client: bytes, request: ReadRequest | OpenWatch) -> bool:
+        """Submit a read or a watch to its region. Return False if it is refused.
 
         Raises:
             CodecError: An operation is malformed.
         """
-        operations, validator = request.operations, self._read_validator
-        if request.consistency == RENEW:
-            validator = self._write_validator
-            if region.id != SYSTEM_REGION:
-                raise CodecError("leases can be renewed only in the system region")
-            if any(operation[0] != OPCODES[Renew] for operation in operations):
-                raise CodecError("a renewal request may contain only Renew operations")
-        if self._auth.is_enabled and self.user_of(client) is None:
-            region.refuse(client, 0, request.request_id, ErrorCode.UNAUTHENTICATED)
+        replica = region.replica
+        operations, validator = request.operations, self._validator_for(request)
+        if self.system.machine.auth.is_enabled and self.user_of(client) is None:
+            replica.refuse(client, 0, request.request_id, ErrorCode.UNAUTHENTICATED)
         elif validator.first_too_large(operations) is not None:
-            region.refuse(client, 0, request.request_id, ErrorCode.TOO_LARGE)
-        elif region.id != SYSTEM_REGION and region.machine.shard is None:  # it awaits a snapshot
-            region.refuse(client, 0, request.request_id, ErrorCode.NOT_LEADER)
-        elif region.id != SYSTEM_REGION and not self._may_serve(region, self.user_of(client)):
-            region.refuse(client, 0, request.request_id, ErrorCode.OVERLOADED)
+            replica.refuse(client, 0, request.request_id, ErrorCode.TOO_LARGE)
+        elif replica.id != SYSTEM_REGION and replica.machine.shard is None:  # it awaits a snapshot
+            replica.refuse(client, 0, request.request_id, ErrorCode.NOT_LEADER)
+        elif replica.id != SYSTEM_REGION and not self._may_serve(replica, self.user_of(client)):
+            replica.refuse(client, 0, request.request_id, ErrorCode.OVERLOADED)
+        elif isinstance(request, OpenWatch):
+            region.watches.open(client, request)
+            return True
         else:
             region.reads.submit(client, request)
             return True
@@ -167,19 +164,20 @@ class Admission:
         self, region: Region, client: bytes, request: OpenSession, size: int, now_ms: int
     ) -> None:
         """Submit an OpenSession of `size` bytes to its region, or refuse it."""
-        user, opener = self.user_of(client), b"%d %b" % (region.id, client)
-        if user is None and self._auth.is_enabled:
-            region.refuse(client, 0, request.request_id, ErrorCode.UNAUTHENTICATED)
-        elif region.machine.is_sealed:
-            region.refuse(client, 0, request.request_id, ErrorCode.REGION_SEALED)
+        replica = region.replica
+        user, opener = self.user_of(client), b"%d %b" % (replica.id, client)
+        if user is None and self.system.machine.auth.is_enabled:
+            replica.refuse(client, 0, request.request_id, ErrorCode.UNAUTHENTICATED)
+        elif replica.machine.is_sealed:
+            replica.refuse(client, 0, request.request_id, ErrorCode.REGION_SEALED)
         elif self._session_opens.is_exhausted(opener, now_ms):
-            region.refuse(client, 0, request.request_id, ErrorCode.OVERLOADED)
+            replica.refuse(client, 0, request.request_id, ErrorCode.OVERLOADED)
         else:
             self._session_opens.add(opener)
             size += len(user or b"")
-            account = b"" if user is None else self._user_account(user)
-            pending = Pending(client, 0, request.request_id, size, size + OPERATION_COST, account)
-            region.submit(pending, SessionOpen(request.session, request.before_ms, user))
+            account, cost = self.account_of(client), size + OPERATION_COST
+            opening = SessionOpen(request.session, request.before_ms, user)
+            region.submit(Pending(client, account, 0, request.request_id, size, cost, opening))
 
     def account_of(self, client: bytes) -> bytes:
         """Return the ID under which a connection's use of the node's time and memory is counted.
@@ -188,7 +186,7 @@ class Admission:
         connection has its own.
         """
         login = self._logins.get(client)
-        return (login and self._user_account(login[0])) or client
+        return b"user " + login[0] if login and self.system.machine.auth.is_enabled else client
 
     def user_of(self, client: bytes) -> bytes | None:
         """Return the name of the user who is logged in on a connection.
@@ -207,7 +205,9 @@ class Admission:
     def log_in(self, client: bytes, request: Login, now_ms: int) -> LoginResponse | ErrorResponse:
         """Authenticate a connection, or return the user's salt if the request has no secret."""
         name, request_id = request.user.encode(), request.request_id
-        if self._regions[SYSTEM_REGION].is_joining and name != OPERATOR:  # it may not know the user
+        if (
+            self._regions[SYSTEM_REGION].replica.is_joining and name != OPERATOR
+        ):  # it may not know the user
             return ErrorResponse(0, request_id, ErrorCode.OVERLOADED, "")
         if not request.secret:
             return LoginResponse(request_id, "", self._salt(name))
@@ -231,17 +231,27 @@ class Admission:
         """Require every connection to log in again."""
         self._logins.clear()
 
-    def _user_account(self, user: bytes) -> bytes:
-        return b"user " + user if self._auth.is_enabled else b""
+    def _validator_for(self, request: ReadRequest | OpenWatch) -> Validator:
+        operations = request.operations
+        if isinstance(request, OpenWatch):
+            if [opcode for opcode, *_ in operations] != [OPCODES[Changes]]:
+                raise CodecError("a watch must contain exactly one operation, of type Changes")
+        elif request.consistency == RENEW:
+            if request.region != SYSTEM_REGION:
+                raise CodecError("leases can be renewed only in the system region")
+            if any(operation[0] != OPCODES[Renew] for operation in operations):
+                raise CodecError("a renewal request may contain only Renew operations")
+            return self._write_validator
+        return self._read_validator
 
     def _check_write(
-        self, region: Region, user: bytes | None, operations: tuple[Operation, ...]
+        self, replica: Replica, user: bytes | None, operations: tuple[Operation, ...]
     ) -> tuple[int, ErrorCode] | None:
         """Find the first write in a request that must be refused before it enters the Raft log.
 
         Return the write's index and the error code, or None if all writes are acceptable.
         """
-        if user is None and self._auth.is_enabled:
+        if user is None and self.system.machine.auth.is_enabled:
             return 0, ErrorCode.UNAUTHENTICATED
         try:
             too_large = self._write_validator.first_too_large(operations)
@@ -249,28 +259,28 @@ class Admission:
             return unknown.index, ErrorCode.UNSUPPORTED
         if too_large is not None:
             return too_large, ErrorCode.TOO_LARGE
-        level = region.machine.feature_level
+        level = replica.machine.feature_level
         for index, operation in enumerate(operations) if level < self._highest_level else ():
             if any(spec.feature_level > level for spec in specs_in(operation)):
                 return index, ErrorCode.UNSUPPORTED
-        if region.id != SYSTEM_REGION:
-            return self._check_sharded_write(region, user, operations)
-        return self._first_denied(region, user, operations) if user else None
+        if replica.id != SYSTEM_REGION:
+            return self._check_sharded_write(replica, user, operations)
+        return self._first_denied(replica, user, operations) if user else None
 
-    def _may_serve(self, region: Region, user: bytes | None) -> bool:
+    def _may_serve(self, replica: Replica, user: bytes | None) -> bool:
         """Return whether a region of a sharded space may accept a user's requests right now.
 
         A region accepts none while it recovers from a lost quorum. If this node's copy of the
         permissions may be outdated, the region serves only the operator, who logs in with the
         cluster key.
         """
-        record = self.system.machine.catalog.regions.regions.get(region.id)
+        record = self.system.machine.catalog.regions.regions.get(replica.id)
         if record and record.is_recovering and record.state is not RegionState.SEALED:
             return False  # it would reuse the revisions of the writes that were lost
         return self.system.may_authorize or user == OPERATOR
 
     def _check_sharded_write(
-        self, region: Region, user: bytes | None, operations: tuple[Operation, ...]
+        self, replica: Replica, user: bytes | None, operations: tuple[Operation, ...]
     ) -> tuple[int, ErrorCode] | None:
         """Check a write to a sharded space. Return the first refused operation's index and error.
 
@@ -278,10 +288,10 @@ class Admission:
         stored in another Raft group (the system region), which each node applies at its own pace,
         so replicas could reach different decisions.
         """
-        shard, catalog = region.machine.shard, self.system.machine.catalog
-        if shard is None or not self._may_serve(region, user):
+        shard, catalog = replica.machine.shard, self.system.machine.catalog
+        if shard is None or not self._may_serve(replica, user):
             return 0, ErrorCode.OVERLOADED
-        guard, space = self._auth.guard(user), catalog.regions.spaces.get(shard.space)
+        guard, space = self.system.machine.auth.guard(user), catalog.regions.spaces.get(shard.space)
         quota_error = ErrorCode.SPACE_QUOTA_EXCEEDED if space and space.is_full else None
         quota_error = ErrorCode.QUOTA_EXCEEDED if catalog.is_out_of_space else quota_error
         for index, operation in enumerate(operations):
@@ -294,7 +304,7 @@ class Admission:
         return None
 
     def _first_denied(
-        self, region: Region, user: bytes, operations: tuple[Operation, ...]
+        self, replica: Replica, user: bytes, operations: tuple[Operation, ...]
     ) -> tuple[int, ErrorCode] | None:
         """Return the index and the error of the first write that the user has no permission for.
 
@@ -305,7 +315,7 @@ class Admission:
         entry of its own term. Until then it rejects membership changes with OVERLOADED, because
         even a forbidden one would delay all other writes.
         """
-        system, guard = self._regions[SYSTEM_REGION], self._auth.guard(user)
+        system, guard = self._regions[SYSTEM_REGION].replica, self.system.machine.auth.guard(user)
         if guard is None:
             return None
         if not system.is_caught_up_leader:
@@ -314,7 +324,7 @@ class Admission:
             command = decode(operation)
             if not guard.allows_command(command):
                 return index, ErrorCode.PERMISSION_DENIED
-            if type(command) is Revoke and not region.machine.read_view(user).may_revoke(
+            if type(command) is Revoke and not replica.machine.read_view(user).may_revoke(
                 command.lease, user
             ):
                 return index, ErrorCode.PERMISSION_DENIED
@@ -322,11 +332,11 @@ class Admission:
 
     def _salt(self, name: bytes) -> str:
         """Return a user's salt. Unknown users get a stable fake one, to hide which users exist."""
-        user = self._auth.user(name)
+        user = self.system.machine.auth.user(name)
         return user.salt if user else digest_of(self._operator[0] + name).hex()[:SALT_DIGITS]
 
     def _digests(self, name: bytes) -> tuple[bytes, ...]:
         if name == OPERATOR:
             return self._operator
-        user = self._auth.user(name)
+        user = self.system.machine.auth.user(name)
         return (*user.digests, *self._operator) if user else ()  # the operator may act as any user

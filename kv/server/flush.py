@@ -4,7 +4,6 @@ The KVServer only freezes a memtable, which is instant. The StateWriter then wri
 thread, while new changes go into a fresh memtable.
 """
 
-from collections.abc import Mapping
 from typing import NamedTuple
 
 from ...messages.peer import SYSTEM_REGION
@@ -35,14 +34,12 @@ class FlushLimits(NamedTuple):
 class FlushPolicy:
     """Decides when to flush a node's memtables, and checks that the disk has space for them."""
 
-    def __init__(
-        self, regions: Mapping[int, Region], disk: DiskStatus, limits: FlushLimits, now_s: float
-    ) -> None:
+    def __init__(self, disk: DiskStatus, limits: FlushLimits, now_s: float) -> None:
         self._disk = disk
         self._limits = limits
         self._started_s = now_s
         self._flushed_at_s: dict[int, float] = {}
-        self._unflushed = dict(regions)  # the regions that may have changes to flush
+        self._unflushed: dict[int, Region] = {}  # the regions that may have changes to flush
         self._failed: set[int] = set()  # the regions whose last flush found the disk full
 
     def is_behind(self) -> bool:
@@ -51,7 +48,7 @@ class FlushPolicy:
             return False
         total = 0
         for region in self._unflushed.values():
-            total += region.machine.keyspaces.memtable_bytes
+            total += region.replica.machine.keyspaces.memtable_bytes
         return total > UNFLUSHED_BYTES_MAX and total > 2 * self._limits.bytes_max
 
     def on_turn(self, region: Region) -> None:
@@ -87,7 +84,7 @@ class FlushPolicy:
             has_garbage = region.state.has_garbage and region.id not in self._failed
             if is_old or is_disk_tight or region is largest or has_garbage:
                 self._flushed_at_s[region.id] = now_s
-                region.flush()
+                region.flushes.start()
 
     def _largest_if_over_budget(self) -> Region | None:
         # A failed flush is retried only by age, or it would be retried on every tick.
@@ -106,4 +103,4 @@ def _may_need_flush(region: Region) -> bool:
 
 def _unflushed_bytes(region: Region) -> int:
     """Return the bytes awaiting a flush, including log entries that a restart would replay."""
-    return max(region.state.memtable_bytes, region.unflushed_log_bytes)
+    return max(region.state.memtable_bytes, region.flushes.unflushed_log_bytes)

@@ -193,7 +193,7 @@ class OperationTotals:
             self._counted[region.id] = writes, reads
             new_writes = writes - counted_writes if writes >= counted_writes else writes
             self.writes += new_writes
-            self.leader_writes += new_writes * region.is_leader
+            self.leader_writes += new_writes * region.replica.is_leader
             self.reads += reads - counted_reads
 
     def forget(self, region: int) -> None:
@@ -205,12 +205,10 @@ class SampleHistory:
     """One row of metrics per second for the last ten minutes. docs/wire.md lists the columns."""
 
     def __init__(self) -> None:
-        self.due_ms = 0
         self._rows: deque[TraceRow] = deque(maxlen=SAMPLES_MAX)
 
     def add(self, now_ms: int, *values: int) -> None:
-        """Add a sample of the metrics, and schedule the next sample for the next whole second."""
-        self.due_ms = now_ms - now_ms % SAMPLE_MS + SAMPLE_MS
+        """Add a sample of the metrics."""
         self._rows.append((now_ms, *values))
 
     def rows(self, now_ms: int) -> tuple[TraceRow, ...]:

@@ -1,7 +1,7 @@
 """The core of the KVServer actor: decodes client requests and routes them to their regions.
 
 In each turn, the actor passes in every message that has arrived and then calls `turn`, which
-returns everything to send.
+returns everything to send. Without messages, it waits until `timers.due_ms`.
 """
 
 from collections.abc import Iterable
@@ -9,11 +9,14 @@ from typing import Any, NamedTuple
 
 from ...messages.client import (
     BootstrapRequest,
-    CancelRead,
+    CheckWatches,
+    CloseWatch,
+    ContinueWatch,
     ErrorResponse,
     Hello,
     Login,
     OpenSession,
+    OpenWatch,
     RaftView,
     ReadRequest,
     StatusRequest,
@@ -48,20 +51,16 @@ from ...messages.peer import SYSTEM_REGION, StateChunk, StateRequest, StoreRemov
 from ..placement.placement import CONFIRMATION, Placement
 from ..placement.replicas import StoreSetup
 from ..region.host import DiskStatus, Host, Limits, Outbox, Outgoing, ResponseBudget, WriteBudget
-from ..region.region import Region, RegionSetup
+from ..region.region import Region
+from ..region.replica import RegionSetup
+from ..timers import Timers
 from .admin import Admin, NodeInfo
 from .admission import Admission
 from .flush import FlushLimits, FlushPolicy
 from .metrics import HostProbe, ServerMetrics
 
-_REGION_REQUESTS = (WriteRequest, ReadRequest, OpenSession, CancelRead, Hello, StatusRequest)
-_RegionRequest = WriteRequest | ReadRequest | OpenSession | CancelRead | Hello | StatusRequest
-
-EXPIRY_TURN_MS, IDLE_TURN_MS = 200, 700
-"""How often an idle region's timers run: with TTLs or watches to expire, and without any.
-
-Both must be shorter than `PAUSE_MS`, or the region's clock would stop.
-"""
+_WatchRequest = OpenWatch | ContinueWatch | CloseWatch | CheckWatches
+_RegionRequest = WriteRequest | ReadRequest | OpenSession | Hello | StatusRequest | _WatchRequest
 
 REGION_HISTORY_BYTES_MAX = 33_554_432
 """The limit on `history_bytes` for each region of a sharded space."""
@@ -87,6 +86,10 @@ class Server:
         now_s: The current time on the clock that is passed to `tick`.
         probe: Reports process metrics, such as memory and disk usage.
         store: The storage for the regions of sharded spaces.
+
+    Attributes:
+        timers: All periodic and delayed work. The actor may add its own.
+        needs_turn: Whether the last turn left work that did not fit in it.
     """
 
     def __init__(
@@ -108,7 +111,12 @@ class Server:
         self._write_budget = WriteBudget(limits.pending_bytes_max)
         self._admission = Admission(self.regions, limits, info.operator_digest, self._outbox)
         self.response_budget = ResponseBudget(self._admission.account_of)
-        self._now_ms = self._expiry_turn_ms = self._idle_turn_ms = 0
+        self.timers = Timers()
+        self.needs_turn = False
+        self._pending: dict[int, None] = {}  # the regions that get a turn, as an ordered set
+        self._catalog: object = None  # as of the last turn
+        self._is_sharded = False
+        self._flush_policy = FlushPolicy(self.disk, flush_limits, now_s)
         store = store or StoreSetup()
         self._damage_errors = store.damage_errors
         endpoints = dict(info.endpoints)
@@ -122,54 +130,44 @@ class Server:
             self._admission.user_of,
             self._admission.account_of,
             self._admission.system,
+            self.timers,
+            self._pending.setdefault,
+            self._flush_policy.is_behind,
         )
         system, *others = sorted(regions, key=lambda setup: setup.id)
-        self.regions[SYSTEM_REGION] = Region(system, host)
+        self.system = self.regions[SYSTEM_REGION] = Region(system, host)
         history_bytes = min(limits.history_bytes, REGION_HISTORY_BYTES_MAX)
         sharded = host._replace(limits=limits._replace(quota_bytes=0, history_bytes=history_bytes))
         self.placement = Placement(self.regions, sharded, store, self._on_region_stopped)
         for setup in others:
             self.placement.replicas.run(setup)
-        self._active = dict(self.regions)  # the system region, and the others that have work
-        self._flush_policy = FlushPolicy(self.regions, self.disk, flush_limits, now_s)
+        self._flush_policy.on_turn(self.system)
         probe, placement = probe or HostProbe(), self.placement
         self._admin = Admin(info, host, endpoints, self.regions, self.metrics, probe, placement)
-
-    @property
-    def system(self) -> Region:
-        """The system region, which every node hosts."""
-        return self.regions[SYSTEM_REGION]
 
     @property
     def backlog(self) -> Backlog:
         """The requests that await a response, in all regions."""
         reads = sum(region.reads.waiting + region.reads.paused for region in self.regions.values())
-        parked = sum(region.parked for region in self.regions.values())
+        parked = sum(len(region.replica.parked) for region in self.regions.values())
         return Backlog(self._write_budget.used_bytes, reads, parked, self._admin.waiting_for_raft)
-
-    @property
-    def needs_turn(self) -> bool:
-        """Whether work is pending, so the event loop must run again within a millisecond."""
-        for region in self._active.values():
-            if region.proposals.is_delayed or region.reads.has_work or region.applier.has_work:
-                return True
-        return self._admin.has_work
 
     @property
     def can_stop(self) -> bool:
         """Whether a graceful shutdown can finish: the node leads no region and is not flushing."""
-        return not any(each.is_leader or each.state.is_flushing for each in self.regions.values())
+        replicas = [region.replica for region in self.regions.values()]
+        return not any(replica.is_leader or replica.state.is_flushing for replica in replicas)
 
     def on_frame(self, client: bytes, frame: bytes) -> bool:
         """Handle a frame from a client. Refuse it and return False if it is malformed."""
         try:
             request = decode_request(frame)
-            if not isinstance(request, _REGION_REQUESTS):
+            if not isinstance(request, _RegionRequest):
                 if isinstance(request, Login):
-                    response = self._admission.log_in(client, request, self._now_ms)
+                    response = self._admission.log_in(client, request, self.timers.now_ms)
                     self._outbox.replies.append((client, response))
                 elif isinstance(request, BootstrapRequest):  # the cluster already exists
-                    self.system.refuse(client, 0, request.request_id, ErrorCode.BAD_REQUEST)
+                    self.system.replica.refuse(client, 0, request.request_id, ErrorCode.BAD_REQUEST)
                 else:
                     self._admin.on_request(client, request)
                 return True
@@ -180,26 +178,29 @@ class Server:
             self._on_region_request(region, client, request, len(frame))
         except CodecError:
             self.bad_frames += 1
-            self.system.refuse(client, 0, 0, ErrorCode.BAD_REQUEST)
+            self.system.replica.refuse(client, 0, 0, ErrorCode.BAD_REQUEST)
             return False
         return True
 
     def _on_region_request(
         self, region: Region, client: bytes, request: _RegionRequest, size: int
     ) -> None:
-        region.proposals.on_request(client)
-        self._active[region.id] = region
+        region.writes.proposals.delay.on_request(client)
+        self._pending[region.id] = None
         if isinstance(request, WriteRequest):
-            region.reads.contention.on_request(self._admission.account_of(client))
             is_admitted = self._admission.admit_write(region, client, request, size)
             self.admitted_writes += is_admitted
-        elif isinstance(request, ReadRequest):
+        elif isinstance(request, (ReadRequest, OpenWatch)):
             is_admitted = self._admission.admit_read(region, client, request)
         else:
             if isinstance(request, OpenSession):
-                self._admission.admit_open(region, client, request, size, self._now_ms)
-            elif isinstance(request, CancelRead):
-                region.reads.watches.cancel(client, request.request_id)
+                self._admission.admit_open(region, client, request, size, self.timers.now_ms)
+            elif isinstance(request, ContinueWatch):
+                region.watches.resume(client, request)
+            elif isinstance(request, CloseWatch):
+                region.watches.close(client, request.request_id)
+            elif isinstance(request, CheckWatches):
+                region.watches.check(client, request)
             else:
                 self._admin.on_request(client, request)
             return
@@ -222,6 +223,7 @@ class Server:
                 self._outbox.to_state_writer.append(message)
         elif isinstance(message, DiskSpace):
             self.disk.on_log_status(message)
+            self.system.request_turn()
         elif isinstance(message, (LogStatus, RaftView)):
             self._admin.on_raft(message)
         elif isinstance(message, StoreReport):
@@ -235,7 +237,7 @@ class Server:
     def _deliver(self, message: Any) -> None:  # noqa: ANN401 - any message for a `Region`
         region = self.regions.get(message[0])  # every message starts with its region
         if region is not None:
-            self._active[region.id] = region
+            self._pending[region.id] = None
             try:
                 region.on_raft(message)
             except self._damage_errors as error:
@@ -251,7 +253,7 @@ class Server:
         elif isinstance(message, StateDamaged):
             self.placement.replicas.quarantine(*message)
         elif region := self.regions.get(message[0]):  # every message starts with its region
-            self._active[region.id] = region
+            self._pending[region.id] = None
             try:
                 self._on_state_result(region, message)
             except self._damage_errors as error:
@@ -260,10 +262,10 @@ class Server:
     def _on_state_result(self, region: Region, message: Any) -> None:  # noqa: ANN401
         if isinstance(message, FlushFailed):
             self._flush_policy.on_result(region, has_failed=True)
-            region.on_flush_failed()
+            region.flushes.on_failed()
         elif isinstance(message, StateFlushed):
             self._flush_policy.on_result(region, has_failed=False)
-            region.on_flushed()
+            region.flushes.on_flushed()
         else:
             if isinstance(message, StateInstalled):
                 self._flush_policy.on_result(region, has_failed=False)
@@ -274,19 +276,30 @@ class Server:
         """Check the free disk space and start the flushes that are due."""
         self._flush_policy.tick(now_s)
         self.placement.tick(now_s)
+        self._is_sharded = self.placement.is_needed
 
     def turn(self, now_ms: int) -> Outgoing:
-        """Process the input received since the last call, and return the messages to send."""
-        self._now_ms = now_ms
-        may_propose = not (self._write_budget.used_bytes and self._flush_policy.is_behind())
+        """Run the timers that are due and the regions that have work, and return what to send."""
+        self.timers.advance(now_ms)
+        if (catalog := self.system.replica.machine.catalog) is not self._catalog:
+            self._catalog, self._is_sharded = catalog, self.placement.is_needed
+            self._admin.announce_members()
+        for changed in self.placement.turn(now_ms) if self._is_sharded else ():
+            self._pending[changed.id] = None
         queued = 0
-        if self.placement.is_needed:
-            queued = self._turn_sharded(now_ms, may_propose=may_propose)
-        system = self.regions[SYSTEM_REGION]
-        system.turn(now_ms, may_propose=may_propose)
-        queued += system.proposals.queued
-        self._admin.turn(now_ms)
+        for region_id in list(self._pending):
+            del self._pending[region_id]
+            if region := self.regions.get(region_id):  # its timers outlive a stopped region
+                try:
+                    if region_id != SYSTEM_REGION:
+                        self._flush_policy.on_turn(region)
+                    if region.turn(now_ms):
+                        self._pending[region_id] = None
+                except self._damage_errors as error:
+                    self._on_damage(region, error)
+                queued += region.writes.proposals.queue.size
         self.metrics.on_requests_queued(queued)
+        self.needs_turn = bool(self._pending)
         return self._outbox.take()
 
     def begin_shutdown(self) -> None:
@@ -296,33 +309,7 @@ class Server:
         """
         for region in self.regions.values():
             self._outbox.to_raft.append(TransferLeadership(region.id, 0, "the node is stopping"))
-            region.flush()
-
-    def _turn_sharded(self, now_ms: int, *, may_propose: bool) -> int:
-        """Run one event loop iteration of each active region, except the system region.
-
-        Return the total number of write requests that still wait to be proposed in those regions.
-        """
-        active, queued = self._active, 0
-        for region in self.placement.turn(now_ms):
-            active[region.id] = region
-        if now_ms >= self._idle_turn_ms:
-            self._idle_turn_ms = now_ms + IDLE_TURN_MS
-            active.update(self.regions)
-        if now_ms >= self._expiry_turn_ms:
-            self._expiry_turn_ms = now_ms + EXPIRY_TURN_MS
-            active.update({each.id: each for each in self.regions.values() if each.has_deadlines})
-        for region in list(active.values())[1:]:  # the first is the system region
-            try:
-                region.turn(now_ms, may_propose=may_propose)
-            except self._damage_errors as error:
-                self._on_damage(region, error)
-                continue
-            self._flush_policy.on_turn(region)
-            queued += region.proposals.queued
-            if region.is_idle:
-                del active[region.id]
-        return queued
+            region.flushes.start()
 
     def _on_damage(self, region: Region, error: Exception) -> None:
         if region.id == SYSTEM_REGION:
@@ -330,7 +317,6 @@ class Server:
         self.placement.replicas.quarantine(region.id, str(error))
 
     def _on_region_stopped(self, region: int) -> None:
-        self._active.pop(region, None)
         self._flush_policy.forget(region)
         self._admin.on_region_stopped(region)
         self.metrics.discard_batch(region)
@@ -340,6 +326,6 @@ class Server:
             session, number = request.session, request.first_sequence
         else:
             session, number = 0, request.request_id
-        if not isinstance(request, CancelRead):
+        if not isinstance(request, CloseWatch):
             response = ErrorResponse(session, number, *self.placement.locate(request.region))
             self._outbox.refuse(client, response)

@@ -9,7 +9,7 @@ from collections import Counter
 from collections.abc import Iterable
 from typing import NamedTuple
 
-from ...kv.region.region import MachineFactory
+from ...kv.region.replica import MachineFactory
 from ...messages.client import ClientReply
 from ...messages.codec import decode_membership
 from ...messages.local import StartPeer

@@ -10,11 +10,11 @@ from collections.abc import Iterable, Iterator, Sequence
 from functools import partial
 
 from ...kv.commands.command import Sliced
-from ...kv.region.region import MachineFactory
+from ...kv.region.replica import MachineFactory
 from ...kv.state.machine import EntryBudget, Response, StateMachine
 from ...kv.state.sessions import Session
 from ...kv.state.stores import Keyspaces
-from ...messages.client import ClientReply, Operation, ReadResponse, Result, WatchUpdate
+from ...messages.client import ClientReply, Operation, ReadResponse, Result, WatchEvents
 from ...messages.errors import ErrorCode
 from ...messages.hello import node_of
 from ...messages.history import position_of
@@ -61,7 +61,7 @@ class RegionInvariants(SystemInvariants):
 
         `commit_at_start` is the commit index that the node loaded from disk at its last restart.
         """
-        if isinstance(reply, ReadResponse | WatchUpdate):
+        if isinstance(reply, ReadResponse) or (isinstance(reply, WatchEvents) and reply.changes):
             revision = self.revisions.get(commit_at_start)
             is_current = revision is not None and reply.revision >= revision
             assert is_current, f"stale read: revision {revision} was committed at startup: {reply}"

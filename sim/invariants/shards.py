@@ -14,7 +14,7 @@ from zlib import crc32
 from ...kv.commands import decode
 from ...kv.commands.command import Sliced, complete
 from ...kv.commands.delete import DeleteRange
-from ...kv.region.region import MachineFactory
+from ...kv.region.replica import MachineFactory
 from ...kv.state.machine import EntryBudget, Response, StateMachine
 from ...kv.state.sessions import Session
 from ...kv.state.stores import Keyspaces

@@ -12,6 +12,7 @@ from typing import Any, get_type_hints
 from ...kv.client.op import Request, in_space, previous
 from ...kv.client.outcomes import NEVER, REJECTED, Ok, Outcome
 from ...kv.client.reads import ReadCall
+from ...kv.client.watch import WatchCall
 from ...kv.commands import COMMANDS, Kind
 from ...kv.commands import encode as encode_operation
 from ...kv.commands.alarms import ListAlarms, SetAlarm
@@ -34,17 +35,16 @@ from ...messages.client import (
     RENEW,
     STALE,
     WAIT,
-    CancelRead,
     ClientReply,
+    CloseWatch,
     OpenSession,
     Operation,
     ReadRequest,
     ReadResponse,
-    WatchUpdate,
+    WatchEvents,
     WriteRequest,
     WriteResponse,
 )
-from ...messages.errors import ErrorCode
 from ..invariants.calls import ClientCall, ClientCalls
 from ..swarm import units_until
 from .client import ClientProcess
@@ -247,13 +247,12 @@ class SimulatedClerk(ClientProcess):
         self._router.read(RENEW, call)
         self._wake()
 
-    def poll(self, request: Request[Any], on_outcome: Callable[[Outcome], None]) -> ReadCall:
-        """Submit a long-poll read on behalf of a watch. The read has no timeout."""
-        consistency = WAIT if request.consistency == WAIT else LINEARIZABLE
-        call = ReadCall(on_outcome, encode_operation(request.command), NEVER)
-        self._router.read(consistency, call)
+    def watch(self, call: WatchCall, on_outcome: Callable[[Outcome], None]) -> ReadCall:
+        """Submit a call of a watch, without a timeout."""
+        read = ReadCall(on_outcome, encode_operation(call.request.command), NEVER, 0, call.stream)
+        self._router.read(call.request.consistency or LINEARIZABLE, read)
         self._wake()
-        return call
+        return read
 
     def _on_connection_lost(self) -> None:
         self._open_session_times.clear()
@@ -266,13 +265,13 @@ class SimulatedClerk(ClientProcess):
         if isinstance(request, WriteRequest):
             self._calls.on_write_request(request)
         elif isinstance(request, ReadRequest):
-            is_stale = request.consistency in (STALE, WAIT)
+            is_stale = request.consistency == STALE
             floor = 0 if is_stale else self._calls.acknowledged_revision
             operations = () if request.consistency == RENEW else request.operations
             self._reads[request.request_id] = floor, operations
         elif isinstance(request, OpenSession):
             self._check_session_rate()
-        elif isinstance(request, CancelRead):
+        elif isinstance(request, CloseWatch):
             self._timeline.stats["reads cancelled"] += 1
 
     def _check_reply(self, reply: ClientReply) -> None:
@@ -288,13 +287,8 @@ class SimulatedClerk(ClientProcess):
             assert reply.revision >= floor, message
             for operation, value in zip(operations[reply.offset :], reply.values, strict=False):
                 self._calls.check_read(operation, range(floor, reply.revision + 1), value)
-        elif isinstance(reply, WatchUpdate):
+        elif isinstance(reply, WatchEvents):
             self._timeline.stats["watch updates"] += 1
-            _, (poll,) = self._reads[reply.request_id]
-            if reply.is_last and reply.values == ((ErrorCode.OK, reply.after, (), (), 0),):
-                return  # it only ends the poll, because the next result is too large for an update
-            operation = (*poll[:3], reply.after, *poll[4:])
-            self._calls.check_read(operation, range(reply.revision + 1), reply.values[0])
 
     def _check_session_rate(self) -> None:
         """Check that the client does not retry OpenSession in a tight loop."""

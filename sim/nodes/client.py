@@ -1,6 +1,7 @@
 """A simulated client process, which connects the production `Router` to the simulated network."""
 
 from abc import ABC, abstractmethod
+from collections.abc import Callable
 from math import ceil
 from random import Random
 
@@ -8,13 +9,14 @@ from ...kv.client.login import Credentials
 from ...kv.client.outcomes import NEVER, Outcome, Token
 from ...kv.client.reads import ReadCall
 from ...kv.client.router import Router
+from ...kv.client.watch import WatchCall
 from ...messages.client import ClientReply
 from ...messages.client_codec import decode_reply, encode
 from .node import Environment, endpoints
 from .writers import UNITS_PER_S
 
-WATCH_LOST_S = 1.0
-"""How long a client waits before it resends an overdue watch. The default outlasts a simulation."""
+WATCH_CHECK_S = 1.0
+"""How often a client checks its watches. The default is too long for a simulation."""
 
 
 class ClientProcess(ABC):
@@ -62,9 +64,18 @@ class ClientProcess(ABC):
         for node in self._endpoints:
             self.on_unreachable(self.name, node)
 
+    @abstractmethod
+    def watch(self, call: WatchCall, on_outcome: Callable[[Outcome], None]) -> ReadCall:
+        """Submit a call of a watch, without a timeout."""
+
     def cancel(self, call: ReadCall) -> None:
-        """Cancel a long-poll read."""
+        """Cancel a watch."""
         self._router.cancel(call)
+        self._wake()
+
+    def resume_watch(self, call: ReadCall) -> None:
+        """Give a watch more credit."""
+        self._router.resume(call)
         self._wake()
 
     def on_frame(self, name: str, node: int, frame: bytes) -> None:
@@ -106,7 +117,7 @@ class ClientProcess(ABC):
         self.name = f"C{self.number}.{self._runs}"
         random, addresses = Random(self._timeline.random.getrandbits(32)), self._endpoints.values()
         self._router = self.router_type(
-            addresses, random, self._now(), self._credentials, watch_lost_s=WATCH_LOST_S
+            addresses, random, self._now(), self._credentials, watch_check_s=WATCH_CHECK_S
         )
 
     def _now(self) -> float:

@@ -8,6 +8,7 @@ from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from types import ModuleType
 
+from ...kv.client import stream, subscriptions
 from ...kv.commands import scan, transaction, watch
 from ...kv.region import proposals
 from ...kv.state import leases, machine
@@ -19,7 +20,9 @@ TINY_LIMITS: dict[ModuleType, dict[str, int]] = {
     watch: {"PAGE_EVENTS": 1},
     machine: {"SESSION_STEPS_MAX": 3, "ENTRY_STEPS_MAX": 5},
     leases: {"UNSAVED_RENEWALS_MAX": 0},
-    proposals: {"BULK_COST_MIN": 1_100, "COOLDOWN_MS_MAX": 20},
+    proposals: {"BATCH_COST_MAX": 2_000},
+    stream: {"CREDIT_BYTES": 200},
+    subscriptions: {"CREDIT_BYTES": 200},
     replication: {"PROBE_BYTES_MAX": 100},
 }
 

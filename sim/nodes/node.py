@@ -10,8 +10,8 @@ from typing import Any, NamedTuple, cast
 
 from ...kv.placement.replicas import StoreSetup
 from ...kv.region.hash_check import StateMismatch
-from ...kv.region.host import Limits
-from ...kv.region.region import PARKED_MAX, MachineFactory, RegionSetup
+from ...kv.region.host import LargeReply, Limits
+from ...kv.region.replica import PARKED_MAX, MachineFactory, RegionSetup
 from ...kv.server.admin import NodeInfo
 from ...kv.server.admission import OPERATION_OVERHEAD_BYTES
 from ...kv.server.flush import FlushLimits
@@ -99,7 +99,7 @@ class SimulatedNode(Process):
         self._env = env
         self._checks = _ServerChecks(env, disk)
         self._clock_offset = env.timeline.random.getrandbits(40)
-        self._is_batch_timer_set = False
+        self._server_due_ms = 0
         self._options = MachineOptions(
             number, feature_level, env.plan.session_idle_ms, env.plan.scrub_interval_ms
         )
@@ -176,7 +176,10 @@ class SimulatedNode(Process):
         """Make this node treat one of its replicas as corrupt, as if a disk read had failed."""
 
         def quarantine(_: object) -> None:
-            if region in self.server.regions and self.server.regions[region].server_id == peer:
+            if (
+                region in self.server.regions
+                and self.server.regions[region].replica.server_id == peer
+            ):
                 self.server.placement.replicas.quarantine(region, "a read has failed")
 
         self._actor.server.put(quarantine, None)
@@ -427,21 +430,26 @@ class SimulatedNode(Process):
         if to_state_writer:
             handle = self._state_writer.handle
             self._send_local(self._actor.state_writer, handle, list(to_state_writer))
-        for client, reply in replies:
+        for client, queued in replies:
+            reply = queued.reply if isinstance(queued, LargeReply) else queued
+            if isinstance(queued, LargeReply):
+                self.server.response_budget.release(client, queued.reserved_bytes)
             if self.crashes_now():
                 return
             self._env.invariants.check_reply(self._checks.commit_at_start, reply)
             self.timeline.note(self.number, f"-> {client.decode()}", reply)
             self._env.client_network.to_clerk(self.number, client, encode(reply))
-        if self.server.needs_turn and not self._is_batch_timer_set:
-            self._is_batch_timer_set = True
-            self.after(UNITS_PER_MS, self._on_batch_timer)
+        due_ms = (
+            now_ms + 1 if self.server.needs_turn else max(now_ms + 1, self.server.timers.due_ms)
+        )
+        if not now_ms < self._server_due_ms <= due_ms:
+            self._server_due_ms = due_ms
+            self.after((due_ms - now_ms) * UNITS_PER_MS, self._on_server_timer, due_ms)
 
-    def _on_batch_timer(self, _: object) -> None:
-        """Wake the key-value server to propose the writes that it held back for batching."""
-        self._is_batch_timer_set = False
-        self.timeline.stats["batch delays"] += 1
-        self._actor.server.put(lambda _: None, None)
+    def _on_server_timer(self, due_ms: int) -> None:
+        if due_ms == self._server_due_ms:
+            self.timeline.stats["batch delays"] += self.server.system.writes.proposals.is_delayed
+            self._actor.server.put(lambda _: None, None)
 
 
 class _ServerChecks:
@@ -469,7 +477,7 @@ class _ServerChecks:
         for region in server.regions.values():
             # Lease renewals may use as many places again.
             assert region.reads.waiting <= 2 * self._env.plan.reads_max, "bounds: waiting reads"
-            assert region.parked <= PARKED_MAX, "bounds: requests waiting for a leader"
+            assert len(region.replica.parked) <= PARKED_MAX, "bounds: requests waiting for a leader"
 
 
 def endpoints(nodes: int) -> dict[int, str]:

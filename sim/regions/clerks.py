@@ -10,6 +10,7 @@ from ...kv.client.outcomes import NEVER, Ok, Outcome, Token
 from ...kv.client.reads import ReadCall
 from ...kv.client.router import Router
 from ...kv.client.shards import RoutedCall
+from ...kv.client.watch import WatchCall
 from ...kv.commands import is_write
 from ...kv.commands.command import Command
 from ...kv.placement.placement import FRESH_REPORTS
@@ -121,11 +122,12 @@ class ShardClerk(ClientProcess):
         assert first is not None
         return self._read(first, on_page)
 
-    def poll(self, request: op.Request[Any], on_outcome: Callable[[Outcome], None]) -> ReadCall:
-        """Submit a read without a timeout on behalf of a watch."""
+    def watch(self, call: WatchCall, on_outcome: Callable[[Outcome], None]) -> ReadCall:
+        """Submit a call of a watch, without a timeout."""
+        _, request, stream = call
         token = self._begin(op.in_space(SPACE, request).command, on_outcome)
         self._calls.pending.remove(token.call)  # it may wait forever
-        read = ReadCall(token, token.call.operation, NEVER)
+        read = ReadCall(token, token.call.operation, NEVER, 0, stream)
         self._router.read(request.consistency or LINEARIZABLE, read)
         return read
 

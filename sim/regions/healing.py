@@ -123,11 +123,13 @@ class RegionHealing:
     def _is_led_as_preferred(self, record: RegionRecord) -> bool:
         node = self._cluster.servers.get(record.preferred_leader)
         region = node.server.regions.get(record.id) if node else None
-        return record.state is RegionState.SEALED or (region is not None and region.is_leader)
+        return record.state is RegionState.SEALED or (
+            region is not None and region.replica.is_leader
+        )
 
     def _has_leader(self, record: RegionRecord) -> bool:
         regions = (node.server.regions.get(record.id) for node in self._cluster.servers.values())
-        return any(region.is_leader for region in regions if region)
+        return any(region.replica.is_leader for region in regions if region)
 
     def _is_usable(self) -> bool:
         invariants, nodes = self._invariants, self._cluster.servers.values()

@@ -1,17 +1,12 @@
-"""Simulated applications that watch the sharded space through the production `ShardedWatchLoop`."""
-
-from functools import partial
+"""Simulated applications that watch the sharded space through the production `WatchLoop`."""
 
 from ...kv.client.op import Event
-from ...kv.client.outcomes import Failed, Ok, Outcome
-from ...kv.client.reads import ReadCall
-from ...kv.client.sharded_watch import ShardedWatchLoop, decode_cursor, encode_cursor
-from ...kv.client.watch import Position, WatchLoop, WatchRequest
-from ...kv.commands.watch import Changes
-from ...messages.client import WAIT
+from ...kv.client.outcomes import Failed
+from ...kv.client.watch import Position, WatchCall, WatchLoop, decode_cursor, encode_cursor
 from ...messages.errors import ErrorCode
 from ..invariants.keys import SPACE
 from ..invariants.shards import CatalogInvariants
+from ..nodes.watchers import WatchDriver
 from ..swarm import units_until
 from .clerks import ShardClerk, Workload
 
@@ -37,7 +32,6 @@ class ShardWatcher:
         self._clerk = clerk
         self._turn_ticks = self._timeline.random.choice((3, 10, 60))
         self._is_finishing = False
-        self._reads: list[ReadCall] = []
         self._turns = 0
 
     def start(self) -> None:
@@ -60,10 +54,10 @@ class ShardWatcher:
         self._open(None)
 
     def _open(self, positions: list[Position] | None) -> None:
-        for read in self._reads:
-            self._clerk.cancel(read)
-        self._reads = []
-        self._loop = ShardedWatchLoop(WatchLoop(start=self._keys[0], end=self._keys[1]), positions)
+        self._loop = WatchLoop(start=self._keys[0], end=self._keys[1])
+        self._loop.divide(positions or self._loop.positions)
+        self._driver = WatchDriver(self._loop, self._clerk)
+        self._has_started = positions is not None
         self._progress_time: int | None = None  # of the request for a notification
         self._is_last_progress = False
 
@@ -75,43 +69,35 @@ class ShardWatcher:
         if self.is_done or number != self._turns:
             return
         random = self._timeline.random
-        if self._loop.has_started and not self._is_finishing and random.random() < RESUME_CHANCE:
+        if self._loop.has_started and not self._has_started:
+            self._has_started = True
+            self._on_started()
+        if self._has_started and not self._is_finishing and random.random() < RESUME_CHANCE:
             cursor = encode_cursor(SPACE, self._loop.positions)
+            self._driver.close()
             self._open(decode_cursor(cursor, SPACE, self._keys))
         if self._progress_time is None and (
             self._is_finishing or random.random() < PROGRESS_CHANCE
         ):
             self._progress_time, self._is_last_progress = self._history.time, self._is_finishing
             self._loop.request_progress()
-        for request in self._loop.requests(0.0):
-            on_outcome = partial(self._on_outcome, self._loop, request)
-            read = self._clerk.poll(request, on_outcome)
-            if request.consistency == WAIT:
-                self._reads.append(read)
+        for event in self._driver.poll():
+            self._check(event)
+        if self._driver.failure:
+            self._on_failure(*self._driver.failure)
         is_hurried = self._is_finishing or not self._loop.has_started
         self._schedule(units_until(random, 1 if is_hurried else self._turn_ticks))
 
-    def _on_outcome(self, loop: ShardedWatchLoop, request: WatchRequest, outcome: Outcome) -> None:
-        if loop is not self._loop or self.is_done:
-            return
-        if isinstance(outcome, Ok):
-            had_started = loop.has_started
-            loop.on_response(request, request.returns(*outcome))
-            if loop.has_started and not had_started:
-                self._on_started()
-            while loop.events:
-                self._check(loop.events.popleft())
-        elif outcome.code is ErrorCode.COMPACTED:
-            command = request.command
-            assert isinstance(command, Changes) and isinstance(outcome, Failed)
-            is_lost = self._invariants.has_lost_history(command[:2], command.after)
-            assert is_lost, f"watch: {command} failed, but its history exists"
-            if not loop.on_compacted(request, outcome.limit):
-                self._timeline.stats["watches ended by compaction"] += 1
-                self._start_watch()
+    def _on_failure(self, call: WatchCall, outcome: Failed) -> None:
+        if outcome.code is ErrorCode.COMPACTED:
+            segment = call.segment
+            is_lost = self._invariants.has_lost_history((segment.start, segment.end), segment.after)
+            assert is_lost, f"watch: {segment} failed, but its history exists"
+            self._timeline.stats["watches ended by compaction"] += 1
         else:
             assert outcome.code is ErrorCode.SPACE_NOT_FOUND, f"watch: unexpected {outcome}"
-            self._start_watch()
+        self._driver.close()
+        self._start_watch()
 
     def _on_started(self) -> None:
         for start, end, after in self._loop.positions:

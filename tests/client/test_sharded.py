@@ -170,16 +170,16 @@ def test_a_watch_ends_if_its_space_is_recreated_without_sharding(clerk, prefix):
     space = clerk.space("sharded")
     space.batch(op.put(key, "") for key in KEYS)  # its revision is now ahead of the cluster's
     with space.watch(prefix) as watch:
-        space.put_many({"a/1": "", "a/2": ""})
-        next(watch)  # the watch does not poll again while an event is buffered
-
+        cursor = watch.cursor
         clerk.drop_space("sharded")
-        clerk.create_space("sharded")
-        space.put("a/3", "")
-
-        assert next(watch).key == b"a/2"
-        with pytest.raises(Compacted):
+        with pytest.raises(NoSuchSpace):
             watch.poll(20)
+
+    clerk.create_space("sharded")
+    space.put("a/3", "")
+
+    with space.watch(prefix, cursor=cursor) as watch, pytest.raises(Compacted):
+        watch.poll(20)
 
 
 def test_raise_revision_in_a_named_space_leaves_the_other_spaces_alone(clerk):

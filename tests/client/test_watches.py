@@ -12,7 +12,7 @@ import pytest
 
 from kvorum import ClerkClosed, Compacted, Event
 from kvorum.kv.client.outcomes import NEVER
-from kvorum.kv.region.watches import UPDATES_MAX
+from kvorum.kv.client.stream import CREDIT_BYTES
 from tests.client.conftest import run_in_fork
 from tests.cluster.harness.cluster import until
 
@@ -26,8 +26,8 @@ def test_a_watch_that_falls_behind_reports_the_last_delivered_revision(clerk):
     space.put("a", "")
     next(watch)
     revisions = [watch.revision]
-    for _ in range(UPDATES_MAX + 4):  # the server sends the first few without being asked
-        space.put("a", "")
+    for _ in range(8):  # the first four use up the credit
+        space.put("a", bytes(CREDIT_BYTES // 4))
 
     watch.each(lambda event: revisions.append(event.revision), errors.put)
 
@@ -124,6 +124,21 @@ def test_closing_a_watch_cancels_its_read_on_the_server(cluster, clerk):
         assert watch.poll(0) is None
         until(is_watched)
     until(lambda: not is_watched())
+    asyncio.run(main())
+
+
+def test_an_abandoned_watch_is_closed_on_the_server(cluster, clerk):
+    def is_forgotten() -> bool:
+        watches = clerk.admin.clients(cluster.endpoints[0], timeout=DEADLINE_S).watches
+        return b"abandoned" not in [watched.start for watched in watches]
+
+    async def main():
+        async with cluster.async_clerk(DEADLINE_S) as other:
+            await anext(other.watch(key="abandoned", after=after))
+            await asyncio.to_thread(until, is_forgotten)
+
+    after = clerk.put("abandoned", "") - 1
+    next(clerk.watch(key="abandoned", after=after))
     asyncio.run(main())
 
 
@@ -240,7 +255,7 @@ def test_some_children_do_not_run_callbacks(clerk):
         assert codes.get(timeout=DEADLINE_S) == 1  # only the thread that forked
 
 
-def test_a_closed_async_clerk_has_no_timer_for_its_open_polls(cluster):
+def test_a_closed_async_clerk_has_no_timer_for_its_watches(cluster):
     async def main():
         async with cluster.async_clerk(DEADLINE_S) as other, other.watch("timer") as watch:
             await other.put("timer", "")

@@ -11,8 +11,6 @@ from typing import Any, TypeVar, get_type_hints
 from kvorum.kv.commands import COMMANDS, OPCODES, TRANSACTION, is_write
 from kvorum.kv.commands.command import Bound, Key, Name, Signed, SpaceName, Value
 from kvorum.kv.commands.leases import Renew
-from kvorum.kv.region.region import load_machine
-from kvorum.kv.state.machine import StateMachine
 from kvorum.messages import access
 from kvorum.messages.access import (
     AUTH_ENABLED,
@@ -87,12 +85,12 @@ class AuthNode(Node):
 
     def restart(self) -> None:
         """Flush, then reload the state machine from disk."""
-        self.region.flush()
+        self.region.flushes.start()
         if self.durable.is_flushing:
             self.durable.flush()
             self.durable.release()
-            self.region.machine = load_machine(StateMachine, self.durable, self.machine.applied)
-            self.region.applier.restart(self.machine)
+            self.region.replica.load()
+            self.region.applier.restart()
 
     def handle(self, client: bytes, frame: bytes) -> list[Any]:
         """Handle a frame, check that Eve stayed within her permissions, and return the replies."""

@@ -8,8 +8,8 @@ from kvorum.kv.commands import encode as encode_operation
 from kvorum.kv.commands.command import Key, Value
 from kvorum.kv.commands.get import Get
 from kvorum.kv.commands.put import Put
-from kvorum.kv.region.host import Limits
-from kvorum.kv.region.region import RegionSetup
+from kvorum.kv.region.host import LargeReply, Limits
+from kvorum.kv.region.replica import RegionSetup
 from kvorum.kv.server.admin import NodeInfo
 from kvorum.kv.server.flush import FlushLimits
 from kvorum.kv.server.server import Server
@@ -17,6 +17,7 @@ from kvorum.kv.state.stores import Keyspace
 from kvorum.messages.client import (
     ClientRequest,
     OpenSession,
+    OpenWatch,
     ReadRequest,
     SessionOpened,
     WriteRequest,
@@ -127,7 +128,7 @@ class Node:
                 self.log.append(message)
             elif isinstance(message, ReadIndexRequest):
                 self.read_index_requests.append(message)
-        return replies
+        return unwrapped(replies)
 
     def send(self, client, *requests: ClientRequest):
         """Deliver a client's requests, finish the turn, and return its responses."""
@@ -217,3 +218,13 @@ def get(request_id, *keys: bytes, consistency=0):
 def refusals(replies):
     """Return the error code and leader hint of each response."""
     return [(reply.code, reply.leader) for _, reply in replies]
+
+
+def unwrapped(replies):
+    """Return the responses without their memory reservations, which stay in place."""
+    return [(to, each.reply if isinstance(each, LargeReply) else each) for to, each in replies]
+
+
+def open_watch(request_id, request, credit=10**6):
+    """Build the request that watches what an `op.changes` request reads."""
+    return OpenWatch(request_id, credit, (encode_operation(request.command),))

@@ -99,7 +99,7 @@ class DirectCluster:
 
     def flush(self) -> None:
         """Start a flush unless one is in progress, and complete it."""
-        self.node.region.flush()
+        self.node.region.flushes.start()
         self.node.durable.flush()
         self.node.server.on_state_writer(StateFlushed(SYSTEM_REGION))
 

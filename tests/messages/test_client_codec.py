@@ -10,11 +10,13 @@ from kvorum.messages.client import (
     BatchResult,
     BootstrapRequest,
     Busy,
-    CancelRead,
+    CheckWatches,
     ClientList,
     ClientReply,
     ClientRequest,
     ClientsRequest,
+    CloseWatch,
+    ContinueWatch,
     Counters,
     CountersRequest,
     ErrorResponse,
@@ -25,6 +27,7 @@ from kvorum.messages.client import (
     MemberList,
     MembersRequest,
     OpenSession,
+    OpenWatch,
     PeerList,
     PeersRequest,
     RaftView,
@@ -39,6 +42,7 @@ from kvorum.messages.client import (
     Status,
     StatusRequest,
     WatchedRange,
+    WatchEvents,
     WatchUpdate,
     Welcome,
     WriteRequest,
@@ -57,6 +61,9 @@ from kvorum.messages.client_codec import (
 from kvorum.messages.codec import INTEGER_MAX, CodecError
 from kvorum.messages.errors import ErrorCode
 
+UPDATE = WatchUpdate(4, 7, 0, 9, 0, 0, 0, 0)
+EVENTS = WatchEvents(0, 7, 9, (((b"k", 8, 8, 1, b"v", 0), None),), ((66, 0),), (UPDATE,))
+
 REQUESTS: list[ClientRequest] = [
     Hello(1, 1),
     OpenSession(2, INTEGER_MAX, 1_800_000),
@@ -72,7 +79,10 @@ REQUESTS: list[ClientRequest] = [
     ClientsRequest(9),
     PeersRequest(9),
     BootstrapRequest(9, "00ff"),
-    CancelRead(5, region=7),
+    OpenWatch(5, 100, ((24, b"a", b"b", 1, 0, 0, None),), region=7),
+    ContinueWatch(5, 100, 9, region=7),
+    CheckWatches(6, region=7),
+    CloseWatch(5, region=7),
 ]
 REPLIES: list[ClientReply] = [
     Welcome(1, 1, "kvorum", 2, "127.0.0.1:7101", 500, 1_000, 1_800_000),
@@ -103,7 +113,7 @@ REPLIES: list[ClientReply] = [
     ClientList(9, ((17, 1_000, 5),), (WatchedRange(b"", b"a", b"b", 2),)),
     Sealed(3, 5, 77, (BatchResult(5, 77, ()),)),
     PeerList(9, ((7, 65_537, 3, 2, 2, 1, 40, 900, 9, 0),)),
-    WatchUpdate(4, 9, 7, 0, ((0, 9, ((b"k", 8, 8, 1, b"v", 0),), (), 0),)),
+    EVENTS,
     Busy(5, 7),
 ]
 GOLDEN = [
@@ -270,3 +280,19 @@ def test_a_put_of_the_largest_value_fits_into_a_request():
     put = (1, b"key", bytes(5 * 2**20), None)
 
     assert len(encode(WriteRequest(1, 1, 1, (put,)))) <= request_bytes_max(5 * 2**20)
+
+
+@pytest.mark.parametrize(
+    "fields",
+    [
+        {"changes": ()},
+        {"changes": (1,)},
+        {"pages": ()},
+        {"pages": ((),)},
+        {"pages": ((66, -1),)},
+        {"updates": (UPDATE[1:],)},
+    ],
+)
+def test_inconsistent_watch_events_are_rejected(fields):
+    with pytest.raises(CodecError):
+        decode_reply(encode(EVENTS._replace(**fields)))

@@ -9,11 +9,11 @@ from typing import Any
 import pytest
 
 from kvorum.kv.client.router import Router
-from kvorum.kv.client.watch import WatchLoop
+from kvorum.kv.client.subscriptions import Subscriptions
 from kvorum.kv.commands.command import Key, Value
 from kvorum.kv.commands.members import SetMember
 from kvorum.kv.commands.put import Put
-from kvorum.kv.region.reads import ReadQueue
+from kvorum.kv.region.scheduler import Scheduler
 from kvorum.kv.state.hash import HashChain
 from kvorum.kv.state.machine import StateMachine
 from kvorum.kv.state.txn import SpaceReader
@@ -135,11 +135,11 @@ def test_detects_a_retry_that_returns_the_current_revision(monkeypatch):
 def test_detects_reads_that_do_not_wait_for_their_index(monkeypatch):
     """The bug shows mainly on followers, so the simulation needs many read-only clients."""
 
-    def serve_at_once(reads, _, execute, steps_max, *, is_cooling_down):
-        return serve(reads, 2**63, execute, steps_max, is_cooling_down=is_cooling_down)
+    def serve_at_once(scheduler, context, _, may_overtake):
+        on_read_index(scheduler, context, 0, may_overtake)
 
-    serve = ReadQueue.serve
-    monkeypatch.setattr(ReadQueue, "serve", serve_at_once)
+    on_read_index = Scheduler.on_read_index
+    monkeypatch.setattr(Scheduler, "on_read_index", serve_at_once)
     override(
         monkeypatch,
         {"voters": 3},
@@ -216,10 +216,15 @@ def test_detects_a_healthy_node_that_fails_the_hash_check(monkeypatch):
     assert_detected(r"hash check: S\d stopped needlessly")
 
 
-def test_detects_a_watch_that_repeats_events(monkeypatch):
-    """A progress request and a long poll may return the same events, which must be deduplicated."""
-    take = WatchLoop.take
-    monkeypatch.setattr(WatchLoop, "take", lambda loop, reply: take(loop, reply) or reply.events)
+def test_detects_a_watch_that_ignores_a_lost_update(monkeypatch):
+    def trust(subscriptions, message, now):
+        for update in message.updates:
+            if each := subscriptions._open.get(update.watch):
+                each.stream.position = update.from_revision, update.from_offset
+        return on_events(subscriptions, message, now)
+
+    on_events = Subscriptions.on_events
+    monkeypatch.setattr(Subscriptions, "on_events", trust)
 
     assert_detected("watch")
 

@@ -12,7 +12,7 @@ from kvorum.kv.client import op
 from kvorum.kv.client.outcomes import Failed, Ok, Unknown
 from kvorum.kv.client.router import Router
 from kvorum.kv.client.routes import Routes
-from kvorum.kv.client.sharded_watch import ShardedWatchLoop
+from kvorum.kv.client.watch import WatchLoop
 from kvorum.kv.commands import encode
 from kvorum.kv.commands.command import Key, Name
 from kvorum.kv.commands.members import RemoveMember
@@ -97,11 +97,13 @@ class Scenario:
 
     def leader(self, region):
         nodes = self.cluster.servers.values()
-        return next(node for node in nodes if node.server.regions[region].is_leader)
+        return next(node for node in nodes if node.server.regions[region].replica.is_leader)
 
     def follower(self):
         """Return a node that does not lead the system region."""
-        return next(n for n in self.cluster.servers.values() if not n.server.system.is_leader)
+        return next(
+            n for n in self.cluster.servers.values() if not n.server.system.replica.is_leader
+        )
 
     def disconnect(self, clerk):
         for node in self.cluster.disks:
@@ -242,7 +244,7 @@ def test_a_restart_with_an_older_catalog_does_not_recreate_a_deleted_peer(monkey
     nodes = sorted(peer.node for peer in scenario.invariants.records[FIRST_REGION].peers)
     source = scenario.cluster.servers[nodes[position]]
     (target,) = scenario.cluster.disks.keys() - nodes
-    source.server.system.flush()
+    source.server.system.flushes.start()
     scenario.succeed(scenario.other.call(MovePeer(FIRST_REGION, 0, source.number, target)))
     scenario.healing.settle()
     created = scenario.timeline.stats["peers created"]
@@ -276,7 +278,7 @@ def test_a_node_whose_joining_peer_is_damaged_can_be_removed(monkeypatch):
     scenario.simulation.operator.remove(target)
     scenario.healing.wait("draining", lambda: target in scenario.invariants.members)
 
-    node.report_damage(FIRST_REGION, node.server.regions[FIRST_REGION].server_id)
+    node.report_damage(FIRST_REGION, node.server.regions[FIRST_REGION].replica.server_id)
 
     scenario.healing.wait("removal", lambda: target in scenario.invariants.membership.removed)
 
@@ -561,12 +563,12 @@ def test_detects_a_scan_that_stops_at_the_end_of_a_region(monkeypatch):
 
 
 def test_detects_a_watch_that_skips_a_revision_at_a_split(monkeypatch):
-    def skip(loop, segment, key):
-        segment.after += segment.has_started
-        divide(loop, segment, key)
+    def skip(loop, call, response):
+        call.segment.after += call.stream is not None
+        return on_response(loop, call, response)
 
-    divide = ShardedWatchLoop._divide
-    monkeypatch.setattr(ShardedWatchLoop, "_divide", skip)
+    on_response = WatchLoop.on_response
+    monkeypatch.setattr(WatchLoop, "on_response", skip)
 
     assert_detected("watch:")
 

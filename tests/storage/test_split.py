@@ -7,7 +7,7 @@ from kvorum.kv.commands.command import Command, Key, Name, Value
 from kvorum.kv.commands.delete import Delete
 from kvorum.kv.commands.put import Put, PutWithOptions
 from kvorum.kv.commands.regions import Seal
-from kvorum.kv.region.region import load_machine
+from kvorum.kv.region.replica import load_machine
 from kvorum.kv.state.machine import StateMachine
 from kvorum.kv.state.regions import initial_state
 from kvorum.messages.local import (

@@ -4,7 +4,7 @@ import asyncio
 import threading
 import time
 from collections.abc import Callable, Iterator
-from concurrent.futures import Future
+from concurrent.futures import Future, InvalidStateError
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from functools import partial
@@ -76,7 +76,8 @@ class Trial:
         self._application = _caller()
         wrappers: dict[str, Callable[..., Any]] = {"call": self._call, "submit": self._submit}
         if isinstance(clerk, AsyncClerk):
-            wrappers = dict.fromkeys(("call", "submit", "submit_shared"), self._submit_async)
+            wrappers = dict.fromkeys(("call", "submit"), self._submit_async)
+        wrappers["open"] = partial(self._open, wrappers["submit"])
         for name, wrapper in wrappers.items():
             setattr(clerk._transport, name, partial(wrapper, getattr(clerk._transport, name)))
 
@@ -130,6 +131,28 @@ class Trial:
         future = Future[Any]()
         future.set_exception(error)
         return future
+
+    def _open(self, submit, send, request, stream):
+        """Treat the opening of a stream, and each delivery of events, as a request."""
+        resumes, deliver = [], stream.deliver
+
+        def open_stream(request):
+            future, resume = send(request, stream)
+            resumes.append(resume)
+            return future
+
+        def deliver_or_fail(batch, revision, offset):
+            is_open.wait(WAIT_S)
+            if batch.changes and not future.done() and (error := self._intercept(request)[1]):
+                with suppress(InvalidStateError):  # another thread has closed the watch
+                    future.set_exception(error)
+            if not future.done():
+                deliver(batch, revision, offset)
+
+        is_open, stream.deliver = threading.Event(), deliver_or_fail
+        future = submit(open_stream, request)
+        is_open.set()
+        return future, lambda: [resume() for resume in resumes]
 
     def _submit_async(self, send, request):
         request, error = self._intercept(request)

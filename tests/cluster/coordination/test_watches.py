@@ -53,13 +53,12 @@ def test_watchers_receive_every_event_once_and_in_order(make_cluster):
         slow.is_reading.clear()
         advance(without=slow)
         clerk.admin.compact(writer.revision)
-        # A running watch can read compacted events until a flush deletes them.
         probes = [
             stack.enter_context(poll_nodes([endpoint], 0)) for endpoint in cluster.endpoints()
         ]
         until(
             lambda: all(isinstance(poll(slow.next_request()), int) for poll in probes),
-            what="all nodes delete the compacted events",
+            what="all nodes apply the compaction",
         )
         restarts = len(slow.reports)
         slow.is_reading.set()

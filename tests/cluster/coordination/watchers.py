@@ -8,9 +8,9 @@ from typing import Any, Self
 
 from kvorum import Clerk, Compacted, Event, KvorumError, op
 from kvorum.kv.client.op import Request, WatchResponse, key_range
-from kvorum.kv.client.watch import WatchLoop
 from kvorum.kv.commands import encode
-from kvorum.messages.client import WAIT, ReadRequest, ReadResponse
+from kvorum.kv.commands.watch import Changes
+from kvorum.messages.client import OpenWatch, WatchEvents
 from kvorum.messages.errors import ErrorCode
 from kvorum.sim.invariants.watches import WatchReport
 from tests.cluster.harness.raw_clerk import RawClerk
@@ -77,16 +77,14 @@ class Watcher(BackgroundLoop):
         elif response is not None:
             notification = Event(b"", None, response.revision, 0, None)
             self.reports[-1].responses.append([*response.events, notification])
-            self._watching.take(response)
             self.revision = response.revision
 
     def next_request(self) -> Request[WatchResponse]:
         """Return the poll that this watcher would send next."""
-        return self._watching.next()
+        return op.changes(*key_range(PREFIX), self.revision, consistency="wait", **self._options)
 
     def _begin(self, after: int) -> None:
         self.reports.append(WatchReport(*key_range(PREFIX), after, **self._options))
-        self._watching = WatchLoop(PREFIX, after=after, **self._options)
         self.revision = after
 
 
@@ -145,20 +143,24 @@ def poll_nodes(endpoints: Sequence[str], first: int) -> Iterator[Poll]:
     """Poll one node, and move on to the next only if it does not respond."""
     order = islice(cycle(endpoints), first, None)
     clerk = RawClerk(next(order), POLL_TIMEOUT_S)
-    numbers = count(1)
 
     def poll(request: Request[WatchResponse]) -> WatchResponse | int | None:
         nonlocal clerk
-        number = next(numbers)
-        response = clerk.call(ReadRequest(number, WAIT, (encode(request.command),)))
-        if isinstance(response, ReadResponse):
-            assert response.request_id == number
-            code, *fields = response.values[0]
-            if code == ErrorCode.OK:
-                result: WatchResponse = request.returns(tuple(fields))
-                return result
-            assert code == ErrorCode.COMPACTED
-            return int(fields[0])
+        # With so little credit, the watch gets one update. The next watch replaces it.
+        response = clerk.call(OpenWatch(1, 1, (encode(request.command),)))
+        if isinstance(response, WatchEvents):
+            update = response.updates[0]
+            assert isinstance(request.command, Changes)
+            is_current = update.from_revision == request.command.after
+            if is_current and update.code == ErrorCode.OK:
+                return WatchResponse(
+                    update.revision,
+                    op.make_events(
+                        response.changes[index] for index in response.pages[update.page][1:]
+                    ),
+                )
+            if is_current and update.code == ErrorCode.COMPACTED:
+                return update.limit
         clerk.close()
         clerk = RawClerk(next(order), POLL_TIMEOUT_S)
         return None

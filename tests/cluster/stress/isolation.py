@@ -13,7 +13,6 @@ import time
 from collections.abc import Callable, Collection, Mapping
 from contextlib import suppress
 from functools import partial
-from itertools import count
 from typing import NamedTuple, Protocol
 
 import msgpack
@@ -26,7 +25,14 @@ from kvorum.kv.commands.command import Bound, Command, Key
 from kvorum.kv.commands.get import Get
 from kvorum.kv.commands.scan import SORT_OPTIONS, Scan
 from kvorum.kv.commands.watch import Changes
-from kvorum.messages.client import LINEARIZABLE, WAIT, ReadRequest, ReadResponse, WriteRequest
+from kvorum.messages.client import (
+    LINEARIZABLE,
+    CheckWatches,
+    OpenWatch,
+    ReadRequest,
+    ReadResponse,
+    WriteRequest,
+)
 from kvorum.messages.client_codec import ARRAY_LENGTH_MAX, OPERATIONS_MAX, encode
 from tests.cluster.harness.flooder import encode_frame, flood_until
 from tests.cluster.harness.raw_clerk import RawClerk
@@ -129,23 +135,16 @@ def never_read(endpoint: str, seconds: float, _: Progress) -> None:
 
 def watch(endpoint: str, seconds: float, done: Progress) -> None:
     """Keep thousands of watches on distinct ranges that all contain the other client's key."""
-    deadline, numbers = time.monotonic() + seconds, count()
-
-    def poll(after: int) -> None:
-        number = next(numbers)
-        changes = Changes(Bound(b"l%d" % number), Bound(b"n"), after, 0)
-        clerk.send(read(number, changes, consistency=WAIT))
-
+    deadline = time.monotonic() + seconds
     with RawClerk(endpoint) as clerk:
         current = clerk.call(read(1, Get(Key(b"key"))))
         assert isinstance(current, ReadResponse)
-        revision = current.revision
-        for _ in range(WATCHES):
-            poll(revision)
-        while time.monotonic() < deadline and (reply := clerk.receive()):
+        for number in range(1, WATCHES + 1):
+            changes = Changes(Bound(b"l%d" % number), Bound(b"n"), current.revision, 0)
+            clerk.send(OpenWatch(number, 2**60, (encode_operation(changes),)))
+        while time.monotonic() < deadline and clerk.receive():
             done.value += 1
-            revision = getattr(reply, "revision", revision)
-            poll(revision)
+            clerk.send(CheckWatches(WATCHES + 1))
 
 
 GETS: list[Command] = [Get(Key(b"key%d" % number)) for number in range(ARRAY_LENGTH_MAX)]

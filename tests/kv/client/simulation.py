@@ -20,7 +20,7 @@ from kvorum.kv.commands.put import Append
 from kvorum.kv.commands.scan import Scan
 from kvorum.kv.commands.transaction import Transaction
 from kvorum.kv.region.host import Limits
-from kvorum.kv.region.region import RegionSetup
+from kvorum.kv.region.replica import RegionSetup
 from kvorum.kv.server.admin import NodeInfo
 from kvorum.kv.server.server import Server
 from kvorum.kv.state.machine import StateMachine
@@ -45,7 +45,7 @@ from kvorum.messages.peer import COMMAND, NOOP, SYSTEM_REGION, Entry, Membership
 from kvorum.sim.nodes.store import SimulatedStore, StateDisk
 from kvorum.storage.mvcc.database import DictDatabase
 from kvorum.storage.mvcc.keyspace import Keyspace
-from tests.kv.conftest import FLUSH_LIMITS, LAYOUT
+from tests.kv.conftest import FLUSH_LIMITS, LAYOUT, unwrapped
 
 KEYS = (b"x", b"y")
 NODES = (1, 2, 3)
@@ -161,7 +161,7 @@ class Group:
                 if self._random.random() < 0.1:
                     index = None
                 server.on_raft(ReadIndexResponse(SYSTEM_REGION, message.context, index))
-        return replies
+        return list(unwrapped(replies))
 
     def apply(self, node: int, count: int) -> None:
         first = self._applied[node] + 1

@@ -8,7 +8,7 @@ from kvorum import Compacted, OutcomeUnknown, op
 from kvorum.kv.client.outcomes import Unknown
 from kvorum.kv.commands import leases, scan, transaction, watch
 from kvorum.kv.commands.command import Rejected
-from kvorum.messages.client import KEY_BYTES_LIMIT, WAIT, ReadRequest
+from kvorum.messages.client import KEY_BYTES_LIMIT, WAIT, OpenWatch, ReadRequest
 from kvorum.messages.errors import ErrorCode
 from tests.kv.direct import DirectCluster
 
@@ -26,7 +26,7 @@ def cluster(monkeypatch):
 
 
 def reads_sent(cluster):
-    return sum(isinstance(request, ReadRequest) for request in cluster.requests)
+    return sum(isinstance(request, ReadRequest | OpenWatch) for request in cluster.requests)
 
 
 def watching(after, **options):  # noqa: ANN003

@@ -4,13 +4,13 @@ from random import Random
 
 import pytest
 
-from kvorum.kv.client.op import changes, count
+from kvorum.kv.client.op import count
 from kvorum.kv.client.outcomes import NEVER, Failed, Ok
 from kvorum.kv.client.reads import ReadCall, ReadQueue
 from kvorum.kv.commands import encode
 from kvorum.kv.commands.command import Key
 from kvorum.kv.commands.get import Get
-from kvorum.messages.client import LINEARIZABLE, STALE, WAIT, Operation, ReadRequest, ReadResponse
+from kvorum.messages.client import LINEARIZABLE, STALE, Operation, ReadRequest, ReadResponse
 from kvorum.messages.client_codec import OPERATIONS_MAX
 from kvorum.messages.errors import ErrorCode
 
@@ -44,30 +44,6 @@ def test_queued_reads_share_one_request_per_consistency_level():
         (b"b", Ok(None, 1)),
     ]
     assert (reads.pending, reads.in_flight) == (0, 0)
-
-
-def test_watches_of_the_same_range_and_revision_share_a_request():
-    latest, older = encode(changes(after=7).command), encode(changes(after=6).command)
-    reads = ReadQueue(10)
-    for token, operation in (("a", latest), ("b", latest), ("c", older)):
-        reads.submit(WAIT, ReadCall(token, operation, NEVER))
-    assert reads.requests(1, WINDOW) == [
-        ReadRequest(1, WAIT, (latest,)),
-        ReadRequest(2, WAIT, (older,)),
-    ]
-    reads.submit(WAIT, ReadCall("d", latest, NEVER))
-    assert reads.requests(3, WINDOW) == []
-
-    response = ReadResponse(1, 8, 0, ((ErrorCode.OK, 8, ()),))
-    expected = Ok((8, ()), 8)
-    assert reads.on_response(response) == [("a", expected), ("b", expected), ("d", expected)]
-    assert (reads.pending, reads.in_flight) == (1, 1)
-    reads.submit(WAIT, ReadCall("a", latest, NEVER))
-    reads.resend_all()
-    assert reads.requests(4, WINDOW) == [
-        ReadRequest(4, WAIT, (latest,)),
-        ReadRequest(5, WAIT, (older,)),
-    ]
 
 
 def test_parts_of_a_response_may_be_reordered_duplicated_or_out_of_range():

@@ -5,16 +5,13 @@ from random import Random
 import pytest
 
 from kvorum.kv.client.admin import NodeRequest
-from kvorum.kv.client.op import changes
 from kvorum.kv.client.outcomes import NEVER, Completion, Failed, Ok, Unknown
 from kvorum.kv.client.reads import ReadCall
 from kvorum.kv.client.router import Router
 from kvorum.kv.client.session import (
     ACKNOWLEDGE_S,
     MEMBERS_S,
-    PROBE_S,
     SESSION_BITS,
-    WATCH_LOST_S,
     Action,
     ServerSelector,
 )
@@ -27,10 +24,8 @@ from kvorum.messages.client import (
     LINEARIZABLE,
     STALE,
     VALUE_BYTES_LIMIT,
-    WAIT,
     BatchResult,
     Busy,
-    CancelRead,
     ClientReply,
     ClientRequest,
     ErrorResponse,
@@ -44,7 +39,6 @@ from kvorum.messages.client import (
     Result,
     SessionOpened,
     StatusRequest,
-    WatchUpdate,
     Welcome,
     WriteRequest,
     WriteResponse,
@@ -702,21 +696,6 @@ def test_a_client_without_calls_sends_nothing():
     assert client.router.due(0.0) == NEVER
 
 
-def test_a_lost_waiting_read_is_resent():
-    client, sent_at = Harness(("a",)), []
-    client.router.read(WAIT, ReadCall("watch", encode(changes(after=1).command), NEVER))
-
-    while client.now < 100:
-        for _, request in client.turn():
-            if isinstance(request, Hello):
-                client.receive("a", welcome(request.request_id, "a"))
-            elif isinstance(request, ReadRequest):
-                sent_at.append(client.now)
-        client.now = client.router.due(client.now)
-
-    assert sent_at == [0, WATCH_LOST_S]
-
-
 def test_stale_reads_stay_at_a_follower():
     """Backups rely on this to keep load off the leader."""
     client = Harness(("follower",))
@@ -760,52 +739,6 @@ def test_each_region_has_its_own_leader_session_and_revision():
         ("write", Ok(4, 4)),
     ]
     assert (client.router.revision, client.router.session().endpoint) == (50, "a")
-
-
-def test_a_waiting_read_is_cancelled_on_the_server_when_its_last_watcher_leaves():
-    client = Harness(("a",))
-    calls = [ReadCall(name, encode(changes(after=1).command), NEVER) for name in "xy"]
-    for call in calls:
-        client.router.read(WAIT, call)
-    (read,) = [request for _, request in client.turn() if isinstance(request, ReadRequest)]
-
-    for _ in range(2):
-        client.router.cancel(calls[0])
-    assert client.turn() == []
-    client.router.cancel(calls[1])
-
-    assert client.turn() == [("a", CancelRead(read.request_id))]
-    assert not client.router.has_work and client.completed == []
-
-
-def test_a_waiting_read_that_is_resent_to_the_same_server_cancels_the_old_one():
-    client = Harness(("a",))
-    client.router.read(WAIT, ReadCall("watch", encode(changes(after=1).command), NEVER))
-    (read,) = [request for _, request in client.turn() if isinstance(request, ReadRequest)]
-
-    assert ("a", CancelRead(read.request_id)) in client.turn(1.0)
-
-
-def test_a_waiting_read_that_is_redirected_is_cancelled_on_the_follower():
-    client = Harness(("a",))
-    client.router.read(WAIT, ReadCall("watch", encode(changes(after=1).command), NEVER))
-    (read,) = [request for _, request in client.turn() if isinstance(request, ReadRequest)]
-    _, other = client.send_read()
-
-    client.receive("a", ErrorResponse(0, other.request_id, ErrorCode.NOT_LEADER, "b"))
-
-    assert [sent for sent in client.turn() if sent[0] == "a"] == [
-        ("a", CancelRead(read.request_id))
-    ]
-
-
-def test_a_waiting_read_that_is_cancelled_before_the_turn_is_never_sent():
-    client = Harness()
-    call = ReadCall("watch", encode(changes(after=1).command), NEVER)
-    client.router.read(WAIT, call)
-    client.router.cancel(call)
-
-    assert client.turn() == []
 
 
 def test_a_request_for_one_node_is_retried_there_until_its_deadline():
@@ -863,72 +796,3 @@ def test_an_idle_session_learns_the_result_of_a_write_that_timed_out():
     client.turn()
 
     assert client.completed[-1] == ("next", Failed(ErrorCode.REGION_GONE))  # so it can be rerouted
-
-
-class RepeatedPoll(Harness):
-    """A router whose watch has received its first update, which ended at revision 2."""
-
-    def __init__(self) -> None:
-        super().__init__(("a",))
-        (request,) = self.poll(1)
-        assert isinstance(request, ReadRequest)
-        self.request_id = request.request_id
-        self.update(1)
-
-    def poll(self, after: int) -> list[ClientRequest]:
-        """Submit a poll, and return the reads and cancellations that are sent."""
-        self.router.read(WAIT, ReadCall(after, encode(changes(after=after).command), NEVER))
-        return self.sent()
-
-    def sent(self, after_s: float = 0) -> list[ClientRequest]:
-        sent = self.turn(after_s)
-        return [request for _, request in sent if isinstance(request, ReadRequest | CancelRead)]
-
-    def update(self, after: int, *, is_last: bool = False) -> None:
-        result = ErrorCode.OK, after + 1, (), (), 0
-        self.receive("a", WatchUpdate(self.request_id, after + 1, after, is_last, (result,)))
-
-    def results(self) -> list[tuple[int, int]]:
-        """Return the revisions at which each completed poll started and ended."""
-        self.turn()
-        return [(token, each.value[0]) for token, each in self.completed if isinstance(each, Ok)]
-
-
-def test_polls_are_answered_by_updates_that_arrive_before_or_after_them():
-    client = RepeatedPoll()
-
-    assert client.poll(2) == []
-    client.update(2)
-    client.update(3)
-    client.update(4, is_last=True)
-    assert client.poll(3) == client.poll(4) == []
-
-    assert client.results() == [(1, 2), (2, 3), (3, 4), (4, 5)]
-    assert list(map(type, client.poll(5))) == [ReadRequest]
-
-
-@pytest.mark.parametrize("fault", ["lost update", "duplicated request", "silence"])
-def test_the_client_polls_again_if_the_next_update_does_not_arrive(fault):
-    client = RepeatedPoll()
-    client.poll(2)
-
-    if fault == "lost update":
-        client.update(3)
-    elif fault == "silence":
-        client.now += PROBE_S
-    else:
-        client.receive("a", ReadResponse(client.request_id, 9, 0, ((ErrorCode.OK, 9, (), (), 0),)))
-
-    cancellation, poll = client.sent()
-    assert cancellation == CancelRead(client.request_id)
-    assert isinstance(poll, ReadRequest) and poll.operations == (encode(changes(after=2).command),)
-    assert client.results() == [(1, 2)]
-
-
-def test_an_open_poll_that_no_watch_claims_is_cancelled():
-    client = RepeatedPoll()
-    client.update(2)
-
-    assert client.sent(client.router.due(client.now)) == [CancelRead(client.request_id)]
-    assert client.router.due(client.now) == NEVER
-    assert list(map(type, client.poll(2))) == [ReadRequest]

@@ -1,55 +1,128 @@
-"""Progress notifications, which tell a watcher that it is up to date as of a revision."""
+"""The client side of watch streams. The tests play the server."""
 
-from kvorum.kv.client.op import Event, WatchResponse
+from typing import Any
+
+import pytest
+
+from kvorum.kv.client.op import Event, LargeRevision, WatchResponse
+from kvorum.kv.client.outcomes import NEVER
+from kvorum.kv.client.reads import ReadCall
+from kvorum.kv.client.stream import CREDIT_BYTES
+from kvorum.kv.client.subscriptions import CHECK_INTERVAL_S
 from kvorum.kv.client.watch import WatchLoop
-from kvorum.messages.client import LINEARIZABLE
+from kvorum.kv.commands import decode, encode
+from kvorum.messages.client import (
+    WAIT,
+    CheckWatches,
+    CloseWatch,
+    ContinueWatch,
+    OpenWatch,
+    WatchEvents,
+    WatchUpdate,
+)
+from kvorum.messages.errors import ErrorCode
+from tests.kv.client.test_router import Harness
 
 
-def test_a_notification_follows_all_pages_and_the_late_waiting_read_adds_no_duplicates():
-    second, third = Event(b"a", b"", 2, 1, None), Event(b"a", b"", 3, 2, None)
-    loop = WatchLoop(after=1, progress=10)
-    (waiting,) = loop.requests(0)
-    assert loop.requests(9) == []
+class Watching(Harness):
+    """A router with one open watch, which starts after revision 1."""
 
-    for response in WatchResponse(5, []), WatchResponse(2, [second]), WatchResponse(5, [third]):
-        (request,) = loop.requests(10)
-        assert request.consistency == LINEARIZABLE
-        loop.on_response(request, response)
-    loop.on_response(waiting, WatchResponse(2, [second]))
+    def __init__(self, *, large_revisions: bool = True) -> None:
+        super().__init__(("a", "b"))
+        self.loop = WatchLoop(after=1, large_revisions=large_revisions)
+        ((_, request, stream),) = self.loop.calls(bool)
+        self.call = ReadCall("watch", encode(request.command), NEVER, 0, stream)
+        self.router.read(WAIT, self.call)
+        self.server, opening = self.turn()[-1]
+        assert isinstance(opening, OpenWatch)
+        self.id = opening.request_id
 
-    assert list(loop.events) == [second, third, Event(b"", None, 5, 0, None)]
-    assert (loop.revision, loop.after) == (1, 5)
+    def update(self, start, end, *revisions: int, size=1, code=0) -> None:
+        changes = tuple(((b"k", 2, revision, 1, b"", 0), None) for revision in revisions)
+        page = size, *range(len(changes))
+        update = WatchUpdate._make((self.id, *start, *end, 0, code, 0))
+        self.receive(self.server, WatchEvents(0, 0, 9, changes, (page,), (update,)))
 
+    def consume(self) -> list[Event]:
+        if self.loop.receive(self.now):
+            self.router.resume(self.call)
+        return [self.loop.events.popleft() for _ in range(len(self.loop.events))]
 
-def test_compaction_during_a_notification_does_not_end_a_quiet_watch():
-    """A progress request fails as compacted, but the long poll shows that no event was missed."""
-    loop = WatchLoop(after=1)
-    loop.request_progress()
-    waiting, request = loop.requests(0)
-    loop.on_response(request, WatchResponse(9, []))
-
-    assert loop.on_compacted(loop.requests(0)[0], first_available=8)
-    assert loop.requests(0) == []
-    loop.on_response(waiting, WatchResponse(9, []))
-    loop.on_response(loop.requests(0)[1], WatchResponse(9, []))
-
-    assert list(loop.events) == [Event(b"", None, 9, 0, None)]
+    def sent(self, after_s: float = 0) -> list[Any]:
+        kinds = OpenWatch | ContinueWatch | CloseWatch | CheckWatches
+        return [request for _, request in self.turn(after_s) if isinstance(request, kinds)]
 
 
-def test_a_watch_that_is_far_ahead_of_its_region_ends():
-    """Its revision comes from a cluster or a space that has been replaced."""
-    loop = WatchLoop(after=10**15)
+def test_credit_returns_only_as_the_application_consumes():
+    client = Watching()
+    client.update((1, 0), (2, 0), 2, size=CREDIT_BYTES)
+    assert client.sent() == []
 
-    assert not loop.on_compacted(loop.requests(0)[0], first_available=8)
+    client.consume()
+
+    assert client.sent() == [ContinueWatch(client.id, CREDIT_BYTES)]
 
 
-def test_a_notification_for_a_known_revision_sends_only_catch_up_reads():
-    loop = WatchLoop(after=5)
-    loop.request_progress(4)
-    assert len(loop.requests(0)) == 1  # only the waiting read
-    assert loop.events.popleft() == Event(b"", None, 5, 0)
+@pytest.mark.parametrize("fault", ["gap", "lost by the server", "redirect"])
+def test_a_watch_reopens_inside_a_revision_and_delivers_it_whole(fault):
+    client = Watching()
+    client.update((1, 0), (1, 5), 2, size=100)
 
-    loop.request_progress(9)
-    (request,) = loop.requests(0)
-    loop.on_response(request, WatchResponse(9, []))
-    assert list(loop.events) == [Event(b"", None, 9, 0)]
+    if fault == "gap":
+        client.update((2, 0), (3, 0), 3)
+    elif fault == "redirect":
+        client.update((1, 5), (1, 5), size=0, code=ErrorCode.NOT_LEADER)
+    else:
+        (check,) = client.sent(CHECK_INTERVAL_S)
+        client.receive(client.server, WatchEvents(check.request_id, 0, 9, (), (), ()))
+
+    closing, opening = client.sent(0.1)
+    assert (closing, opening.credit) == (CloseWatch(client.id), CREDIT_BYTES - 100)
+    command: Any = decode(opening.operations[0])
+    assert (command.after, command.offset, client.consume()) == (1, 5, [])
+    client.id, client.server = opening.request_id, client.router.session().endpoint
+    client.update((1, 5), (2, 0), 2)
+    assert [event.revision for event in client.consume()] == [2, 2]
+
+
+def test_a_watch_leaves_a_server_that_does_not_answer_its_check():
+    client = Watching()
+    client.update((1, 0), (2, 0), 2)
+
+    while OpenWatch not in map(type, client.sent(client.router.due(client.now) - client.now)):
+        assert client.now < 2 * CHECK_INTERVAL_S
+
+    assert client.router.session().endpoint != client.server
+
+
+def test_a_large_revision_is_refused_only_after_the_earlier_events():
+    client = Watching(large_revisions=False)
+    client.update((1, 0), (2, 0), 2)
+    client.update((2, 0), (2, 5), 3)
+
+    assert [event.revision for event in client.consume()] == [2]
+    with pytest.raises(LargeRevision):
+        client.consume()
+
+
+def test_a_progress_notification_follows_the_events_up_to_the_current_revision():
+    client = Watching()
+    client.loop.request_progress()
+    client.consume()
+    (read,) = client.loop.calls(bool)
+    client.loop.on_response(read, WatchResponse(5, []))
+    client.update((1, 0), (2, 0), 2)
+
+    assert [event.revision for event in client.consume()] == [2]
+    assert client.sent() == [ContinueWatch(client.id, 1, 5)]
+    client.update((2, 0), (5, 0))
+    assert client.consume() == [Event(b"", None, 5, 0)]
+
+
+def test_a_cancelled_watch_is_closed_and_leaves_no_timer():
+    client = Watching()
+
+    client.router.cancel(client.call)
+
+    assert client.sent() == [CloseWatch(client.id)]
+    assert client.router.due(client.now) == NEVER and client.completed == []

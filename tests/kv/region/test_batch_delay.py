@@ -2,7 +2,7 @@
 
 import pytest
 
-from kvorum.kv.region.proposals import (
+from kvorum.kv.region.batch_delay import (
     CLIENTS_PER_MS,
     DELAY_MS,
     FEW_MISSING_SHARE,

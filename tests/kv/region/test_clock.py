@@ -18,7 +18,7 @@ def test_leader_changes_do_not_keep_a_key_alive_in_an_idle_region():
     cluster = DirectCluster()
     cluster.call(op.put("key", "", ttl=30))
     region = cluster.node.region
-    leading = region.role
+    leading = region.replica.role
 
     for _ in range(4):
         idle(cluster, 10)

@@ -5,7 +5,7 @@ import pytest
 from kvorum.kv.client import op
 from kvorum.kv.commands import FEATURE_LEVEL, encode
 from kvorum.kv.region.compaction import CHECKPOINTS, AutoCompaction
-from kvorum.kv.region.region import TIMER_INTERVAL_MS
+from kvorum.kv.region.region import ACTIVE_TIMER_MS
 from kvorum.messages.client import STALE, ReadRequest, WriteRequest
 from kvorum.messages.local import Committed
 from kvorum.messages.payload import decode_payload
@@ -101,7 +101,7 @@ def test_retention_counts_the_bytes_that_a_write_stores(write, compacts):
     node.run(b"clerk", put(session, 1, value=bytes(1_000)))
 
     for number in range(2, 30):
-        node.now_ms += TIMER_INTERVAL_MS
+        node.now_ms += ACTIVE_TIMER_MS
         node.run(b"clerk", WriteRequest(session, number, number, (encode(write.command),)))
 
     assert bool(node.machine.compacted) is compacts
@@ -112,7 +112,7 @@ def test_new_keys_do_not_count_as_history():
     session = node.session()
 
     for number in range(1, 30):
-        node.now_ms += TIMER_INTERVAL_MS
+        node.now_ms += ACTIVE_TIMER_MS
         node.run(b"clerk", put(session, number, b"k%d" % number, bytes(1_000), number))
 
     assert not node.machine.compacted
@@ -120,7 +120,7 @@ def test_new_keys_do_not_count_as_history():
 
 @pytest.mark.parametrize(
     ("writes", "interval_ms", "is_readable"),
-    [(20, TIMER_INTERVAL_MS, True), (60, TIMER_INTERVAL_MS, False), (20, 900, False)],
+    [(20, ACTIVE_TIMER_MS, True), (60, ACTIVE_TIMER_MS, False), (20, 900, False)],
     ids=["scan in progress", "history too large", "scan abandoned"],
 )
 def test_a_paginated_scan_delays_compaction_within_bounds(writes, interval_ms, is_readable):

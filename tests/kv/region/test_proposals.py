@@ -2,16 +2,11 @@
 
 from collections import Counter
 
-import pytest
-
 from kvorum.kv.commands import FEATURE_LEVEL
-from kvorum.kv.region.contention import Contention
 from kvorum.kv.region.host import WriteBudget
 from kvorum.kv.region.proposals import (
     BATCH_COST_MAX,
     BATCH_MS_MAX,
-    COOLDOWN_FACTOR_MAX,
-    SHARED_COST_MAX,
     Pending,
     Proposals,
 )
@@ -21,6 +16,10 @@ from kvorum.messages.payload import PAYLOAD_BYTES_MAX, REQUESTS_MAX, SessionWrit
 from tests.kv.conftest import FOLLOWER, LEADER, LIMITS, Node, get, put, refusals
 
 WRITE = SessionWrite(1, 1, 1, ())
+
+
+def pending(client, number, size, cost):
+    return Pending(client, client, 1, number, size, cost, WRITE)
 
 
 def requests_proposed(node):
@@ -52,7 +51,7 @@ def test_a_slow_batch_does_not_block_the_next_one(node):
     node.send(b"clerk", put(session, 2))
     assert requests_proposed(node) == [1]
 
-    node.now_ms += 1
+    node.now_ms = node.server.timers.due_ms
     node.turn()
 
     assert requests_proposed(node) == [1, 1]
@@ -79,18 +78,18 @@ def test_a_batch_waits_briefly_for_the_clients_that_were_just_answered(node):
     sessions = four_active_sessions(node)
     for number in range(3):
         node.send(bytes([number]), put(sessions[number], 3))
-    assert (requests_proposed(node), node.server.needs_turn) == ([], True)
+    assert (requests_proposed(node), node.region.writes.proposals.is_delayed) == ([], True)
     node.send(b"\3", put(sessions[3], 3))
-    assert (requests_proposed(node), node.server.needs_turn) == ([4], False)
+    assert (requests_proposed(node), node.region.writes.proposals.is_delayed) == ([4], False)
 
 
 def test_the_delay_ends_when_no_more_requests_arrive(node):
     sessions = four_active_sessions(node)
     node.send(b"\0", put(sessions[0], 3))
-    assert node.server.needs_turn
+    assert node.region.writes.proposals.is_delayed
     node.now_ms += 1
     node.turn()
-    assert (requests_proposed(node), node.server.needs_turn) == ([1], False)
+    assert (requests_proposed(node), node.region.writes.proposals.is_delayed) == ([1], False)
 
 
 def test_a_batch_does_not_wait_for_a_client_that_sent_a_read(node):
@@ -98,7 +97,7 @@ def test_a_batch_does_not_wait_for_a_client_that_sent_a_read(node):
     for number in range(3):
         node.send(bytes([number]), put(sessions[number], 3))
     node.send(b"\3", get(1, b"k"))
-    assert (requests_proposed(node), node.server.needs_turn) == ([3], False)
+    assert (requests_proposed(node), node.region.writes.proposals.is_delayed) == ([3], False)
 
 
 def test_two_closed_loop_clients_share_their_batches(node):
@@ -107,7 +106,7 @@ def test_two_closed_loop_clients_share_their_batches(node):
     node.send(b"other", put(other, 1))
     node.append()
     node.commit()
-    assert (requests_proposed(node), node.server.needs_turn) == ([], True)
+    assert (requests_proposed(node), node.region.writes.proposals.is_delayed) == ([], True)
 
     node.send(b"one", put(one, 2))
     assert requests_proposed(node) == [2]
@@ -120,7 +119,7 @@ def test_no_batch_waits_for_clients_that_were_refused(node):
     node.server.on_raft(LEADER)
     node.turn()
     node.send(b"\0", put(sessions[0], 3))
-    assert not node.server.needs_turn
+    assert not node.region.writes.proposals.is_delayed
 
 
 def test_no_batch_waits_for_clients_whose_entry_was_replaced(node):
@@ -128,7 +127,7 @@ def test_no_batch_waits_for_clients_whose_entry_was_replaced(node):
     all_write(node, sessions, 3)
     assert {reply.code for _, reply in node.commit(term=4)} == {ErrorCode.NOT_LEADER}
     node.send(b"\0", put(sessions[0], 3))
-    assert not node.server.needs_turn
+    assert not node.region.writes.proposals.is_delayed
 
 
 def test_the_cost_in_flight_is_limited():
@@ -152,10 +151,10 @@ def test_the_cost_in_flight_is_limited():
     assert node.server.backlog.write_bytes == 0
 
 
-def served(proposals, now_ms, **contention: bool):
+def served(proposals, now_ms):
     """Commit the next batch and return how many requests each client had in it."""
     assert proposals.is_batch_due(now_ms)
-    (entry,) = proposals.take_batches(now_ms, **contention)
+    (entry,) = proposals.take_batches(now_ms)
     proposals.on_appended(proposals.on_proposed(entry), 3, now_ms)
     return Counter(pending.client for pending in proposals.on_committed(now_ms, 3)[0])
 
@@ -164,81 +163,17 @@ def test_a_greedy_client_does_not_starve_the_others():
     proposals = Proposals(WriteBudget(10**9), 10**6)
     quarter = BATCH_COST_MAX // 4
     for number in range(12):
-        proposals.add(Pending(b"greedy", 1, number, 65_536, quarter), WRITE)
+        proposals.add(pending(b"greedy", number, 65_536, quarter))
     assert served(proposals, 1) == {b"greedy": 4}
 
-    proposals.add(Pending(b"modest", 2, 1, 1, 1), WRITE)
+    proposals.add(pending(b"modest", 1, 1, 1))
     for number in range(2):
-        proposals.add(Pending(b"equal", 3, number, 65_536, quarter), WRITE)
+        proposals.add(pending(b"equal", number, 65_536, quarter))
 
     assert served(proposals, 2) == {b"greedy": 2, b"modest": 1, b"equal": 2}
     assert served(proposals, 3) == {b"greedy": 4}
     assert served(proposals, 4) == {b"greedy": 2}
     assert proposals.is_idle
-
-
-def test_small_requests_overtake_large_ones_without_starving_them():
-    proposals = Proposals(WriteBudget(10**9), 10**6)
-    for number in range(3):
-        proposals.add(Pending(b"large%d" % number, 1, 1, 1, BATCH_COST_MAX), WRITE)
-    for round_ in range(1, 4):
-        proposals.add(Pending(b"small", 2, round_, 1, 1000), WRITE)
-        assert served(proposals, round_) == {b"small": 1, b"large%d" % (round_ - 1): 1}
-
-
-def test_a_backlog_gets_small_batches_only_while_clients_compete():
-    proposals = Proposals(WriteBudget(10**9), 10**6)
-    for number in range(20):
-        proposals.add(Pending(b"greedy", 1, number, 65_536, SHARED_COST_MAX), WRITE)
-
-    assert served(proposals, 1, is_shared=True) == {b"greedy": 1}
-    assert served(proposals, 2) == {b"greedy": BATCH_COST_MAX // SHARED_COST_MAX}
-
-
-def test_while_clients_compete_small_requests_get_every_other_batch_to_themselves():
-    proposals = Proposals(WriteBudget(10**9), 10**6)
-    for number in range(20):
-        proposals.add(Pending(b"greedy", 1, number, 65_536, SHARED_COST_MAX), WRITE)
-    batches = []
-    for number in range(1, 5):
-        proposals.add(Pending(b"modest", 2, number, 1, 1_000), WRITE)
-        batches.append(set(served(proposals, number, is_shared=True)))
-
-    assert batches == [{b"modest"}, {b"modest", b"greedy"}] * 2
-
-
-@pytest.mark.parametrize(
-    ("writers", "is_contended", "waits"), [(1, True, True), (1, False, False), (2, True, False)]
-)
-def test_the_only_bulk_writer_is_throttled_while_clients_compete(writers, is_contended, waits):
-    proposals = Proposals(WriteBudget(10**9), 10**6)
-    for number in range(2 * writers):
-        client = b"greedy%d" % (number % writers)
-        proposals.add(Pending(client, 1, number, 1, BATCH_COST_MAX), WRITE)
-    served(proposals, 100, is_contended=is_contended)
-    assert proposals.is_batch_due(110)
-    proposals.add(Pending(b"modest", 2, 1, 1, 1_000), WRITE)
-
-    assert (proposals.queued == 1) is waits
-    assert proposals.is_batch_due(110 + 10 * COOLDOWN_FACTOR_MAX)
-    assert proposals.queued == 2 * writers
-    assert len(proposals.drop_queued()) == 2 * writers
-    assert proposals.is_idle
-
-
-@pytest.mark.parametrize(
-    ("interval_ms", "is_watch", "is_contended"),
-    [(100, False, True), (1_000, False, False), (100, True, False)],
-)
-def test_only_frequent_requests_compete_with_a_bulk_writer(interval_ms, is_watch, is_contended):
-    contention = Contention()
-    for now_ms in range(10_000, 15_000, 10):
-        contention.start_turn(now_ms)
-        contention.on_request(b"bulk")
-        if now_ms % interval_ms == 0:
-            contention.on_request(b"other", is_watch=is_watch)
-
-    assert contention.is_contended is is_contended
 
 
 def test_a_batch_is_split_into_entries_by_size():
@@ -256,18 +191,16 @@ def test_a_batch_is_split_into_entries_by_size():
 
 
 def test_a_request_larger_than_the_budget_is_admitted_alone():
-    proposals = Proposals(WriteBudget(100), client_requests_max=10)
-    large = Pending(b"clerk", 1, 1, size=101, cost=101)
+    proposals = Proposals(WriteBudget(100), account_requests_max=10)
 
-    assert proposals.has_capacity(b"clerk", large.size)
-    proposals.add(large, WRITE)
-    assert not proposals.has_capacity(b"other", 1)
+    assert proposals.add(pending(b"clerk", 1, 101, 101))
+    assert not proposals.add(pending(b"other", 1, 1, 1))
 
 
 def test_a_batch_is_split_into_entries_by_request_count():
     proposals = Proposals(WriteBudget(10**9), 10**6)
     for number in range(REQUESTS_MAX + 1):
-        proposals.add(Pending(b"clerk", 1, number, 1, 1), WRITE)
+        proposals.add(pending(b"clerk", number, 1, 1))
 
     assert [len(entry) for entry in proposals.take_batches(0)] == [REQUESTS_MAX, 1]
 
@@ -275,7 +208,7 @@ def test_a_batch_is_split_into_entries_by_request_count():
 def test_answered_clients_are_forgotten_while_batches_overlap():
     proposals = Proposals(WriteBudget(10**9), 10**6)
     for number in range(1, 100):
-        proposals.add(Pending(b"%d" % number, 1, 1, 1, 1), WRITE)
+        proposals.add(pending(b"%d" % number, 1, 1, 1))
         now_ms = number * BATCH_MS_MAX
         assert proposals.is_batch_due(now_ms)
         (entry,) = proposals.take_batches(now_ms)

@@ -3,7 +3,7 @@
 from kvorum.kv.commands.command import STEP_BYTES
 from kvorum.kv.region import reads
 from kvorum.kv.region.proposals import BATCH_MS_MAX
-from kvorum.kv.region.reads import OPERATION_STEPS, SHARED_SLICES
+from kvorum.kv.region.reads import OPERATION_STEPS
 from kvorum.messages.client import LEASE, STALE, ErrorResponse, ReadResponse
 from kvorum.messages.client_codec import encode
 from kvorum.messages.errors import ErrorCode
@@ -49,7 +49,7 @@ def test_a_stale_read_is_served_locally(follower):
 
 def test_a_greedy_reader_does_not_starve_the_others():
     keys = [b"k"] * 100
-    slice_steps = 2 * len(keys) * OPERATION_STEPS * SHARED_SLICES
+    slice_steps = 2 * len(keys) * OPERATION_STEPS
     follower = Node(FOLLOWER, LIMITS._replace(reads_max=5, slice_steps=slice_steps))
     for number in range(4):
         follower.server.on_frame(b"greedy", encode(get(number, *keys, consistency=STALE)))
@@ -59,18 +59,18 @@ def test_a_greedy_reader_does_not_starve_the_others():
     while follower.server.needs_turn or not answered:
         answered.append([reply.request_id for _, reply in follower.turn()])
 
-    assert answered == [[9, 0, 1], [2, 3]]
+    assert answered == [[0, 9, 1], [2, 3]]
     assert follower.server.system.reads.waiting == 0
 
 
 def test_expensive_reads_end_the_turn_and_are_limited_per_client(monkeypatch):
-    monkeypatch.setattr(reads, "POSTPONED_PER_CLIENT_MAX", 2)
+    monkeypatch.setattr(reads, "READY_PER_ACCOUNT_MAX", 3)
     follower = Node(FOLLOWER, LIMITS._replace(reads_max=9, slice_steps=1))
     follower.store.put(1, b"long", bytes(2 * STEP_BYTES))
     long = get(1, b"long", consistency=STALE)
 
     assert len(follower.send(b"greedy", long, long, long)) == 1
-    assert follower.send(b"greedy", long)[0][1].code == ErrorCode.OVERLOADED
+    assert follower.send(b"greedy", long, long)[0][1].code == ErrorCode.OVERLOADED
 
 
 def test_after_a_restart_stale_reads_wait_for_the_previous_commit_index():

@@ -5,7 +5,7 @@ import pytest
 from kvorum import op
 from kvorum.kv.client.session import WINDOW_INITIAL
 from kvorum.kv.commands import encode
-from kvorum.kv.region import applier, renewals
+from kvorum.kv.region import renewals
 from kvorum.kv.state import machine
 from kvorum.messages.client import RENEW, ReadRequest, WriteRequest
 from kvorum.messages.errors import ErrorCode
@@ -41,7 +41,7 @@ def ttls(replies):
 
 def test_renewals_are_answered_within_the_ttl_during_the_clients_own_long_commands(monkeypatch):
     monkeypatch.setattr(machine, "SESSION_STEPS_MAX", 30)  # so that each entry runs one of them
-    monkeypatch.setattr(applier, "GRACE_DELAYS", 0)
+    monkeypatch.setattr(renewals, "GRACE_DELAYS", 0)
     cluster = DirectCluster()
     lease = cluster.call(op.grant(TTL_MS / 1000))
     cluster.turn_ms = 50
@@ -89,7 +89,7 @@ def test_a_lease_that_an_entry_in_flight_expires_is_not_renewed(node):
 
 
 def test_a_leader_promises_nothing_before_it_has_applied_the_entries_of_earlier_terms(node):
-    node.server.on_raft(node.region.role._replace(term=node.term + 1))
+    node.server.on_raft(node.region.replica.role._replace(term=node.term + 1))
 
     assert refusals(renew(node, 1)) == [(ErrorCode.OVERLOADED, "one:1")]
 

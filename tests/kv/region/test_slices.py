@@ -9,7 +9,7 @@ from kvorum import Compacted, KvorumError, NoSuchSpace, op
 from kvorum.kv.commands import encode
 from kvorum.kv.commands.command import complete, execute
 from kvorum.kv.region import reads
-from kvorum.kv.region.applier import APPLIED_REPORT_MS
+from kvorum.kv.region.region import ACTIVE_TIMER_MS
 from kvorum.kv.state import leases, machine
 from kvorum.messages.client import STALE, WAIT, ReadRequest, StatusRequest
 from kvorum.messages.client_codec import encode as encode_message
@@ -128,13 +128,13 @@ def test_only_writes_and_linearizable_reads_wait_for_a_long_command(cluster):
 
 def test_raft_is_not_told_that_a_paused_entry_is_applied(cluster):
     node, index = cluster.node, len(cluster.log)
-    cluster.node.now_ms += APPLIED_REPORT_MS
+    cluster.node.now_ms += ACTIVE_TIMER_MS
     start(cluster, LONG)
     reports = []
 
     while node.region.applier.has_work:
         assert node.machine.applied_index == index
-        node.now_ms += APPLIED_REPORT_MS
+        node.now_ms += ACTIVE_TIMER_MS
         reports = [each for each in node.server.turn(node.now_ms).to_raft if type(each) is Applied]
 
     assert reports == [Applied(SYSTEM_REGION, index + 1)]
@@ -143,7 +143,7 @@ def test_raft_is_not_told_that_a_paused_entry_is_applied(cluster):
 def test_a_flush_waits_for_the_end_of_the_entry(cluster):
     call = start(cluster, LONG)
 
-    cluster.node.region.flush()
+    cluster.node.region.flushes.start()
 
     assert not cluster.node.durable.is_flushing
     cluster.wait(call)
@@ -156,7 +156,7 @@ def test_an_interruption_at_any_slice_changes_nothing_and_a_crash_recovers(write
     for slices in count():
         cluster = filled_cluster()
         node = cluster.node
-        node.region.flush()
+        node.region.flushes.start()
         call = start(cluster, write)
         for _ in range(slices):
             cluster.turn()

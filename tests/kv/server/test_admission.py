@@ -4,7 +4,6 @@ import pytest
 
 from kvorum.kv.client import op
 from kvorum.kv.commands import encode
-from kvorum.kv.region.contention import SHARED_MS
 from kvorum.kv.server.admission import FAILED_LOGINS_MAX
 from kvorum.messages.access import (
     AUTH_ENABLED,
@@ -20,7 +19,6 @@ from kvorum.messages.access import (
 )
 from kvorum.messages.client import (
     STALE,
-    WAIT,
     ClientsRequest,
     ErrorResponse,
     Login,
@@ -32,7 +30,7 @@ from kvorum.messages.client import (
 )
 from kvorum.messages.errors import ErrorCode
 from kvorum.messages.payload import REQUESTS_MAX
-from tests.kv.conftest import LIMITS, NODE_INFO, Node, get, open_session, put
+from tests.kv.conftest import LIMITS, NODE_INFO, Node, get, open_session, open_watch, put
 
 ANN, OTHER = b"\0ann", b"\0eve"
 SECRET, OPERATOR_SECRET = b"s" * 32, b"o" * 32
@@ -172,8 +170,6 @@ def test_the_user_name_counts_toward_the_entry_size(node):
     change(node, 1, 5, op.in_space(USERS, op.put(USER_PREFIX + name.encode(), user)), OTHER)
     node.send(ANN, Login(1, name, KEY.hex()))
     node.run(ANN, WriteRequest(2**62, 2**62, 2**62, ()))
-    node.now_ms += SHARED_MS  # so that Ann gets a full batch
-    node.turn()
 
     node.send(ANN, *[WriteRequest(2**62, 2**62, 2**62, ())] * REQUESTS_MAX)
 
@@ -192,12 +188,10 @@ def test_a_forbidden_write_does_not_enter_the_log(node, write):
 def test_reads_admitted_before_authentication_was_enabled_are_asked_to_log_in(node):
     node.send(OTHER, Login(1, "", OPERATOR_SECRET.hex()))
     change(node, 1, 5, op.in_space(USERS, op.delete(AUTH_ENABLED)), OTHER)
-    poll = ReadRequest(2, WAIT, (encode(op.changes(after=1).command),))
-    assert node.send(ANN, get(1, b"k"), poll) == []
+    assert node.send(ANN, get(1, b"k"), open_watch(2, op.changes(after=1))) == []
 
-    change(node, 1, 6, op.in_space(USERS, op.put(AUTH_ENABLED, b"")), OTHER)
-    responses = change(node, 1, 7, op.put("k", "v"), OTHER)
+    responses = change(node, 1, 6, op.in_space(USERS, op.put(AUTH_ENABLED, b"")), OTHER)
     responses += node.confirm_reads(node.machine.applied_index)
 
-    errors = {(each.number, each.code) for client, each in responses if client == ANN}
-    assert errors == {(1, ErrorCode.UNAUTHENTICATED), (2, ErrorCode.UNAUTHENTICATED)}
+    watch, read = (each for client, each in responses if client == ANN)
+    assert watch.updates[0].code == read.code == ErrorCode.UNAUTHENTICATED

@@ -241,4 +241,5 @@ def test_writes_wait_while_too_much_is_unflushed(harness, monkeypatch):
     server.on_frame(b"clerk", encode(open_session(1, 1)))
 
     assert Propose not in map(type, harness.turn()[0])
-    assert Propose in map(type, harness.reach_flush_age()[0])
+    harness.reach_flush_age()
+    assert Propose in map(type, server.turn(server.timers.due_ms).to_raft)

@@ -16,18 +16,18 @@ from kvorum.kv.placement.placement import CONFIRMATION
 from kvorum.kv.placement.replicas import StoreSetup
 from kvorum.kv.placement.reports import HOT_REPORTS
 from kvorum.kv.placement.settings import PlacementSettings
-from kvorum.kv.region.region import LeaderClock, RegionSetup
+from kvorum.kv.region.replica import LeaderClock, RegionSetup
 from kvorum.kv.server.flush import FlushLimits
 from kvorum.kv.server.server import Server
 from kvorum.kv.state.regions import initial_state
 from kvorum.messages.client import (
     LINEARIZABLE,
     STALE,
-    WAIT,
-    CancelRead,
+    CloseWatch,
     ErrorResponse,
     Hello,
     Login,
+    OpenWatch,
     ReadRequest,
     WriteRequest,
 )
@@ -146,7 +146,7 @@ def test_a_write_changes_only_its_own_region(server):
     ],
 )
 def test_requests_for_a_region_that_is_not_hosted_are_refused(server, region, code, hint):
-    for request in (put(5, 2), get(3, b"k", consistency=STALE), Hello(4, 1), CancelRead(6)):
+    for request in (put(5, 2), get(3, b"k", consistency=STALE), Hello(4, 1), CloseWatch(6)):
         server.on_frame(b"clerk", encode(request._replace(region=region)))
 
     assert [reply for _, reply in server.turn(0).replies] == [
@@ -176,13 +176,15 @@ def test_a_region_does_not_rely_on_clients_to_route_writes(server, command, code
 
 def test_a_sealed_region_ends_its_watches_and_serves_only_its_history(server):
     commit(server, Put(KEY, Value(b"v"), SPACE))
-    assert read(server, Changes(Bound(b""), Bound(b"x"), 2, 0, 0, SPACE), WAIT) == []
+    operation = encode_operation(Changes(Bound(b""), Bound(b"x"), 2, 0, 0, SPACE))
+    server.on_frame(b"clerk", encode(OpenWatch(1, 1, (operation,), 7)))
+    assert server.turn(0).replies == []
 
     commit(server, Seal())
     commit(server, Put(KEY, Value(b"late"), SPACE))
 
     sealed = ((ErrorCode.REGION_SEALED, 0),)
-    assert [reply.values for _, reply in server.turn(0).replies] == [sealed]
+    assert tuple(reply.updates[0][-2:] for _, reply in server.turn(0).replies) == sealed
     assert read(server, Get(KEY, 0, 0, SPACE))[0].values == sealed
     assert read(server, Get(KEY, 2, 0, SPACE), LINEARIZABLE)[0].values == (b"v",)
 
@@ -197,7 +199,7 @@ def test_a_sealed_region_ends_its_watches_and_serves_only_its_history(server):
 )
 def test_a_large_region_reports_a_shard_key_boundary_near_its_middle(server, keys, split_key):
     commit(server, *(Put(key, Value(bytes(50)), SPACE) for key in keys))
-    server.regions[7].flush()
+    server.regions[7].flushes.start()
     server.regions[7].state.flush()
     server.on_state_writer(StateFlushed(7))
 

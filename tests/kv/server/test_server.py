@@ -22,9 +22,10 @@ from kvorum.kv.commands import COMMANDS, FEATURE_LEVEL
 from kvorum.kv.commands import encode as encode_operation
 from kvorum.kv.commands.command import Key, Value
 from kvorum.kv.commands.put import Append
-from kvorum.kv.region.applier import APPLIED_REPORT_BYTES, APPLIED_REPORT_MS
+from kvorum.kv.region.applier import APPLIED_REPORT_BYTES
 from kvorum.kv.region.proposals import BATCH_MS_MAX
-from kvorum.kv.region.region import (
+from kvorum.kv.region.region import ACTIVE_TIMER_MS
+from kvorum.kv.region.replica import (
     PARKED_MAX,
     PARKED_MS_MAX,
     PAUSE_MS,
@@ -99,16 +100,17 @@ def reported_indexes(node):
 
 
 def test_the_applied_index_is_reported_periodically(node):
+    node.turn()
     entry = Entry(3, NOOP, b"")
     node.server.on_raft(Committed(SYSTEM_REGION, 1, (entry,)))
     assert reported_indexes(node) == []
-    node.now_ms += APPLIED_REPORT_MS
+    node.now_ms += ACTIVE_TIMER_MS
     assert reported_indexes(node) == [1]
 
     node.server.on_raft(Committed(SYSTEM_REGION, 2, (entry,)))
     node.server.on_frame(b"clerk", encode(get(1, b"k")))
     assert reported_indexes(node) == []
-    node.now_ms += APPLIED_REPORT_MS
+    node.now_ms += ACTIVE_TIMER_MS
     assert reported_indexes(node) == [2]
     assert reported_indexes(node) == []
 
@@ -139,7 +141,7 @@ def test_a_parked_request_is_redirected_as_soon_as_a_leader_is_elected():
 def test_a_parked_request_is_refused_after_a_timeout():
     node = Node(NO_LEADER)
     node.send(b"clerk", put(1, 1))
-    node.now_ms = PARKED_MS_MAX - 1
+    node.now_ms = PARKED_MS_MAX - ACTIVE_TIMER_MS
     assert node.turn() == []
 
     node.now_ms = PARKED_MS_MAX
@@ -264,6 +266,7 @@ def test_a_full_disk_keeps_no_history(node):
     session = node.session()
     node.run(b"clerk", put(session, 1), put(session, 2))
     node.server.disk.on_state_status(has_space=False)
+    node.now_ms = node.server.timers.due_ms
     assert node.turn() == []
     node.append()
     node.commit()
@@ -301,7 +304,9 @@ def test_status_requests_share_one_log_status(node):
 def test_listings_are_limited_and_served_over_several_turns(node):
     for number in range(QUEUED_MAX + 1):
         node.server.on_frame(b"page", encode(SamplesRequest(number)))
-    first, second = node.turn(), node.turn()
+    first = node.turn()
+    node.now_ms += 1
+    second = node.turn()
 
     refused, *responses = [response for _, response in first]
     assert (refused.number, refused.code) == (QUEUED_MAX, ErrorCode.OVERLOADED)
@@ -309,7 +314,7 @@ def test_listings_are_limited_and_served_over_several_turns(node):
     assert [response.request_id for _, response in second] == [
         *range(LISTINGS_PER_TURN, 2 * LISTINGS_PER_TURN)
     ]
-    assert node.server.needs_turn
+    assert node.server.timers.due_ms == node.now_ms + 1
 
 
 def test_raft_views_are_limited_and_requested_one_at_a_time(node):
@@ -511,6 +516,7 @@ def test_leases_do_not_expire_while_the_disk_is_full(node):
     (proposal,) = node.log
     node.log.clear()
     node.server.on_raft(ProposalRefused(SYSTEM_REGION, proposal.number, ErrorCode.OVERLOADED))
+    node.turn()
     node.now_ms += 10
     node.turn()
 
@@ -589,7 +595,7 @@ def test_membership_changes_reach_raft_and_the_leader_hint(node):
     ]
 
     node.server.on_raft(RoleChanged(SYSTEM_REGION, "follower", 2, 4))
-    assert node.region.leader_endpoint == "new:2"
+    assert node.region.replica.leader_endpoint == "new:2"
 
 
 @pytest.mark.parametrize("address", ["", "elsewhere", "tcp://two:2", "two:2\0", "two :2"])

@@ -10,10 +10,9 @@ from kvorum.gateways.etcd.services.errors import to_etcd_error
 from kvorum.kv.client import op
 from kvorum.kv.client.outcomes import rejected
 from kvorum.kv.commands import encode
-from kvorum.kv.commands.command import Bound
-from kvorum.kv.commands.scan import Scan
 from kvorum.kv.commands.validate import SizeLimits
-from kvorum.kv.region import contention, host, proposals, reads
+from kvorum.kv.region import host, proposals
+from kvorum.kv.region.scheduler import JOB_STEPS
 from kvorum.kv.state.sessions import Sessions
 from kvorum.messages.access import (
     AUTH_ENABLED,
@@ -30,12 +29,10 @@ from kvorum.messages.access import (
 )
 from kvorum.messages.client import (
     STALE,
-    WAIT,
-    CancelRead,
+    CloseWatch,
     ErrorResponse,
     Login,
     OpenSession,
-    ReadRequest,
     SessionOpened,
     WriteRequest,
 )
@@ -43,7 +40,7 @@ from kvorum.messages.client_codec import encode as encode_frame
 from kvorum.messages.errors import ErrorCode
 from kvorum.messages.payload import Payload, Quotas, SessionWrite, decode_payload, encode_payload
 from kvorum.messages.peer import COMMAND, Entry
-from tests.kv.conftest import LIMITS, NODE_INFO, Node, get
+from tests.kv.conftest import LIMITS, NODE_INFO, Node, get, open_watch
 
 SECRET = b"s" * 48
 OK, DENIED = ErrorCode.OK, ErrorCode.PERMISSION_DENIED
@@ -175,11 +172,11 @@ def test_the_watch_quota_covers_all_connections_of_a_user():
 
     def watch(client: bytes, key: bytes):
         changes = op.changes(key, key + b"\0", node.machine.revision)
-        return node.send(client, ReadRequest(1, WAIT, (encode(changes.command),)))
+        return node.send(client, open_watch(1, changes))
 
     assert watch(b"ann", b"a") == watch(b"bob", b"b") == []
-    assert watch(b"ann2", b"a")[0][1].values == ((ErrorCode.WATCH_QUOTA_EXCEEDED, 1),)
-    node.send(b"ann", CancelRead(1))
+    assert watch(b"ann2", b"a")[0][1].updates[0][-2:] == (ErrorCode.WATCH_QUOTA_EXCEEDED, 1)
+    node.send(b"ann", CloseWatch(1))
     assert watch(b"ann2", b"a") == []
 
 
@@ -231,7 +228,7 @@ def test_the_limit_on_pending_writes_covers_all_connections_of_a_user():
 
 
 def test_more_connections_give_a_user_no_larger_share_of_the_reads():
-    node = Tenants(slice_steps=2 * reads.OPERATION_STEPS * reads.SHARED_SLICES)
+    node = Tenants(slice_steps=2 * JOB_STEPS)
     clients = crowd(node)
     for client in clients:
         node.server.on_frame(client, encode_frame(get(1, client[:1], consistency=STALE)))
@@ -244,36 +241,10 @@ def test_one_user_cannot_take_the_whole_response_budget():
     budget, size = node.server.response_budget, host.UNSENT_BYTES_MAX
     for client in crowd(node)[:-1]:
         if budget.has_capacity(client, size):
-            budget.reserve(client, size)
+            budget.reserve(client, SessionOpened(1, 1), size)
 
     assert not budget.has_capacity(b"ann", size)
     assert budget.has_capacity(b"bob", size)
-
-
-def test_heavy_reads_run_in_shorter_turns_while_another_client_is_active():
-    node = Tenants(slice_steps=100)
-    node.write(b"ann", op.txn(then=[op.put(f"a{number}", "") for number in range(10)]))
-    scan = ReadRequest(1, STALE, (encode(Scan(Bound(b"a"), Bound(b"b"), 0, 10, 0)),))
-
-    shared = len(node.send(b"ann", *[scan] * 10))
-    while node.server.needs_turn:
-        node.turn()
-    node.now_ms += contention.SHARED_MS
-
-    assert len(node.send(b"ann", *[scan] * 10)) > 2 * shared
-
-
-def test_a_light_read_does_not_share_a_turn_with_a_backlog_of_long_ones():
-    node = Tenants(slice_steps=20)
-    long = get(1, *[b"a"] * 100, consistency=STALE)
-    assert len(node.send(b"ann", long, long)) == 1
-    node.now_ms += 10  # the duration of that turn
-
-    assert [to for to, _ in node.send(b"bob", get(1, b"b", consistency=STALE))] == [b"bob"]
-    node.now_ms += 10 * contention.COOLDOWN_FACTOR - 1
-    assert node.turn() == []
-    node.now_ms += 1
-    assert [to for to, _ in node.turn()] == [b"ann"]
 
 
 FORBIDDEN = {
@@ -297,7 +268,9 @@ def test_a_forbidden_write_is_denied_before_the_log_and_when_it_is_applied(write
     assert node.write(b"ann", write) == DENIED
     assert node.machine.applied_index == index
 
-    node.server.on_raft(node.region.role._replace(term=4))  # a new leader skips the early check
+    node.server.on_raft(
+        node.region.replica.role._replace(term=4)
+    )  # a new leader skips the early check
     node.term = 4
     assert node.write(b"ann", write) == DENIED
     assert node.machine.applied_index == index + 1
@@ -306,8 +279,18 @@ def test_a_forbidden_write_is_denied_before_the_log_and_when_it_is_applied(write
 def test_a_user_cannot_make_a_new_leader_hold_all_writes_for_a_health_check():
     node = Tenants()
     index = node.machine.applied_index
-    node.server.on_raft(node.region.role._replace(term=4))
+    node.server.on_raft(node.region.replica.role._replace(term=4))
     node.term = 4
 
     assert node.write(b"ann", op.remove_member(2)) == ErrorCode.OVERLOADED
     assert node.machine.applied_index == index
+
+
+def test_an_idle_watch_ends_when_its_permission_is_revoked():
+    node = Tenants()
+    assert node.send(b"ann", open_watch(1, op.changes("a", "b", node.machine.revision))) == []
+    revocation = op.in_space(USERS, op.delete(ROLE_PREFIX + b"ann"))
+
+    _, (client, events) = node.run(b"operator", node.request(b"operator", revocation))
+
+    assert (client, events.updates[0].code) == (b"ann", ErrorCode.PERMISSION_DENIED)

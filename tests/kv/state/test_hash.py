@@ -5,7 +5,7 @@ from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
 from kvorum.kv.commands import FEATURE_LEVEL, encode
-from kvorum.kv.region.region import load_machine
+from kvorum.kv.region.replica import load_machine
 from kvorum.kv.state import hash as hash_chain
 from kvorum.kv.state.hash import BUSY_CHANGES, BUSY_INTERVALS, RECENT_MAX, SCRUB_INTERVAL_MS
 from kvorum.kv.state.machine import StateMachine

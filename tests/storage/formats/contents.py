@@ -6,7 +6,7 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
-from kvorum.kv.region.region import load_machine
+from kvorum.kv.region.replica import load_machine
 from kvorum.kv.state.machine import StateMachine
 from kvorum.messages.history import position_of
 from kvorum.messages.meta import INDEX_DATABASE

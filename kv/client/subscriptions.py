@@ -1,0 +1,203 @@
+"""The clerk's end of the watch protocol: opens streams, checks their updates and grants credit.
+
+Every update names the position that it continues from. After a gap, a reconnect or a failover, a
+stream is reopened under a new ID at the position that it has reached.
+"""
+
+from collections.abc import Callable
+from dataclasses import dataclass
+
+from ...messages.client import (
+    CheckWatches,
+    ClientRequest,
+    CloseWatch,
+    ContinueWatch,
+    OpenWatch,
+    WatchEvents,
+    WatchUpdate,
+)
+from ...messages.errors import ErrorCode
+from ..commands import decode, encode
+from ..commands.watch import ESTABLISHED, PREVIOUS, Changes
+from .outcomes import NEVER, Completion, Failed, Ok, Outcome, rejected
+from .reads import ReadCall
+from .stream import CREDIT_BYTES, Batch, Stream
+
+CHECK_INTERVAL_S = 5.0
+"""How often a client keeps its watches alive, and learns which of them the server has lost."""
+
+WAIT_S_MAX = 60.0
+"""A waiting read returns after about this long even without events."""
+
+RETRIED = ErrorCode.NOT_LEADER, ErrorCode.OVERLOADED, ErrorCode.UNAUTHENTICATED
+"""The errors after which a stream is reopened. The session handles them as for any request."""
+
+
+@dataclass(slots=True)
+class _Subscription:
+    call: ReadCall
+    command: Changes
+    stream: Stream
+    started_at: float = NEVER
+    id: int = 0  # 0 unless it is open on the current server
+    granted_bytes: int = 0  # the stream's `consumed_bytes` when it last got credit
+
+
+class Subscriptions:
+    """A session's watches.
+
+    A call with a `Stream` completes only when the stream fails. A call without one is a waiting
+    read, and completes with its first events.
+
+    Attributes:
+        pending: The number of calls.
+        due: The earliest time at which a call may time out.
+        check_at: When the next `CheckWatches` is due.
+        closes: The messages that end the watches that are no longer needed.
+    """
+
+    def __init__(self, calls_max: int, region: int, check_interval_s: float) -> None:
+        self.pending = 0
+        self.due = self.check_at = NEVER
+        self.closes: list[CloseWatch] = []
+        self._calls_max = calls_max
+        self._region = region
+        self._check_interval_s = check_interval_s
+        self._by_call: dict[ReadCall, _Subscription] = {}
+        self._open: dict[int, _Subscription] = {}  # by ID
+        self._unsent: dict[ReadCall, _Subscription] = {}  # to be opened or continued
+
+    @property
+    def has_unsent(self) -> bool:
+        return bool(self._unsent)
+
+    def submit(self, call: ReadCall) -> bool:
+        """Queue a watch to be opened. Return False if there are too many."""
+        if self.pending >= self._calls_max:
+            return False
+        command = decode(call.operation)
+        assert isinstance(command, Changes)
+        stream = call.stream or Stream(command.after, command.offset)
+        self._by_call[call] = self._unsent[call] = _Subscription(call, command, stream)
+        self.pending += 1
+        self.due = min(self.due, call.deadline)
+        return True
+
+    def resume(self, call: ReadCall) -> None:
+        """Pass on what the application has consumed, and the revision that it waits for."""
+        if call in self._by_call:
+            self._unsent[call] = self._by_call[call]
+
+    def cancel(self, call: ReadCall) -> None:
+        """End a call without an outcome."""
+        if subscription := self._by_call.pop(call, None):
+            self._close(subscription)
+            self._unsent.pop(call, None)
+            self.pending -= 1
+            call.token = None
+
+    def requests(self, next_id: Callable[[], int], now: float) -> list[ClientRequest]:
+        """Return the messages that open and continue watches."""
+        requests: list[ClientRequest] = []
+        for each in self._unsent.values():
+            stream, consumed = each.stream, each.stream.consumed_bytes
+            if not each.id:
+                each.id, each.granted_bytes = next_id(), consumed
+                each.started_at = min(each.started_at, now)
+                self._open[each.id] = each
+                self.check_at = min(self.check_at, now + self._check_interval_s)
+                credit = max(0, CREDIT_BYTES - (stream.received_bytes - consumed))
+                requests.append(OpenWatch(each.id, credit, (encode(_resumed(each)),), self._region))
+            credit, each.granted_bytes = consumed - each.granted_bytes, consumed
+            if credit or stream.wanted_revision:
+                requests.append(
+                    ContinueWatch(each.id, credit, stream.wanted_revision, self._region)
+                )
+        self._unsent.clear()
+        return requests
+
+    def check(self, request_id: int, now: float) -> CheckWatches:
+        """Return the periodic message that keeps the watches alive."""
+        self.check_at = now + self._check_interval_s
+        return CheckWatches(request_id, self._region)
+
+    def on_events(self, message: WatchEvents, now: float) -> list[Completion]:
+        """Deliver the events in a message, and return the calls that it ends."""
+        completed: list[Completion] = []
+        change_at = message.changes.__getitem__
+        batches = [Batch(list(map(change_at, indexes)), size) for size, *indexes in message.pages]
+        for update in message.updates:
+            subscription = self._open.get(update.watch)
+            if subscription is None:
+                if message.request_id:  # the message that closed it was lost
+                    self.closes.append(CloseWatch(update.watch, self._region))
+            elif subscription.stream.position != (update.from_revision, update.from_offset):
+                self.reopen(update.watch)
+            else:
+                batch, call = batches[update.page], subscription.call
+                subscription.stream.deliver(batch, update.revision, update.offset)
+                may_end = update.code or call.stream is None
+                if may_end and (outcome := _outcome(subscription, update, batch, message, now)):
+                    completed.append((call.token, outcome))
+                    self.cancel(call)
+        if message.request_id:
+            unlisted = self._open.keys() - {update.watch for update in message.updates}
+            for watch_id in sorted(each for each in unlisted if each < message.request_id):
+                self.reopen(watch_id)
+        return completed
+
+    def reopen(self, watch_id: int) -> bool:
+        """Close a watch and queue it to be opened again. Return False if it is not open."""
+        if subscription := self._open.get(watch_id):
+            self._close(subscription)
+            self._unsent[subscription.call] = subscription
+        return subscription is not None
+
+    def reopen_all(self) -> None:
+        for watch_id in list(self._open):
+            self.reopen(watch_id)
+
+    def take_closes(self) -> list[CloseWatch]:
+        closes, self.closes = self.closes, []
+        return closes
+
+    def expire(self, now: float, code: ErrorCode) -> list[Completion]:
+        """Fail the calls whose deadline has passed."""
+        if now < self.due:
+            return []
+        expired = [call for call in self._by_call if call.deadline <= now]
+        completed: list[Completion] = [(call.token, Failed(code)) for call in expired]
+        for call in expired:
+            self.cancel(call)
+        self.due = min((call.deadline for call in self._by_call), default=NEVER)
+        return completed
+
+    def fail_all(self, code: ErrorCode) -> list[Completion]:
+        return self.expire(NEVER, code)
+
+    def _close(self, subscription: _Subscription) -> None:
+        if self._open.pop(subscription.id, None):
+            self.closes.append(CloseWatch(subscription.id, self._region))
+        subscription.id = 0
+
+
+def _resumed(subscription: _Subscription) -> Changes:
+    command, (after, offset) = subscription.command, subscription.stream.position
+    has_advanced = (after, offset) != (command.after, command.offset)
+    options = command.options | ESTABLISHED * has_advanced
+    return command._replace(after=after, offset=offset, options=options)
+
+
+def _outcome(
+    subscription: _Subscription, update: WatchUpdate, batch: Batch, message: WatchEvents, now: float
+) -> Outcome | None:
+    """Return the outcome with which an update completes a call, if it does."""
+    is_failed, command = update.code and update.code not in RETRIED, subscription.command
+    if subscription.call.stream is None:
+        has_advanced = update.revision > command.after
+        is_overdue = now - subscription.started_at >= WAIT_S_MAX and not is_failed
+        if batch.changes or is_overdue or (has_advanced and (is_failed or command.offset)):
+            rows = tuple([row for row, _ in batch.changes])
+            previous = [row for _, row in batch.changes if command.options & PREVIOUS]
+            return Ok((update.revision, rows, tuple(previous), update.offset), message.revision)
+    return rejected(update.code, update.limit) if is_failed else None

@@ -1,0 +1,61 @@
+"""The fair queue that shares a node's time between its clients."""
+
+from collections import deque
+from collections.abc import Callable, Hashable
+from heapq import heappop, heappush
+from itertools import count
+from typing import Generic, TypeVar
+
+T = TypeVar("T")
+
+
+class FairQueue(Generic[T]):
+    """Serves several flows of items, so that each flow gets an equal share of the total cost.
+
+    This is start-time fair queueing. The flow that has been charged least goes next, and its items
+    stay in order. An item is charged after it has been served, so its cost need not be known in
+    advance. A new flow starts level with the one served last, so it cannot save up credit.
+
+    Attributes:
+        size: The number of queued items.
+    """
+
+    def __init__(self) -> None:
+        self.size = 0
+        self._flows: dict[Hashable, deque[T]] = {}
+        self._order: list[tuple[float, int, Hashable]] = []  # a heap of (charged, ticket, flow)
+        self._tickets = count()
+        self._level = 0.0
+
+    def size_of(self, flow: Hashable) -> int:
+        """Return the number of queued items in one flow."""
+        return len(self._flows.get(flow, ()))
+
+    def add(self, flow: Hashable, item: T) -> None:
+        """Queue an item behind the others of its flow. This may be called during `serve`."""
+        if flow not in self._flows:
+            self._flows[flow] = deque()
+            heappush(self._order, (self._level, next(self._tickets), flow))
+        self._flows[flow].append(item)
+        self.size += 1
+
+    def serve(self, budget: float, handle: Callable[[T], float]) -> None:
+        """Pass items to `handle`, which returns their cost, until they have cost `budget`.
+
+        The last item may exceed the budget, so that large items do not starve.
+        """
+        while self.size and budget > 0:
+            self._level, _, flow = heappop(self._order)
+            if not self._flows[flow]:  # it was kept until now, so that it could not shed its debt
+                del self._flows[flow]
+                continue
+            self.size -= 1
+            cost = handle(self._flows[flow].popleft())
+            budget -= cost
+            heappush(self._order, (self._level + cost, next(self._tickets), flow))
+        if not self.size:
+            self._flows, self._order = {}, []
+
+    def items(self) -> list[T]:
+        """Return all queued items, without removing them."""
+        return [item for items in self._flows.values() for item in items]

@@ -1,0 +1,146 @@
+"""Decides when a region runs each read, lease renewal and watch.
+
+A job that must be linearizable first joins a batch, which shares one read index from Raft (thesis
+§6.4), and is ready once the state machine has applied that index. Ready jobs share each turn's
+budget through a fair queue.
+"""
+
+from collections import deque
+from collections.abc import Callable
+from enum import IntEnum, auto
+from typing import Any
+
+from msgspec import Struct
+
+from ...messages.local import ReadIndexRequest
+from ..fair_queue import FairQueue
+from .host import Host
+from .proposals import BATCH_MS_MAX
+from .replica import Replica
+
+JOB_STEPS = 10
+"""The overhead of running a job, in steps. One step is the cost of visiting one key."""
+
+
+class Lane(IntEnum):
+    """The kinds of jobs. Each has its own flow, so a client's reads cannot delay its renewals."""
+
+    READ = auto()
+    LONG_READ = auto()
+    RENEWAL = auto()
+    WATCH = auto()
+
+
+class Job(Struct):
+    """A bounded piece of work for one request."""
+
+    lane: Lane
+    account: bytes
+    client: bytes
+    request_id: int
+    run: Callable[[bytes, Any], int]  # takes the client and the subject, and returns its steps
+    subject: Any
+
+
+class Scheduler:
+    """Holds a region's jobs until it is safe to run them, and until it is their turn.
+
+    Args:
+        replica: The state that the jobs read.
+        host: The node's shared services.
+        startup_index: The commit index at startup. No job runs until it has been applied, so that a
+            node does not return older data after a restart than before.
+
+    Attributes:
+        size: The number of jobs.
+        sizes: The number of jobs in each lane.
+    """
+
+    def __init__(self, replica: Replica, host: Host, startup_index: int) -> None:
+        self.size = 0
+        self.sizes = dict.fromkeys(Lane, 0)
+        self._replica = replica
+        self._host = host
+        self._startup_index = startup_index
+        self._unbatched: dict[bool, list[Job]] = {}  # by whether the leader's lease suffices
+        self._batches: dict[int, list[Job]] = {}  # waiting for Raft, by context
+        self._context = self._batch_started_ms = 0
+        self._indexed: deque[tuple[int, list[Job]]] = deque()  # with their read index
+        self._ready = FairQueue[Job]()
+
+    def has_capacity(self, job: Job, lane_max: int, account_max: int) -> bool:
+        """Return whether a job's lane, and its account's ready jobs there, are below limits."""
+        ready = self._ready.size and self._ready.size_of((job.lane, job.account))
+        return self.sizes[job.lane] < lane_max and ready < account_max
+
+    def add(self, job: Job) -> None:
+        """Queue a job that may read a stale state."""
+        self.size += 1
+        self.sizes[job.lane] += 1
+        self._ready.add((job.lane, job.account), job)
+
+    def add_linearizable(self, job: Job, *, lease: bool = False) -> None:
+        """Queue a job behind a read index. With `lease`, Raft need not contact a quorum for it."""
+        self.size += 1
+        self.sizes[job.lane] += 1
+        self._unbatched.setdefault(lease, []).append(job)
+
+    def on_read_index(self, context: int, index: int, may_overtake: Callable[[Job], bool]) -> None:
+        """Record a batch's read index.
+
+        On the leader, which has applied every acknowledged write, the jobs that satisfy
+        `may_overtake` do not wait for that index, which a long command may delay.
+        """
+        replica, waiting = self._replica, []
+        is_applied = replica.machine.applied_index >= index
+        for job in self._batches.pop(context):
+            if is_applied or (replica.is_caught_up_leader and may_overtake(job)):
+                self._ready.add((job.lane, job.account), job)
+            else:
+                waiting.append(job)
+        if waiting:
+            self._indexed.append((index, waiting))
+
+    def on_refused(self, context: int) -> list[Job]:
+        """Remove and return the jobs of a batch for which Raft has no read index."""
+        jobs = self._batches.pop(context)
+        self.size -= len(jobs)
+        for job in jobs:
+            self.sizes[job.lane] -= 1
+        return jobs
+
+    def turn(self, now_ms: int) -> bool:
+        """Start the next batch and run ready jobs. Return whether some did not fit in this turn."""
+        may_start = not self._batches or now_ms - self._batch_started_ms >= BATCH_MS_MAX
+        if self._unbatched and may_start:
+            self._start_batches(now_ms)
+        applied_index = self._replica.machine.applied_index
+        while self._indexed and self._indexed[0][0] <= applied_index:
+            for job in self._indexed.popleft()[1]:
+                self._ready.add((job.lane, job.account), job)
+        if not self._ready.size or applied_index < self._startup_index:
+            return False
+        self._ready.serve(self._host.limits.slice_steps, self._run)
+        return self._ready.size > 0
+
+    def awaiting_entries(self) -> list[Job]:
+        """Return the jobs whose read index has not been applied yet."""
+        return [job for _, jobs in self._indexed for job in jobs]
+
+    def jobs(self) -> list[Job]:
+        """Return all jobs."""
+        batches = *self._unbatched.values(), *self._batches.values(), self.awaiting_entries()
+        return [job for jobs in batches for job in jobs] + self._ready.items()
+
+    def _start_batches(self, now_ms: int) -> None:
+        for lease, jobs in self._unbatched.items():
+            self._context += 1
+            self._batches[self._context] = jobs
+            request = ReadIndexRequest(self._replica.id, self._context, lease)
+            self._host.outbox.to_raft.append(request)
+        self._unbatched, self._batch_started_ms = {}, now_ms
+
+    def _run(self, job: Job) -> int:
+        self.size -= 1
+        self.sizes[job.lane] -= 1
+        return JOB_STEPS + job.run(job.client, job.subject)

@@ -1,0 +1,108 @@
+"""Reads the events of many watches, and packs them into messages, without repeating work."""
+
+from bisect import bisect_left
+from collections.abc import Sequence
+from itertools import zip_longest
+
+from msgspec import Struct
+
+from ...messages.client import Change, WatchEvents, WatchUpdate
+from ...messages.history import rows_bytes
+from ..commands.command import STEP_BYTES, Bound
+from ..commands.watch import Changes
+from ..state.txn import ReadView
+
+CHANGE_OVERHEAD_BYTES = 64
+"""The credit that a change uses in addition to its keys and values."""
+
+_UNBOUNDED = Bound(b"")
+
+
+class Page(Struct, eq=False):
+    """The changes that follow a watch's position, and the position after them."""
+
+    revision: int
+    offset: int
+    changes: Sequence[Change]
+    size: int
+
+
+EMPTY_PAGE = Page(0, 0, (), 0)
+
+
+class PageReader:
+    """Reads pages from one state, which must not change meanwhile.
+
+    Identical watches share a page. Watches of different ranges at one position share a read of the
+    whole space, if that fits in a page.
+    """
+
+    def __init__(self, view: ReadView) -> None:
+        self.view = view
+        self._pages: dict[Changes, Page] = {}
+        self._positions: set[Changes] = set()
+        self._by_key: dict[Page, list[tuple[bytes, int]]] = {}  # each change's key and index
+
+    def read(self, command: Changes) -> Page:
+        """Return the result of a command, without checking permissions, or raise Rejected."""
+        if page := self._pages.get(command):
+            return page
+        start, end, after, options, offset, space = command
+        everything = Changes(_UNBOUNDED, _UNBOUNDED, after, options, offset, space)
+        if everything in self._positions:
+            whole = self._pages.get(everything) or self._read_history(everything)
+            if whole.revision == self.view.keys(space).revision:
+                page = self._pages[command] = self._select(whole, start, end)
+                return page
+        self._positions.add(everything)
+        return self._read_history(command)
+
+    def _read_history(self, command: Changes) -> Page:
+        revision, rows, previous, offset = command.apply(self.view)
+        page = self._pages[command] = _page(revision, offset, list(zip_longest(rows, previous)))
+        return page
+
+    def _select(self, whole: Page, start: bytes, end: bytes) -> Page:
+        if whole not in self._by_key:
+            numbered = enumerate(whole.changes)
+            self._by_key[whole] = sorted([(key, index) for index, ((key, *_), _) in numbered])
+        keys = self._by_key[whole]
+        inside = keys[bisect_left(keys, (start,)) : bisect_left(keys, (end,)) if end else None]
+        indexes = sorted([index for _, index in inside])
+        return _page(whole.revision, 0, [whole.changes[index] for index in indexes])
+
+
+class MessageBuilder:
+    """Collects the updates for one connection.
+
+    Attributes:
+        size: The approximate size of the message.
+        steps: The work that building and sending the message takes.
+    """
+
+    def __init__(self) -> None:
+        self.updates: list[WatchUpdate] = []
+        self.size = self.steps = 0
+        self._changes: dict[Change, int] = {}  # with their indexes
+        self._pages: list[tuple[int, ...]] = []
+        self._page_indexes: dict[Page, int] = {}
+
+    def index_of(self, page: Page) -> int:
+        """Add a page unless the message has it already, and return its index."""
+        if page not in self._page_indexes:
+            self._page_indexes[page], changes = len(self._pages), self._changes
+            indexes = [changes.setdefault(change, len(changes)) for change in page.changes]
+            self._pages.append((page.size, *indexes))
+            self.size += page.size
+            self.steps += len(indexes) + page.size // STEP_BYTES
+        return self._page_indexes[page]
+
+    def build(self, request_id: int, region: int, revision: int) -> WatchEvents:
+        """Return the message."""
+        contents = tuple(self._changes), tuple(self._pages), tuple(self.updates)
+        return WatchEvents(request_id, region, revision, *contents)
+
+
+def _page(revision: int, offset: int, changes: Sequence[Change]) -> Page:
+    size = rows_bytes([row for change in changes for row in change if row])
+    return Page(revision, offset, changes, size + CHANGE_OVERHEAD_BYTES * len(changes))

@@ -1,0 +1,205 @@
+"""The leader's write path: builds log entries, and responds once they are applied."""
+
+from collections.abc import Sequence
+
+from ...messages.client import ErrorResponse, Operation, Sealed, SessionOpened, WriteResponse
+from ...messages.errors import ErrorCode
+from ...messages.local import ProposalRefused, Propose
+from ...messages.payload import LogRequest, Payload, SessionWrite, encode_payload
+from ...messages.peer import SYSTEM_REGION
+from ..commands import specs_in
+from ..state.machine import Response
+from ..timers import NEVER_MS
+from .compaction import AutoCompaction
+from .feature_level import FeatureLevelNegotiation
+from .host import Host
+from .proposals import Batch, Pending, Proposals
+from .renewals import LeaseGrace, Renewals
+from .replica import Replica
+
+TTL_CLOCK_UPDATES, TTL_CLOCK_MS_MIN = 100, 1_000
+"""An idle leader logs the clock after 1% of the shortest remaining TTL, but at most once a second.
+
+The time since the last entry is lost when the leader changes, which would otherwise reset TTLs. A
+fixed interval would keep every region with a long TTL from being suspended.
+"""
+
+
+class Writes:
+    """Proposes a region's log entries.
+
+    Besides client requests, an entry carries what else the leader decides: the elapsed time, lease
+    renewals, the compaction revision, the feature level and the server's own operations.
+    """
+
+    def __init__(self, replica: Replica, host: Host) -> None:
+        self.proposals = Proposals(host.write_budget, host.limits.client_requests_max)
+        self.renewals = Renewals(replica, host, self.proposals)
+        self.lease_grace = LeaseGrace()
+        self.compaction = AutoCompaction(host.limits.history_ms, host.limits.history_bytes)
+        self.feature_level = FeatureLevelNegotiation(replica.id, replica.server_id)
+        self._replica = replica
+        self._host = host
+        self._internal: tuple[Operation, ...] = ()  # queued for the next entry
+        self._internal_proposal = 0  # the last one that carried internal operations
+
+    @property
+    def has_internal_operations(self) -> bool:
+        """Whether operations proposed by the server itself, not by a client, are pending."""
+        return bool(self._internal) or self.proposals.last_applied < self._internal_proposal
+
+    @property
+    def is_active(self) -> bool:
+        """Whether a request, a renewal or a grace period is in progress."""
+        return not self.proposals.is_idle or self.renewals.needs_entry or self.lease_grace.ms > 0
+
+    def submit(self, pending: Pending) -> None:
+        """Queue a client's request to be proposed to Raft in the next batch.
+
+        The client gets an error instead if this node is not the leader, its disk is full, or too
+        many requests are pending.
+        """
+        if not self._replica.is_leader:
+            self._replica.redirect(pending.client, pending.session, pending.number)
+        elif not self._host.disk.accepts(pending.request):
+            self._refuse([pending], ErrorCode.DISK_FULL)
+        elif not self.proposals.add(pending):
+            self._refuse([pending], ErrorCode.OVERLOADED)
+
+    def submit_internal(self, operations: Sequence[Operation]) -> None:
+        """Queue the server's own operations; see `Region.propose_internal`."""
+        if self._replica.is_leader and not self.has_internal_operations:
+            self._internal = tuple(operations)
+
+    def propose(self, now_ms: int, *, is_blocked: bool) -> int:
+        """Propose the entries that are due, and return in how many ms another may become due."""
+        proposals = self.proposals
+        self.lease_grace.update(now_ms, is_blocked=is_blocked)
+        if proposals.is_batch_due(now_ms) and not is_blocked:
+            for batch in proposals.take_batches(now_ms):
+                self._propose(batch)
+        elif proposals.is_delayed:
+            return 1
+        elif self._replica.is_leader and not is_blocked and proposals.is_idle:
+            if (wait_ms := self._until_empty_entry_ms()) > 0:
+                return wait_ms
+            self._propose([])
+        return NEVER_MS
+
+    def on_refused(self, message: ProposalRefused) -> None:
+        """Handle a proposal that Raft did not append."""
+        self._replica.clock.on_refused(message.number)
+        self.renewals.on_refused(message.number)
+        if message.number == self._internal_proposal:
+            self._internal_proposal = 0
+        self._refuse(self.proposals.on_refused(message.number), message.code)
+
+    def on_applied(self, index: int, term: int, responses: list[Response]) -> None:
+        """Respond to the requests in an entry that this leader has just applied."""
+        batch, is_ours = self.proposals.on_committed(index, term)
+        if is_ours:
+            self._respond(batch, responses)
+        else:  # another leader overwrote the entry that was proposed here
+            self._refuse(batch, ErrorCode.NOT_LEADER)
+        self.renewals.on_applied()
+
+    def on_deposed(self) -> None:
+        """Refuse all pending requests.
+
+        A deposed leader cannot know whether its proposals will commit. The clients retry those
+        writes at the new leader, where their sessions prevent a second execution.
+        """
+        self._internal, self._internal_proposal = (), 0
+        self.renewals.on_deposed()
+        queued, in_flight = self.proposals.drop_all()
+        self._refuse(queued, ErrorCode.NOT_LEADER)
+        self._refuse(in_flight, ErrorCode.LEADERSHIP_LOST)
+
+    def _until_empty_entry_ms(self) -> int:
+        """Return how soon the leader must append a log entry even though no client is writing.
+
+        Some changes take effect only when an entry is applied: renewing a lease, expiring a lease,
+        key or session, upgrading the log format, and compacting history to free a full disk.
+        """
+        machine, disk = self._replica.machine, self._host.disk
+        if machine.is_sealed:
+            return NEVER_MS
+        if self._internal:
+            return 0
+        if not disk.has_space:
+            return 0 if machine.has_history and disk.has_space_for_deletions else NEVER_MS
+        if self.renewals.needs_entry or self._agreed_level() > machine.feature_level:
+            return 0
+        timeout_ms = machine.next_timeout_ms(self.lease_grace.ms)
+        if timeout_ms is None:
+            return NEVER_MS
+        if (deadline_ms := machine.deadlines.earliest_ms) is not None:
+            share_ms = (deadline_ms - machine.sessions.clock_ms) // TTL_CLOCK_UPDATES
+            timeout_ms = min(timeout_ms, max(TTL_CLOCK_MS_MIN, share_ms))
+        return timeout_ms - self._replica.clock.unlogged_ms
+
+    def _agreed_level(self) -> int:
+        if self._replica.id != SYSTEM_REGION:  # any store may get a peer, so all must support it
+            return self._host.system.machine.feature_level
+        return self.feature_level.agreed_level(self._host.timers.now_ms, self._replica.machine)
+
+    def _propose(self, batch: Batch) -> None:
+        replica, disk, limits = self._replica, self._host.disk, self._host.limits
+        requests = tuple([pending.request for pending in batch])
+        # On a full disk, compact all history, because it keeps deleted data on disk.
+        compact = self.compaction.revision if disk.has_space else replica.machine.revision
+        number = self.proposals.on_proposed(batch)
+        renewed = self.renewals.for_entry(number, replica.clock.unlogged_ms, self.lease_grace.ms)
+        changes_members = any(pending.changes_members for pending in batch)
+        payload = Payload(
+            self._agreed_level(),
+            replica.clock.take(number),
+            compact,
+            requests,
+            limits.value_bytes_max,
+            bool(limits.quota_bytes) and self._exceeds_quota(batch),
+            lease_grace_ms=self.lease_grace.ms,
+            quotas=limits.quotas,
+            renewed=renewed,
+            operations=self._internal,
+            peer_flags=self._host.system.peer_flags() if changes_members else (),
+        )
+        if self._internal:
+            self._internal, self._internal_proposal = (), number
+        fits_reserve = not disk.has_space and all(map(disk.accepts, requests))
+        self._host.outbox.to_raft.append(
+            Propose(replica.id, number, encode_payload(payload), fits_reserve, changes_members)
+        )
+
+    def _exceeds_quota(self, batch: Batch) -> bool:
+        """Return whether this batch of writes would exceed the storage quota.
+
+        As in etcd, the size is measured on this node, but the resulting alarm is replicated.
+        """
+        added_bytes = sum(pending.size for pending in batch if _adds_data(pending.request))
+        total_bytes = self._replica.state.data_bytes + added_bytes
+        return added_bytes > 0 and total_bytes > self._host.limits.quota_bytes
+
+    def _respond(self, batch: Batch, responses: list[Response]) -> None:
+        replies = self._host.outbox.replies
+        # A WriteResponse has all unacknowledged results, so each session needs only its last one.
+        latest: dict[tuple[bytes, int], WriteResponse | Sealed] = {}
+        for pending, response in zip(batch, responses, strict=False):
+            client, session, number = pending.client, pending.session, pending.number
+            if type(response) is WriteResponse or type(response) is Sealed:
+                latest[client, session] = response
+            elif isinstance(response, SessionOpened):  # the log omits OpenSession's request ID
+                replies.append((client, response._replace(request_id=number)))
+            elif isinstance(response, ErrorResponse):
+                replies.append((client, response if session else response._replace(number=number)))
+        for (client, _), response in latest.items():
+            replies.append((client, response))
+
+    def _refuse(self, batch: Batch, code: int) -> None:
+        for pending in batch:
+            self._replica.refuse(pending.client, pending.session, pending.number, code)
+
+
+def _adds_data(request: LogRequest) -> bool:
+    operations = request.operations if isinstance(request, SessionWrite) else ()
+    return any(spec.adds_data for operation in operations for spec in specs_in(operation))
