@@ -24,7 +24,8 @@ from ...kv.client.login import Credentials
 from ...kv.client.op import Request, to_seconds
 from ...kv.client.outcomes import NEVER, Completion, Failed, Unknown
 from ...kv.client.router import Router
-from ...kv.client.session import CALLS_MAX, Observer
+from ...kv.client.session import Observer
+from ...kv.client.writer import CALLS_MAX
 from ...kv.commands.command import Command
 from ...kv.commands.validate import SizeLimits
 from ...messages.client_codec import REPLY_BYTES_MAX, decode_reply, encode

@@ -25,8 +25,8 @@ from ...kv.client.op import Request, to_seconds
 from ...kv.client.outcomes import Completion, Failed, Ok
 from ...kv.client.reads import ReadCall
 from ...kv.client.router import Router
-from ...kv.client.session import ACKNOWLEDGE_S
 from ...kv.client.stream import Stream
+from ...kv.client.writer import ACKNOWLEDGE_S
 from ...kv.commands import encode
 from ...kv.commands.validate import SizeLimits
 from ...messages.client import WAIT

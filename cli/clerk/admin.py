@@ -12,7 +12,7 @@ from ..commands import Command, Group
 from ..output import ExitCode, format_table
 from .output import Result, json_field, write_line
 from .ranges import consistency_option
-from .session import BYTES, WRITE_EXIT_CODES, Session, is_sharded, pass_session
+from .session import BYTES, WRITE_EXIT_CODES, CliSession, is_sharded, pass_session
 from .writes import rejected, write
 
 STATUS_TIMEOUT_S = 1.0
@@ -61,7 +61,7 @@ def space() -> None:
 @click.option("--no-split", is_flag=True, help="With --sharded: keep all keys in one region.")
 @pass_session
 def create(
-    session: Session,
+    session: CliSession,
     name: bytes,
     history: int,
     value_bytes_max: int,
@@ -95,7 +95,7 @@ def create(
 )
 @click.argument("name", type=BYTES)
 @pass_session
-def drop(session: Session, name: bytes) -> None:
+def drop(session: CliSession, name: bytes) -> None:
     """Delete a space and all of its keys."""
     failure = rejected(f"space {os.fsdecode(name)} does not exist", ExitCode.NOT_FOUND)
     if session.branch is None and is_sharded(session.clerk, name):
@@ -109,7 +109,7 @@ def drop(session: Session, name: bytes) -> None:
 @space.command("list", examples=["clerk space list"])
 @consistency_option
 @pass_session
-def list_spaces(session: Session, consistency: Consistency) -> None:
+def list_spaces(session: CliSession, consistency: Consistency) -> None:
     """List the spaces, and mark the sharded ones. In a terminal, also show their limits."""
     spaces = session.clerk.spaces(consistency=consistency)
     if sys.stdout.isatty() and not session.as_json:
@@ -152,12 +152,12 @@ def _space_fields(info: SpaceInfo) -> dict[str, object]:
     exit_codes={ExitCode.FAILED: "The cluster has no leader."},
 )
 @pass_session
-def status(session: Session) -> None:
+def status(session: CliSession) -> None:
     """Show the status of each node."""
     print_status(session)
 
 
-def print_status(session: Session, endpoints: list[str] | None = None) -> None:
+def print_status(session: CliSession, endpoints: list[str] | None = None) -> None:
     """Print the status of these nodes, or of all known nodes. Exit with 1 if there is no leader."""
     timeout = min(session.timeout, STATUS_TIMEOUT_S)
     statuses = session.clerk.admin.statuses(endpoints, timeout=timeout)
@@ -185,7 +185,7 @@ def print_status(session: Session, endpoints: list[str] | None = None) -> None:
 @click.command(cls=Command, examples=["clerk compact 1000"], exit_codes=WRITE_EXIT_CODES)
 @click.argument("revision", type=click.IntRange(0))
 @pass_session
-def compact(session: Session, revision: int) -> None:
+def compact(session: CliSession, revision: int) -> None:
     """Discard the history before a revision."""
     space = session.clerk.target.space
     sharded = session.clerk.call(op.regions(space)).spaces if space else ()
@@ -216,7 +216,7 @@ def member() -> None:
 @click.option("--force", is_flag=True, help="Proceed even if the cluster could lose its quorum.")
 @pass_session
 def set_member(
-    session: Session, node: int, name: str, client: str, peer: str, *, learner: bool, force: bool
+    session: CliSession, node: int, name: str, client: str, peer: str, *, learner: bool, force: bool
 ) -> None:
     """Add a member, or update its addresses."""
     build = op.set_learner if learner else op.set_member
@@ -227,7 +227,7 @@ def set_member(
 @click.argument("node", type=int, metavar="ID")
 @click.option("--force", is_flag=True, help="Proceed even if the cluster could lose its quorum.")
 @pass_session
-def remove(session: Session, node: int, *, force: bool) -> None:
+def remove(session: CliSession, node: int, *, force: bool) -> None:
     """Remove a member."""
     write(session, op.remove_member(node, force=force), {"node": node})
 
@@ -235,7 +235,7 @@ def remove(session: Session, node: int, *, force: bool) -> None:
 @click.command(cls=Command, examples=["clerk move-leader 2"], exit_codes=WRITE_EXIT_CODES)
 @click.argument("node", type=int, default=0, metavar="[ID]")
 @pass_session
-def move_leader(session: Session, node: int) -> None:
+def move_leader(session: CliSession, node: int) -> None:
     """Request a leadership transfer.
 
     Without ID, the most up-to-date voter becomes the leader.

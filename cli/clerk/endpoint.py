@@ -11,7 +11,7 @@ from ..commands import Group
 from ..output import ExitCode
 from .admin import print_status
 from .output import Result
-from .session import Session, pass_session
+from .session import CliSession, pass_session
 
 cluster_option = click.option(
     "--cluster", is_flag=True, help="Check all members, not only the given endpoints."
@@ -29,7 +29,7 @@ def endpoint() -> None:
 )
 @cluster_option
 @pass_session
-def health(session: Session, *, cluster: bool) -> None:
+def health(session: CliSession, *, cluster: bool) -> None:
     """Check that each endpoint responds and has a quorum."""
     endpoints = _endpoints(session.clerk, cluster=cluster)
     with ThreadPoolExecutor(len(endpoints)) as pool:
@@ -46,7 +46,7 @@ def health(session: Session, *, cluster: bool) -> None:
 )
 @cluster_option
 @pass_session
-def status(session: Session, *, cluster: bool) -> None:
+def status(session: CliSession, *, cluster: bool) -> None:
     """Show the role, term and log indexes of each endpoint."""
     print_status(session, _endpoints(session.clerk, cluster=cluster))
 
@@ -57,7 +57,7 @@ def _endpoints(clerk: Clerk, *, cluster: bool) -> list[str]:
     return clerk.target.endpoints
 
 
-def _check(session: Session, address: str) -> Result:
+def _check(session: CliSession, address: str) -> Result:
     started, problem = time.monotonic(), ""
     target = session.clerk.target._replace(endpoints=[address], space=b"")
     with Clerk(target, timeout=session.timeout) as clerk:

@@ -10,7 +10,7 @@ from ..commands import Command, Group
 from ..output import ExitCode
 from .output import Result, json_field
 from .ranges import consistency_option
-from .session import BYTES, WRITE_EXIT_CODES, Session, pass_session
+from .session import BYTES, WRITE_EXIT_CODES, CliSession, pass_session
 from .writes import write, write_key
 
 MISSING_LEASE = {ExitCode.NOT_FOUND: "The lease does not exist or has expired."}
@@ -32,7 +32,7 @@ def lease() -> None:
     "lease_id", "--lease", type=int, default=0, metavar="ID", help="Use this ID, not a new one."
 )
 @pass_session
-def grant(session: Session, seconds: float, lease_id: int) -> None:
+def grant(session: CliSession, seconds: float, lease_id: int) -> None:
     """Grant a lease with a TTL of SECONDS, and print its ID."""
 
     def render(granted: int, revision: int) -> Result:
@@ -47,7 +47,7 @@ def grant(session: Session, seconds: float, lease_id: int) -> None:
 @lease.command(examples=["clerk lease revoke 17"], exit_codes=WRITE_EXIT_CODES | MISSING_LEASE)
 @lease_argument
 @pass_session
-def revoke(session: Session, lease_id: int) -> None:
+def revoke(session: CliSession, lease_id: int) -> None:
     """Revoke a lease, and delete its keys."""
     write(session, op.revoke(lease_id), {"lease": lease_id}, _missing(lease_id))
 
@@ -57,7 +57,7 @@ def revoke(session: Session, lease_id: int) -> None:
 @click.option("--keys", is_flag=True, help="Also list the attached keys.")
 @consistency_option
 @pass_session
-def timetolive(session: Session, lease_id: int, consistency: Consistency, *, keys: bool) -> None:
+def timetolive(session: CliSession, lease_id: int, consistency: Consistency, *, keys: bool) -> None:
     """Print the remaining time of a lease."""
     info = session.clerk.time_to_live(lease_id, consistency=consistency)
     if info is None:
@@ -75,7 +75,7 @@ def timetolive(session: Session, lease_id: int, consistency: Consistency, *, key
 @lease_argument
 @click.option("--once", is_flag=True, help="Renew the lease once, and exit.")
 @pass_session
-def keep_alive(session: Session, lease_id: int, *, once: bool) -> None:
+def keep_alive(session: CliSession, lease_id: int, *, once: bool) -> None:
     """Keep renewing a lease until Ctrl-C."""
     clerk = session.clerk
     info = clerk.time_to_live(lease_id)
@@ -91,7 +91,7 @@ def keep_alive(session: Session, lease_id: int, *, once: bool) -> None:
 @lease.command("list", examples=["clerk lease list"])
 @consistency_option
 @pass_session
-def list_leases(session: Session, consistency: Consistency) -> None:
+def list_leases(session: CliSession, consistency: Consistency) -> None:
     """Print the IDs of all leases."""
     for lease_id in session.clerk.leases(consistency=consistency):
         session.finish(Result({"lease": lease_id}, b"%d\n" % lease_id))
@@ -101,7 +101,7 @@ def list_leases(session: Session, consistency: Consistency) -> None:
 @click.argument("key", type=BYTES)
 @lease_argument
 @pass_session
-def attach(session: Session, key: bytes, lease_id: int) -> None:
+def attach(session: CliSession, key: bytes, lease_id: int) -> None:
     """Attach a key to a lease, or detach it with ID 0."""
     write_key(session, key, op.attach(key, lease_id))
 

@@ -14,7 +14,7 @@ from ...client.recipes.lock import Lock
 from ..commands import Command, CommandError
 from ..output import ExitCode
 from .output import Result, json_field
-from .session import BYTES, Session, pass_session
+from .session import BYTES, CliSession, pass_session
 
 CHECK_S = 0.1
 """How often the holder checks whether its lease has been lost."""
@@ -49,7 +49,7 @@ wait_option = click.option(
 @wait_option
 @pass_session
 def lock(
-    session: Session, name: bytes, command: tuple[str, ...], ttl: float, wait: float | None
+    session: CliSession, name: bytes, command: tuple[str, ...], ttl: float, wait: float | None
 ) -> None:
     """Acquire a lock, and hold it while a command runs.
 
@@ -78,7 +78,7 @@ def lock(
 @wait_option
 @pass_session
 def elect(
-    session: Session,
+    session: CliSession,
     name: bytes,
     value: bytes | None,
     ttl: float,

@@ -27,7 +27,7 @@ from .ranges import (
     select_range,
     snapshot_options,
 )
-from .session import BYTES, MISSING_KEY, Session, pass_session
+from .session import BYTES, MISSING_KEY, CliSession, pass_session
 
 
 @click.command(
@@ -43,7 +43,7 @@ from .session import BYTES, MISSING_KEY, Session, pass_session
 @snapshot_options
 @pass_session
 def get(
-    session: Session,
+    session: CliSession,
     key: bytes,
     end: bytes | None,
     default: bytes | None,
@@ -89,7 +89,7 @@ def get(
 @snapshot_options
 @pass_session
 def scan(
-    session: Session,
+    session: CliSession,
     prefix: bytes | None,
     start: bytes,
     end: bytes,
@@ -104,7 +104,7 @@ def scan(
 @snapshot_options
 @pass_session
 def count(
-    session: Session,
+    session: CliSession,
     prefix: bytes | None,
     start: bytes,
     end: bytes,
@@ -118,7 +118,7 @@ def count(
 @click.argument("key", type=BYTES)
 @consistency_option
 @pass_session
-def ttl(session: Session, key: bytes, consistency: Consistency) -> None:
+def ttl(session: CliSession, key: bytes, consistency: Consistency) -> None:
     """Print the seconds until a key expires.
 
     It prints `none` if the key has no TTL.
@@ -145,12 +145,12 @@ def ttl(session: Session, key: bytes, consistency: Consistency) -> None:
     session.finish(render(remaining, revision, exists=exists))
 
 
-def _print_count(session: Session, query: Query) -> None:
+def _print_count(session: CliSession, query: Query) -> None:
     revision, keys = query.count_keys(session.clerk)
     session.finish(Result({"count": keys, "revision": revision}, b"%d\n" % keys))
 
 
-def _print_range(session: Session, query: Query) -> None:
+def _print_range(session: CliSession, query: Query) -> None:
     if session.branch is not None:
         _add_to_transaction(session, query)
     elif query.sort_by == "key":
@@ -159,7 +159,7 @@ def _print_range(session: Session, query: Query) -> None:
         _print_items(session, query, session.clerk.call(query.sorted()))
 
 
-def _add_to_transaction(session: Session, query: Query) -> None:
+def _add_to_transaction(session: CliSession, query: Query) -> None:
     def render(items: list[Item], _revision: int) -> Result:
         objects = [item_fields(item, keys_only=query.keys_only) for item in items]
         return Result({"items": objects}, b"".join(_line(query, item) for item in items))
@@ -167,7 +167,7 @@ def _add_to_transaction(session: Session, query: Query) -> None:
     session.execute(query.sorted(), render)
 
 
-def _print_items(session: Session, query: Query, items: Iterable[Item]) -> None:
+def _print_items(session: CliSession, query: Query, items: Iterable[Item]) -> None:
     if sys.stdout.isatty() and not (session.as_json or query.print_value_only):
         write_columns(items)
         return

@@ -12,7 +12,7 @@ from ...client import Clerk, KvorumError
 from ..commands import Command, CommandError, describe_error
 from ..output import ExitCode, warn
 from .output import write_line
-from .session import Session, pass_session
+from .session import CliSession, pass_session
 
 COMPLETIONS_MAX = 100
 COMPLETION_TIMEOUT_S = 0.5
@@ -22,7 +22,7 @@ GREETING = "Type help for a list of commands, Tab to complete, and quit or Ctrl-
 
 @click.command(cls=Command, examples=["clerk repl", "clerk repl < commands.txt"])
 @pass_session
-def repl(session: Session) -> None:
+def repl(session: CliSession) -> None:
     """Run commands interactively, one per line.
 
     A failed command prints its error, and the REPL continues. If the input is not a terminal, the
@@ -54,7 +54,7 @@ def repl(session: Session) -> None:
         raise click.exceptions.Exit(first_failure)
 
 
-def _run_line(session: Session, line: str) -> int:
+def _run_line(session: CliSession, line: str) -> int:
     """Run one command, print its result or error, and return its exit code."""
     try:
         words = shlex.split(line, comments=True)

@@ -50,7 +50,7 @@ class Operation(NamedTuple):
     render: Callable[[Any, int], Result]
 
 
-class Session(NamedTuple):
+class CliSession(NamedTuple):
     """The connection and output settings with which a `clerk` command runs.
 
     Commands inside a REPL or a transaction inherit the session of the enclosing command.
@@ -121,7 +121,7 @@ def _parse_duration(text: str | float) -> float:
 
 
 def pass_session(command: Callable[..., None]) -> Callable[..., None]:
-    """Add the shared options to a command, which receives a `Session` as its first argument."""
+    """Add the shared options to a command, which receives a `CliSession` as its first argument."""
 
     @click.option("--space", type=BYTES, metavar="NAME", help="Use this space, not the default.")
     @click.option(
@@ -192,14 +192,14 @@ def _exit_codes() -> Iterator[None]:
 @contextmanager
 def _open_session(
     options: ConnectionOptions, config: Path | None, data: Path | None, timeout: float
-) -> Iterator[Session]:
+) -> Iterator[CliSession]:
     ctx = click.get_current_context()
     explicit = {
         name
         for name in CONNECTION_PARAMETERS
         if ctx.get_parameter_source(name) is ParameterSource.COMMANDLINE
     }
-    if isinstance(ctx.obj, Session):
+    if isinstance(ctx.obj, CliSession):
         if explicit:
             option = min(explicit).replace("_", "-")
             raise ValueError(
@@ -213,7 +213,7 @@ def _open_session(
         options = options._replace(endpoints=None)  # options take priority over KVORUM_ENDPOINTS
     target = options.target(lambda: _local_target(config, data))
     with Clerk(target, timeout=seconds("--timeout", timeout)) as clerk:
-        yield Session(clerk, timeout)
+        yield CliSession(clerk, timeout)
 
 
 def _local_target(config: Path | None, data: Path | None) -> Target:

@@ -31,7 +31,7 @@ from ..files import FILE, STANDARD_STREAM, atomic_output, is_standard_output
 from ..output import ExitCode, print_json, warn
 from .output import encode_json, json_field
 from .ranges import Query, prefix_or_bounds, snapshot_options
-from .session import WRITE_EXIT_CODES, Session, is_sharded, pass_session
+from .session import WRITE_EXIT_CODES, CliSession, is_sharded, pass_session
 
 LINE_BYTES_MAX = 6 * (KEY_BYTES_LIMIT + VALUE_BYTES_LIMIT) + 1_024
 """The maximum length of an imported line. JSON escaping takes up to six characters per byte."""
@@ -67,7 +67,7 @@ class Chunk(NamedTuple):
 @snapshot_options
 @pass_session
 def export_keys(
-    session: Session,
+    session: CliSession,
     prefix: bytes | None,
     start: bytes,
     end: bytes,
@@ -113,7 +113,7 @@ def export_keys(
 )
 @click.argument("file", type=FILE, default="-")
 @pass_session
-def import_keys(session: Session, file: Path) -> None:
+def import_keys(session: CliSession, file: Path) -> None:
     """Import the keys and values of an export.
 
     FILE defaults to standard input. The import is not atomic, but it is safe to run again. Each
@@ -159,7 +159,7 @@ def read_chunks(file: BinaryIO) -> Iterator[Chunk]:
 
 
 def _summarize(
-    session: Session, action: str, keys: int, started: float, *, stderr: bool = False
+    session: CliSession, action: str, keys: int, started: float, *, stderr: bool = False
 ) -> None:
     elapsed = time.monotonic() - started
     if session.as_json:

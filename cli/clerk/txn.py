@@ -17,7 +17,7 @@ from ..commands import Command, CommandError, describe_error
 from ..files import FILE, STANDARD_STREAM
 from ..output import ExitCode, warn
 from .output import encode_json, write_line
-from .session import WRITE_EXIT_CODES, Operation, Session, pass_session
+from .session import WRITE_EXIT_CODES, CliSession, Operation, pass_session
 
 T = TypeVar("T")
 
@@ -60,7 +60,7 @@ NumberedLines = Iterator[tuple[int, str]]
     help="Accepted as in etcdctl. On a terminal, txn always prompts.",
 )
 @pass_session
-def txn(session: Session, file: Path) -> None:
+def txn(session: CliSession, file: Path) -> None:
     """Run several requests in one transaction.
 
     FILE (default: standard input) has three sections, separated by empty lines: the compares, the
@@ -102,7 +102,7 @@ def parse_compare(line: str) -> Compare:
     return compare
 
 
-def _parse_request(session: Session, line: str) -> Operation:
+def _parse_request(session: CliSession, line: str) -> Operation:
     branch: list[Operation] = []
     words = shlex.split(line)
     try:
@@ -117,7 +117,7 @@ def _parse_request(session: Session, line: str) -> Operation:
 
 
 def _read_transaction(
-    session: Session, file: Path
+    session: CliSession, file: Path
 ) -> tuple[list[Compare], list[Operation], list[Operation]]:
     is_stdin = file == STANDARD_STREAM
     is_interactive = is_stdin and sys.stdin.isatty()

@@ -14,7 +14,7 @@ from ..commands import Command, CommandError
 from ..output import ExitCode
 from .output import encode_json, json_field, write_line, write_row
 from .ranges import etcdctl_range, select_range
-from .session import BYTES, Session, pass_session
+from .session import BYTES, CliSession, pass_session
 
 PIPE_CHECK_S = 1.0
 """How often an idle watch checks whether its output pipe has been closed."""
@@ -57,7 +57,7 @@ VARIABLE_BYTES_MAX = 100_000
 )
 @pass_session
 def watch(  # noqa: PLR0913
-    session: Session,
+    session: CliSession,
     key: bytes | None,
     end: bytes | None,
     *,

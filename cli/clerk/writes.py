@@ -11,7 +11,7 @@ from ..commands import Command
 from ..output import ExitCode
 from .output import Result, item_fields, json_field, missing_key, value_text
 from .ranges import KeyRange, etcdctl_range, prefix_or_bounds, select_range
-from .session import BYTES, MISSING_KEY, WRITE_EXIT_CODES, Session, pass_session
+from .session import BYTES, MISSING_KEY, WRITE_EXIT_CODES, CliSession, pass_session
 
 previous_option = click.option(
     "previous", "--prev-kv", "--previous", is_flag=True, help="Print the previous value."
@@ -52,7 +52,7 @@ lease_option = click.option(
 )
 @pass_session
 def put(
-    session: Session,
+    session: CliSession,
     key: bytes,
     value: bytes | None,
     ttl: float | None,
@@ -86,7 +86,13 @@ def put(
 @previous_option
 @pass_session
 def delete(
-    session: Session, key: bytes, end: bytes | None, *, prefix: bool, from_key: bool, previous: bool
+    session: CliSession,
+    key: bytes,
+    end: bytes | None,
+    *,
+    prefix: bool,
+    from_key: bool,
+    previous: bool,
 ) -> None:
     """Delete a key, or the keys in a range.
 
@@ -113,7 +119,7 @@ def delete(
 @previous_option
 @pass_session
 def delete_range(
-    session: Session, prefix: bytes | None, start: bytes, end: bytes, *, previous: bool
+    session: CliSession, prefix: bytes | None, start: bytes, end: bytes, *, previous: bool
 ) -> None:
     """Delete the keys with a prefix or in a range."""
     if prefix is None and not (start or end):
@@ -131,7 +137,7 @@ def delete_range(
 @ttl_option
 @lease_option
 @pass_session
-def create(session: Session, key: bytes, value: bytes, ttl: float | None, lease: int) -> None:
+def create(session: CliSession, key: bytes, value: bytes, ttl: float | None, lease: int) -> None:
     """Set a key only if it does not exist."""
     request = op.create(key, _read_value(session, value), ttl=ttl, lease=lease)
     write_key(session, key, request, failure=rejected(f"key {os.fsdecode(key)} already exists"))
@@ -147,7 +153,7 @@ def create(session: Session, key: bytes, value: bytes, ttl: float | None, lease:
 @click.argument("expected", type=BYTES)
 @click.argument("value", type=BYTES)
 @pass_session
-def compare_and_set(session: Session, key: bytes, expected: bytes, value: bytes) -> None:
+def compare_and_set(session: CliSession, key: bytes, expected: bytes, value: bytes) -> None:
     """Set a key only if its value is EXPECTED."""
     request = op.compare_and_set(key, expected, _read_value(session, value))
     failure = rejected(f"key {os.fsdecode(key)} does not have the expected value")
@@ -161,7 +167,7 @@ def compare_and_set(session: Session, key: bytes, expected: bytes, value: bytes)
 @click.argument("value", type=BYTES, required=False)
 @previous_option
 @pass_session
-def append(session: Session, key: bytes, value: bytes | None, *, previous: bool) -> None:
+def append(session: CliSession, key: bytes, value: bytes | None, *, previous: bool) -> None:
     """Append to the value of a key.
 
     If VALUE is - or omitted, it is read from standard input.
@@ -182,7 +188,7 @@ def append(session: Session, key: bytes, value: bytes | None, *, previous: bool)
 @previous_option
 @pass_session
 def increment(
-    session: Session, key: bytes, amount: int, ttl: float | None, *, previous: bool
+    session: CliSession, key: bytes, amount: int, ttl: float | None, *, previous: bool
 ) -> None:
     """Add to a counter, and print its new value."""
     if key.startswith(b"--"):
@@ -205,7 +211,7 @@ def increment(
 @click.argument("key", type=BYTES)
 @click.argument("seconds", type=float)
 @pass_session
-def expire(session: Session, key: bytes, seconds: float) -> None:
+def expire(session: CliSession, key: bytes, seconds: float) -> None:
     """Set the TTL of a key, replacing any TTL or lease."""
     write_key(session, key, op.expire(key, seconds), failure=missing_key(key, {}))
 
@@ -217,7 +223,7 @@ def expire(session: Session, key: bytes, seconds: float) -> None:
 )
 @click.argument("key", type=BYTES)
 @pass_session
-def persist(session: Session, key: bytes) -> None:
+def persist(session: CliSession, key: bytes) -> None:
     """Remove the TTL of a key."""
     failure = rejected(f"key {os.fsdecode(key)} does not exist or has no TTL", ExitCode.NOT_FOUND)
     write_key(session, key, op.persist(key), failure=failure)
@@ -229,7 +235,10 @@ def rejected(message: str, exit_code: ExitCode = ExitCode.FAILED) -> Result:
 
 
 def write(
-    session: Session, request: Request[Any], fields: dict[str, Any], failure: Result | None = None
+    session: CliSession,
+    request: Request[Any],
+    fields: dict[str, Any],
+    failure: Result | None = None,
 ) -> None:
     """Execute a write and print its success or failure, without printing any value.
 
@@ -250,7 +259,7 @@ def write(
 
 
 def write_key(
-    session: Session,
+    session: CliSession,
     key: bytes,
     request: Request[Any],
     *,
@@ -270,7 +279,7 @@ def write_key(
         write(session, request, json_field("key", key), failure)
 
 
-def _delete_range(session: Session, bounds: KeyRange, *, previous: bool) -> None:
+def _delete_range(session: CliSession, bounds: KeyRange, *, previous: bool) -> None:
     def render(deleted: int, revision: int) -> Result:
         return Result({"result": deleted, "ok": True, "revision": revision}, b"%d\n" % deleted)
 
@@ -290,7 +299,7 @@ def _delete_range(session: Session, bounds: KeyRange, *, previous: bool) -> None
         session.execute(op.delete_range(*bounds), render)
 
 
-def _read_value(session: Session, value: bytes | None) -> bytes:
+def _read_value(session: CliSession, value: bytes | None) -> bytes:
     if not session.is_nested and (value == b"-" or (value is None and not sys.stdin.isatty())):
         piped = sys.stdin.buffer.read(VALUE_BYTES_LIMIT + 1)  # just enough to be rejected
         value = piped if piped or value else None  # an empty value needs an explicit -

@@ -45,10 +45,9 @@ class _Call:
 class NodeCalls:
     """One client's pending requests that address a specific node, such as status requests."""
 
-    def __init__(self, id_base: int, completed: list[Completion]) -> None:
+    def __init__(self, id_base: int) -> None:
         self.pending: dict[int, _Call] = {}  # by request ID
         self._request_id = id_base
-        self._completed = completed
         self._timed_out: set[str] = set()
 
     def submit(self, token: Token, request: NodeRequest[T], deadline: float) -> None:
@@ -56,18 +55,18 @@ class NodeCalls:
         message = request.build(self._request_id)
         self.pending[self._request_id] = _Call(token, request.endpoint, message, deadline)
 
-    def turn(self, now: float) -> list[tuple[str, ClientRequest]]:
-        """Fail the requests whose deadline has passed, and return the messages to send."""
-        messages = []
+    def turn(self, now: float) -> tuple[list[tuple[str, ClientRequest]], list[Completion]]:
+        """Return the messages to send, and the calls that have timed out."""
+        messages, expired = [], list[Completion]()
         for request_id, call in list(self.pending.items()):
             if now >= call.deadline:
                 del self.pending[request_id]
                 self._timed_out.add(call.endpoint)
-                self._completed.append((call.token, Failed(ErrorCode.UNAVAILABLE)))
+                expired.append((call.token, Failed(ErrorCode.UNAVAILABLE)))
             elif now >= call.send_at:
                 call.send_at = NEVER
                 messages.append((call.endpoint, call.message))
-        return messages
+        return messages, expired
 
     def due(self, now: float) -> float:
         calls = self.pending.values()
@@ -78,24 +77,20 @@ class NodeCalls:
         timed_out, self._timed_out = self._timed_out, set()
         return timed_out
 
-    def on_reply(self, request_id: int, reply: ClientReply) -> None:
+    def on_reply(self, request_id: int, reply: ClientReply) -> list[Completion]:
         call = self.pending.pop(request_id, None)
         if call is None:
-            return
+            return []
         if isinstance(reply, ErrorResponse):
-            code = _CODES.get(reply.code, ErrorCode.BAD_VERSION)
-            self._completed.append((call.token, Failed(code)))
-        else:
-            self._completed.append((call.token, Ok(reply, 0)))
+            return [(call.token, Failed(_CODES.get(reply.code, ErrorCode.BAD_VERSION)))]
+        return [(call.token, Ok(reply, 0))]
 
     def on_unreachable(self, endpoint: str, now: float) -> None:
         for call in self.pending.values():
             if call.endpoint == endpoint:
                 call.send_at = now + RETRY_S
 
-    def fail(self, code: ErrorCode, endpoint: str | None = None) -> None:
+    def fail(self, code: ErrorCode, endpoint: str | None = None) -> list[Completion]:
         """Fail the pending calls to `endpoint` with `code`, or all calls if `endpoint` is None."""
-        for request_id, call in list(self.pending.items()):
-            if endpoint in (None, call.endpoint):
-                del self.pending[request_id]
-                self._completed.append((call.token, Failed(code)))
+        failed = [each for each, call in self.pending.items() if endpoint in (None, call.endpoint)]
+        return [(self.pending.pop(each).token, Failed(code)) for each in failed]

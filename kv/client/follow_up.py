@@ -9,7 +9,9 @@ A response has a bounded size. When a result is larger, the client fetches the r
 """
 
 from collections.abc import Generator
-from typing import Any, NamedTuple
+from typing import Any
+
+from msgspec import Struct
 
 from ...messages.client import Operation
 from ...messages.history import Row
@@ -36,13 +38,11 @@ FollowUpReads = Generator[Command, Any, Any]
 It yields read commands. The caller runs each command and sends its result to the generator.
 """
 
-_SCAN, _CHANGES, _TIME_TO_LIVE = OPCODES[Scan], OPCODES[Changes], OPCODES[TimeToLive]
-
-PARTIAL_OPCODES = frozenset({TRANSACTION, _SCAN, _CHANGES, _TIME_TO_LIVE})
+PARTIAL_OPCODES = frozenset({TRANSACTION, OPCODES[Scan], OPCODES[Changes], OPCODES[TimeToLive]})
 """The operations whose results may be incomplete."""
 
 
-class FollowedCall(NamedTuple):
+class FollowedCall(Struct):
     """A call whose result may not fit in one response, and the reads that fetch the rest."""
 
     token: Token
@@ -64,15 +64,16 @@ def is_complete(operation: Operation, result: Any) -> bool:  # noqa: ANN401 - an
     opcode = operation[0]
     if opcode == TRANSACTION:
         succeeded, results, *deferred = result
-        branch = operation[2 if succeeded else 3]
-        return not deferred and all(map(is_complete, branch, results))
-    if opcode == _SCAN:
-        return not (result[1] and operation[5] & SORT_BITS)
-    if opcode == _CHANGES:
-        return not result[3] or bool(operation[4] & PAGED)
-    if opcode == _TIME_TO_LIVE:
-        return result is None or not result[3]
-    return True
+        _, _, then, otherwise = operation
+        return not deferred and all(map(is_complete, then if succeeded else otherwise, results))
+    if opcode not in PARTIAL_OPCODES or result is None:
+        return True
+    command = decode(operation)
+    if isinstance(command, Scan):
+        _, next_key, _, _ = result
+        return not (next_key and command.options & SORT_BITS)
+    *_, continues_at = result
+    return not continues_at or (isinstance(command, Changes) and bool(command.options & PAGED))
 
 
 def follow_up(operation: Operation, result: Any) -> FollowUpReads:  # noqa: ANN401
@@ -83,8 +84,10 @@ def follow_up(operation: Operation, result: Any) -> FollowUpReads:  # noqa: ANN4
 def _complete(command: Command, result: Any) -> FollowUpReads:  # noqa: ANN401
     if isinstance(command, Transaction):
         return (yield from _complete_transaction(command, result))
-    if isinstance(command, Scan) and command.options & SORT_BITS and result[1]:
-        return (yield from _sort_locally(command._replace(revision=result[0], offset=result[3])))
+    if isinstance(command, Scan) and command.options & SORT_BITS:
+        revision, next_key, _, offset = result
+        if next_key:
+            return (yield from _sort_locally(command._replace(revision=revision, offset=offset)))
     if isinstance(command, Changes):
         return (yield from _complete_revision(command, result))
     if isinstance(command, TimeToLive) and result is not None:
@@ -146,5 +149,6 @@ def _complete_lease_keys(read: TimeToLive, result: tuple[Any, ...]) -> FollowUpR
         keys += page
         if not next_page:
             return ttl_ms, remaining_ms, tuple(keys), ()
-        result = yield read._replace(space_id=next_page[0], start=Bound(next_page[1]))
+        space_id, start = next_page
+        result = yield read._replace(space_id=space_id, start=Bound(start))
     return None

@@ -2,9 +2,10 @@
 
 from collections import defaultdict
 from collections.abc import Sequence
-from dataclasses import dataclass
 from itertools import islice
 from typing import Any
+
+from msgspec import Struct
 
 from ...messages.client import RENEW, STALE, Operation, ReadRequest, ReadResponse
 from ...messages.client_codec import OPERATIONS_MAX
@@ -31,8 +32,7 @@ _RANGE_OPCODES = OPCODES[Scan], OPCODES[Count]
 _SINGLE_KEY_OPCODES = {opcode for opcode, spec in COMMANDS.items() if spec.single_key}
 
 
-@dataclass(slots=True, eq=False)
-class ReadCall:
+class ReadCall(Struct, eq=False):
     """One pending read.
 
     `token` identifies the caller that waits for the result. The token becomes None when the caller
@@ -46,8 +46,7 @@ class ReadCall:
     stream: Stream | None = None  # for a watch
 
 
-@dataclass(slots=True)
-class SentRequest:
+class SentRequest(Struct):
     """A request in flight."""
 
     consistency: int
@@ -248,6 +247,6 @@ def _array_outcome(operation: Operation, value: tuple[Any, ...], revision: int) 
         return rejected(code, fields[0])
     # The store may have advanced during a long read. A watch that started from the response's
     # revision would miss those changes, so report the revision that was read.
-    if operation[0] in _RANGE_OPCODES and not operation[3]:
+    if operation[0] in _RANGE_OPCODES and not revision_of(operation):
         revision = fields[0]
     return new_ok((fields, revision))

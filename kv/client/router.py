@@ -29,7 +29,7 @@ from .follow_up import PARTIAL_OPCODES, FollowedCall, follow_up, is_complete
 from .login import Authenticator, Credentials
 from .outcomes import NEVER, Completion, Failed, Ok, Outcome, Token, Unknown
 from .reads import ReadCall
-from .session import Observer, Outgoing, Session, SharedState
+from .session import Observer, Outgoing, RegionSession, SharedState
 from .shards import ROUTED_TOKENS, RoutedCall, ShardRouter, named_space
 from .subscriptions import CHECK_INTERVAL_S
 
@@ -74,26 +74,25 @@ class Router:
         self._random = random
         self._now = now
         self._completed: list[Completion] = []
-        self.shards = ShardRouter(self, self._completed)
+        self.shards = ShardRouter(self)
         self._shared = SharedState(
             Authenticator(credentials),
-            self._completed,
             observer or Observer(),
             watch_check_s,
             self.shards.check_route,
         )
         self._has_unsent_follow_ups = False
-        self._sessions: dict[int, Session] = {}  # by region
-        self._id_ranges: dict[int, Session] = {}
+        self._sessions: dict[int, RegionSession] = {}  # by region
+        self._id_ranges: dict[int, RegionSession] = {}
         self._next_id_range = 0
-        self._active: dict[int, Session] = {}  # by region: those with calls or timers
+        self._active: dict[int, RegionSession] = {}  # by region: those with calls or timers
         self._retired: set[int] = set()
         self._members: tuple[ListedMember, ...] = ()
         if self._initial_endpoints:
             self.session(SYSTEM_REGION)
-        self._node_calls = NodeCalls(NODE_CALLS_RANGE << ID_BITS, self._completed)
+        self._node_calls = NodeCalls(NODE_CALLS_RANGE << ID_BITS)
 
-    def session(self, region: int = SYSTEM_REGION) -> Session:
+    def session(self, region: int = SYSTEM_REGION) -> RegionSession:
         """Return this client's session with a region, creating it on first use."""
         session = self._sessions.get(region)
         if session is None:
@@ -169,7 +168,8 @@ class Router:
         session = self._active.get(region) or self.session(region)
         if operation[0] in PARTIAL_OPCODES:
             token = FollowedCall(token, operation, LINEARIZABLE, deadline, idle_timeout_s, region)
-        session.write(token, operation, deadline, idle_timeout_s)
+        if not session.writes.submit(token, operation, deadline, idle_timeout_s):
+            self.complete(token, Failed(ErrorCode.QUEUE_FULL))
 
     def read(self, consistency: int, call: ReadCall, region: int = SYSTEM_REGION) -> None:
         """Submit a read. It may overtake writes that were submitted earlier."""
@@ -200,7 +200,9 @@ class Router:
                 region,
                 call,
             )
-        session.read(consistency, call)
+        if not session.read(consistency, call):
+            self.complete(call.token, Failed(ErrorCode.QUEUE_FULL))
+            call.token = None
 
     def cancel(self, call: ReadCall, region: int = SYSTEM_REGION) -> None:
         """Cancel a watch. It produces no result, and its server is told to drop it."""
@@ -217,15 +219,19 @@ class Router:
         elif call.token.read is not None:
             self.session(call.token.region).resume(call.token.read)
 
+    def complete(self, token: Token, outcome: Outcome) -> None:
+        """Record a call's outcome, for `take_completed` to return."""
+        self._completed.append((token, outcome))
+
     def abandon(self, region: int) -> None:
         """End the pending calls to a region that does not exist."""
         if region in self._sessions:
-            self._sessions[region].fail_all(ErrorCode.REGION_GONE)
+            self._completed += self._sessions[region].fail_all(ErrorCode.REGION_GONE)
 
     def on_region_sealed(self, region: int, *, keep_reads: bool) -> None:
         """Fail the pending calls that can safely be resent to a sealed region's children."""
         if region in self._sessions:
-            self._sessions[region].on_region_sealed(keep_reads=keep_reads)
+            self._completed += self._sessions[region].on_region_sealed(keep_reads=keep_reads)
 
     def retire(self, region: int) -> None:
         """Discard the session with a split or dropped region, once it has no pending calls."""
@@ -239,7 +245,7 @@ class Router:
 
     def forget_node(self, endpoint: str) -> None:
         """Fail with CLOSED all pending admin requests, such as status requests, to `endpoint`."""
-        self._node_calls.fail(ErrorCode.CLOSED, endpoint)
+        self._completed += self._node_calls.fail(ErrorCode.CLOSED, endpoint)
 
     def on_reply(self, endpoint: str, reply: ClientReply, now: float) -> None:
         """Handle a message from a server."""
@@ -250,16 +256,16 @@ class Router:
             self._on_write_reply(endpoint, reply, now)
         elif isinstance(reply, (Busy, WatchEvents)):
             if session := self._sessions.get(reply.region):
-                session.on_reply(endpoint, reply, now)
+                self._completed += session.on_reply(endpoint, reply, now)
         else:
             request_id = reply.number if isinstance(reply, ErrorResponse) else reply.request_id
             id_range = request_id >> ID_BITS
             if id_range == NODE_CALLS_RANGE:
-                self._node_calls.on_reply(request_id, reply)
+                self._completed += self._node_calls.on_reply(request_id, reply)
             elif id_range in self._id_ranges:
                 if isinstance(reply, _CLUSTER_REPLIES):
                     self._on_cluster_reply(reply)
-                self._id_ranges[id_range].on_reply(endpoint, reply, now)
+                self._completed += self._id_ranges[id_range].on_reply(endpoint, reply, now)
 
     def on_unreachable(self, endpoint: str, now: float) -> None:
         """Handle a failed or lost connection. No response to earlier requests will arrive."""
@@ -270,10 +276,10 @@ class Router:
 
     def on_no_descriptor(self, endpoint: str, now: float) -> None:
         """Handle a connection that failed because the process is out of file descriptors."""
-        self._node_calls.fail(ErrorCode.NO_DESCRIPTOR, endpoint)
+        self._completed += self._node_calls.fail(ErrorCode.NO_DESCRIPTOR, endpoint)
         for session in self._id_ranges.values():
-            if endpoint == session.endpoint:
-                session.fail_all(ErrorCode.NO_DESCRIPTOR)  # another server would not help
+            if endpoint == session.endpoint:  # another server would not help
+                self._completed += session.fail_all(ErrorCode.NO_DESCRIPTOR)
             else:
                 session.on_unreachable(endpoint, now)
 
@@ -289,11 +295,15 @@ class Router:
         self._has_unsent_follow_ups = False
         messages: list[Outgoing] = []
         for session in self._active.values():
-            messages += session.turn(now)
+            requests, expired = session.turn(now)
+            messages += requests
+            self._completed += expired
         if len(self._active) > 1:
             self._deactivate_idle_sessions(now)
         if self._node_calls.pending:
-            messages += self._node_calls.turn(now)
+            requests, expired = self._node_calls.turn(now)
+            messages += requests
+            self._completed += expired
         return messages, completed + self.take_completed() if self._completed else completed
 
     def take_completed(self) -> list[Completion]:
@@ -352,7 +362,7 @@ class Router:
             if is_complete(call.operation, value):
                 return outcome
             reads, value = follow_up(call.operation, value), None
-            call = call._replace(reads=reads, revision=outcome.revision)
+            call.reads, call.revision = reads, outcome.revision
         try:
             operation = encode(reads.send(value))
         except StopIteration as stop:
@@ -363,7 +373,8 @@ class Router:
         if read.idle_timeout_s:
             read.deadline = self._now + read.idle_timeout_s
         self._has_unsent_follow_ups = True
-        self.session(call.region).read(call.consistency, read)
+        if not self.session(call.region).read(call.consistency, read):
+            self.complete(call, Failed(ErrorCode.QUEUE_FULL))
         return None
 
     def take_unresponsive(self) -> set[str]:
@@ -393,17 +404,19 @@ class Router:
         A write that a server may have executed is reported as having an unknown outcome.
         """
         completed = self.take_completed()  # may queue follow-up reads, which must fail too
-        self._node_calls.fail(ErrorCode.CLOSED)
+        self._completed += self._node_calls.fail(ErrorCode.CLOSED)
         for session in self._id_ranges.values():
-            session.fail_all(ErrorCode.CLOSED)
+            self._completed += session.fail_all(ErrorCode.CLOSED)
         self.shards.fail_all(ErrorCode.CLOSED)
         return completed + self.take_completed()
 
-    def _new_session(self, region: int) -> Session:
+    def _new_session(self, region: int) -> RegionSession:
         while self._next_id_range in self._id_ranges:
             self._next_id_range = (self._next_id_range + 1) % NODE_CALLS_RANGE
         id_base = self._next_id_range << ID_BITS
-        session = Session(region, self.endpoints, self._shared, self._random, self._now, id_base)
+        session = RegionSession(
+            region, self.endpoints, self._shared, self._random, self._now, id_base
+        )
         self._id_ranges[self._next_id_range] = session
         self._next_id_range = (self._next_id_range + 1) % NODE_CALLS_RANGE
         return session
@@ -414,13 +427,13 @@ class Router:
         # An idle session also needs the responses to writes that have timed out. Without them, it
         # could not tell which attempt a later error refers to, and would report an unknown outcome.
         for region, session in self._sessions.items():
-            if session.id == reply.session:
+            if session.writes.session == reply.session:
                 self._active[region] = session
-                session.on_reply(endpoint, reply, now)
+                self._completed += session.on_reply(endpoint, reply, now)
                 return
         # A response for an expired session still shows that the server is up.
         if 0 in self._id_ranges:
-            self._id_ranges[0].on_reply(endpoint, reply, now)
+            self._completed += self._id_ranges[0].on_reply(endpoint, reply, now)
 
     def _on_cluster_reply(self, reply: Welcome | MemberList) -> None:
         if isinstance(reply, Welcome):
@@ -438,7 +451,9 @@ class Router:
             self._set_limits(limits)
             # A server closes the connection of an oversized request instead of responding.
             for session in self._id_ranges.values():
-                session.fail_oversized_writes(request_bytes_max(limits.value_bytes_max))
+                self._completed += session.fail_oversized_writes(
+                    request_bytes_max(limits.value_bytes_max)
+                )
 
     def _set_limits(self, limits: SizeLimits) -> None:
         self.limits = limits

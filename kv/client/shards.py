@@ -45,7 +45,7 @@ from ..commands.scan import (
 )
 from ..commands.spans import COMPACT, RANGE_OPCODES, SINGLE_KEY_OPCODES, sharding_error, spans_of
 from ..commands.watch import Changes
-from .outcomes import NEVER, Completion, Failed, Ok, Outcome, Token, Unknown
+from .outcomes import NEVER, Failed, Ok, Outcome, Token, Unknown
 from .reads import ReadCall
 from .routes import Route, Routes
 from .stream import Stream
@@ -140,6 +140,9 @@ class Sessions(Protocol):
     def cancel(self, call: ReadCall, region: int, /) -> None:
         """Cancel a watch."""
 
+    def complete(self, token: Token, outcome: Outcome, /) -> None:
+        """Report the outcome of a routed call."""
+
     def abandon(self, region: int, /) -> None:
         """End the pending calls to a region that does not exist."""
 
@@ -154,20 +157,17 @@ class ShardRouter:
     """Routes a client's calls to the regions that hold their keys.
 
     Args:
-        sessions: Sends calls to regions.
-        completed: The list to which each finished call is appended, with its outcome. The requests
-            that the router itself sends end up there too. The caller must pass those, whose tokens
-            have a type in `ROUTED_TOKENS`, to `on_completed`.
+        sessions: Sends calls to regions. It must pass the outcomes whose tokens have a type in
+            `ROUTED_TOKENS` to `on_completed`.
 
     Attributes:
         stalled: The routing tables that must be refreshed before waiting calls can proceed, by
             keyspace name.
     """
 
-    def __init__(self, sessions: Sessions, completed: list[Completion]) -> None:
+    def __init__(self, sessions: Sessions) -> None:
         self.stalled: dict[bytes, Routes] = {}
         self._sessions = sessions
-        self._completed = completed
         self._spaces: dict[bytes, Routes] = {}
         self._submitted = 0
 
@@ -271,11 +271,10 @@ class ShardRouter:
             self._send(call, routes.all[0])
         elif code := sharding_error(operation, call.space, sharding):
             self._refuse(call, routes, code)
-        elif operation[0] in RANGE_OPCODES and not sharding.is_one_shard(operation[1:3]):
+        elif operation[0] in RANGE_OPCODES and not sharding.is_one_shard(_keys_of(operation)):
             self._dispatch_range(call, routes)
         else:
-            is_keyed = operation[0] in _KEYED_OPCODES
-            key = operation[1] if is_keyed else next(spans_of(operation)).keys[0]
+            key, _ = _keys_of(operation)
             self._send(call, routes.of_key(key))
 
     def _refuse(self, call: RoutedCall, routes: Routes, code: ErrorCode) -> None:
@@ -378,7 +377,7 @@ class ShardRouter:
 
     def _finish(self, call: RoutedCall, outcome: Outcome) -> None:
         if call.token is not None:
-            self._completed.append((call.token, outcome))
+            self._sessions.complete(call.token, outcome)
             call.token = None
 
     def _list(self, listing: _Listing, now: float) -> None:
@@ -447,8 +446,13 @@ def _uses_other_spaces(call: RoutedCall) -> bool:
     return any(span.space != call.space for span in spans_of(call.operation))
 
 
+def _keys_of(operation: Operation) -> KeyRange:
+    return next(spans_of(operation)).keys
+
+
 def _with_range(operation: Operation, keys: KeyRange) -> Operation:
-    return operation[0], *keys, *operation[3:]
+    opcode, _start, _end, *others = operation
+    return opcode, *keys, *others
 
 
 def _write_for(call: RoutedCall, route: Route) -> Operation:
@@ -460,7 +464,7 @@ def _write_for(call: RoutedCall, route: Route) -> Operation:
     own part, so that no key is deleted twice.
     """
     whole = call.whole_range
-    if whole and intersection(whole, route.keys) == call.operation[1:3]:
+    if whole and intersection(whole, route.keys) == _keys_of(call.operation):
         return _with_range(call.operation, whole)
     return call.operation
 
@@ -481,7 +485,9 @@ def _needs_common_revision(command: Scan | Count | Changes | DeleteRange) -> boo
     revisions.
     """
     if isinstance(command, Scan):
-        has_filter = any(command[5:9]) or command.options & _REVISION_SORTS
+        has_filter = command.min_create_revision or command.max_create_revision
+        has_filter |= command.min_mod_revision or command.max_mod_revision
+        has_filter |= command.options & _REVISION_SORTS
         return bool(has_filter or (command.revision and not command.options & PINNED))
     if isinstance(command, Changes):
         return not command.options & PINNED
@@ -498,9 +504,9 @@ def _combine(operation: Operation, outcomes: list[Outcome]) -> Outcome:
         return Unknown(failures[0].code) if is_partial else failures[0]
     revision = max(result.revision for result in results)
     if isinstance(command, Count):
-        return Ok((revision, sum(result.value[1] for result in results)), revision)
+        return Ok((revision, sum(count for (_, count), _ in results)), revision)
     if isinstance(command, Scan):
-        rows = command.first_in_order([row for result in results for row in result.value[2]])
+        rows = command.first_in_order([row for (_, _, page, _), _ in results for row in page])
         rows = without_values(rows) if command.options & KEYS_ONLY else rows
         return Ok((revision, b"", tuple(rows), 0), revision)
     return Ok(sum(result.value for result in results), revision)

@@ -7,10 +7,11 @@ would never be executed.
 
 from collections import deque
 from collections.abc import Sequence
-from dataclasses import dataclass
 from itertools import islice
 from operator import attrgetter
 from typing import NamedTuple
+
+from msgspec import Struct
 
 from ...messages.client import BatchResult, Operation, Result, WriteRequest
 from ...messages.client_codec import OPERATIONS_MAX
@@ -45,8 +46,7 @@ class Bounds(NamedTuple):
     window_bytes: int
 
 
-@dataclass(slots=True)
-class QueuedWrite:
+class QueuedWrite(Struct):
     """One pending write.
 
     `token` identifies the caller that waits for the result. The token becomes None when the caller
@@ -62,8 +62,7 @@ class QueuedWrite:
     unresolved_sends: int = 0  # transmissions that may have been executed, or may still be
 
 
-@dataclass(slots=True)
-class Transmission:
+class Transmission(Struct):
     """A record of one write request that was sent to a server and has not been answered yet."""
 
     endpoint: str
@@ -89,6 +88,7 @@ class WriteQueue:
         due: The earliest time at which a write may time out.
         pending: The number of writes that callers are waiting for.
         in_flight: The number of writes that have been sent to the current server.
+        has_unacknowledged: Whether the servers still cache results that this client has received.
     """
 
     def __init__(self, bounds: Bounds, region: int = SYSTEM_REGION) -> None:
@@ -105,16 +105,7 @@ class WriteQueue:
         self._ever_sent = 0  # the length of the prefix of _calls whose numbers have been used
         self._transmissions: deque[Transmission] = deque()
         self._forgotten = 0  # the highest sequence number of a forgotten transmission
-        self._servers_keep_results = False
-
-    @property
-    def has_unacknowledged(self) -> bool:
-        """Whether the client should tell the servers to drop their cached write results.
-
-        Servers cache results to deduplicate retries. The next write normally acknowledges those
-        results, so a separate message is needed only when no write is pending.
-        """
-        return self._servers_keep_results and not self.pending
+        self.has_unacknowledged = False
 
     def acknowledgement(self) -> WriteRequest:
         """Return a request with no writes, which acknowledges the results received so far.
@@ -191,7 +182,7 @@ class WriteQueue:
 
         `through` is inclusive, and `executed` holds the results of the writes.
         """
-        self._servers_keep_results = any(map(_RESULTS, executed))
+        self.has_unacknowledged = any(map(_RESULTS, executed))
         count = min(through + 1 - self._first, self._ever_sent)
         outcomes = _outcomes(executed, self._first, self._first + count - 1)
         if count <= 0 or len(outcomes) != count:
@@ -226,7 +217,7 @@ class WriteQueue:
         completed = self.on_executed(through, executed)
         for call in islice(self._calls, max(0, through + 1 - self._first), None):
             call.unresolved_sends = 0
-        self._servers_keep_results = False
+        self.has_unacknowledged = False
         return completed + self.abandon_all(ErrorCode.REGION_SEALED)
 
     def expects_refusal(self, endpoint: str) -> bool:
@@ -322,7 +313,7 @@ class WriteQueue:
         completed = self.abandon([call for call in self._calls if call.unresolved_sends], code)
         self.session = session
         self._first, self._ever_sent, self._forgotten = 1, 0, 0
-        self._servers_keep_results = False
+        self.has_unacknowledged = False
         self._transmissions.clear()
         self.resend()
         self._drop_unsent_noops()

@@ -75,7 +75,7 @@ class NodeInfo(NamedTuple):
     names: Mapping[int, str] = {}  # the configured name of each node
 
 
-class Admin:
+class AdminService:
     """Serves administrative requests, and passes membership changes on to Raft.
 
     Args:

@@ -54,7 +54,7 @@ from ..region.host import DiskStatus, Host, Limits, Outbox, Outgoing, ResponseBu
 from ..region.region import Region
 from ..region.replica import RegionSetup
 from ..timers import Timers
-from .admin import Admin, NodeInfo
+from .admin import AdminService, NodeInfo
 from .admission import Admission
 from .flush import FlushLimits, FlushPolicy
 from .metrics import HostProbe, ServerMetrics
@@ -143,7 +143,9 @@ class Server:
             self.placement.replicas.run(setup)
         self._flush_policy.on_turn(self.system)
         probe, placement = probe or HostProbe(), self.placement
-        self._admin = Admin(info, host, endpoints, self.regions, self.metrics, probe, placement)
+        self._admin = AdminService(
+            info, host, endpoints, self.regions, self.metrics, probe, placement
+        )
 
     @property
     def backlog(self) -> Backlog:

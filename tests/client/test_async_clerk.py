@@ -244,7 +244,7 @@ def test_a_closed_clerk_opens_no_connection(cluster):
         clerk, other = (AsyncClerk(cluster.endpoints, timeout=30) for _ in range(2))
         await asyncio.gather(clerk.delete("k"), other.delete("k"))
         runner = async_runner_of(clerk)
-        runner.router.session()._writer._acknowledge_at = 0  # an acknowledgement is due
+        runner.router.session()._writer.acknowledge_at = 0  # an acknowledgement is due
         runner._batcher.schedule(runner)
         clerk.close()
         await other.get("k")

@@ -2,7 +2,7 @@
 
 import pytest
 
-from kvorum.kv.client.session import ServerSelector
+from kvorum.kv.client.selector import ServerSelector
 
 
 @pytest.fixture(autouse=True)

@@ -8,13 +8,9 @@ from kvorum.kv.client.admin import NodeRequest
 from kvorum.kv.client.outcomes import NEVER, Completion, Failed, Ok, Unknown
 from kvorum.kv.client.reads import ReadCall
 from kvorum.kv.client.router import Router
-from kvorum.kv.client.session import (
-    ACKNOWLEDGE_S,
-    MEMBERS_S,
-    SESSION_BITS,
-    Action,
-    ServerSelector,
-)
+from kvorum.kv.client.selector import Action, ServerSelector
+from kvorum.kv.client.session import MEMBERS_S
+from kvorum.kv.client.writer import ACKNOWLEDGE_S, SESSION_BITS
 from kvorum.kv.commands import encode
 from kvorum.kv.commands.command import Key, Value
 from kvorum.kv.commands.get import Get

@@ -1,0 +1,665 @@
+"""Builds requests, each of which pairs a command with the conversion of its result."""
+
+from collections.abc import Callable, Iterable, Mapping
+from functools import partial
+from itertools import repeat, zip_longest
+from operator import attrgetter, index
+from typing import Any, Generic, Literal, NamedTuple, SupportsIndex, overload
+
+from ....messages.client import RENEW, STALE, WAIT
+from ....messages.codec import INTEGER_MAX
+from ....messages.history import KeyRange
+from ...commands.command import Bound, Command, Signed, Value
+from ...commands.compact import RaiseRevision
+from ...commands.delete import Delete, DeleteRange
+from ...commands.get import Get, Lookup
+from ...commands.increment import Increment
+from ...commands.leases import Grant, ListLeases, Renew, Revoke, TimeToLive
+from ...commands.put import KEEP_LEASE, KEEP_VALUE, MUST_EXIST, Append, Put, PutWithOptions
+from ...commands.scan import (
+    KEYS_ONLY,
+    PAGE_KEYS,
+    REVERSE,
+    SORT_OPTIONS,
+    Count,
+    Scan,
+    SortOrder,
+)
+from ...commands.transaction import (
+    VALUE,
+    Compare,
+    Transaction,
+)
+from ...commands.ttl import Clock, Expire, Ttl
+from ...commands.watch import NO_DELETES, NO_PUTS, NOW, PAGED, PREVIOUS, Changes
+from .compares import EQUAL, NOT_EQUAL, ValueCompare, missing, recode_compare
+from .results import (
+    ChangesPage,
+    Item,
+    LargeRevision,
+    LeaseInfo,
+    Page,
+    ScopedPage,
+    ScopedWatchResponse,
+    TxnResult,
+    WatchResponse,
+    WithRevision,
+    decode_event,
+    make_events,
+    make_item,
+    make_items,
+)
+from .values import (
+    BYTES,
+    UNSET,
+    Codec,
+    Consistency,
+    Duration,
+    T,
+    Text,
+    V,
+    consistency_code,
+    decode_value,
+    encode_if_text,
+    encode_key,
+    key_range,
+    require_append,
+    require_increment,
+    to_bytes,
+    to_milliseconds,
+)
+
+_COMMAND = attrgetter("command")
+
+
+class Request(NamedTuple, Generic[T]):
+    """An operation that has not been sent yet, and whose result will be a T."""
+
+    command: Command
+    timeout: float | None = None  # None uses the clerk's timeout
+    consistency: int | None = None  # None for a write
+    parse: Callable[[Any, Codec[Any]], T] | None = None  # converts the server's result
+    recode: Callable[[Codec[Any]], Command] | None = None  # rebuilds `command` under a codec
+    codec: Codec[Any] = BYTES
+    wants_revision: bool = False
+
+    def returns(self, raw: Any, revision: int = 0) -> Any:  # noqa: ANN401 - a T
+        """Convert the raw result from the server into the value that the caller receives."""
+        result = raw if self.parse is None else self.parse(raw, self.codec)
+        return WithRevision(revision, result) if self.wants_revision else result
+
+    def __repr__(self) -> str:
+        return f"<Request {self.command!r}>"
+
+
+# The annotations of nested functions are quoted, because Python would evaluate them on every call.
+
+
+# Reads
+
+
+def get(
+    key: Text,
+    default: object = UNSET,
+    *,
+    revision: int = 0,
+    consistency: Consistency = "linearizable",
+    timeout: float | None = None,
+) -> Request[Any]:
+    """Read a key's value.
+
+    If the key is missing, the result is `default`. Without a `default`, it is the codec's empty
+    value, such as `b""` for bytes.
+    """
+    encoded = encode_key(key)
+
+    def parse(raw: "bytes | None", codec: "Codec[Any]") -> object:
+        if raw is None:
+            return codec.empty if default is UNSET else default
+        return raw if codec is BYTES else decode_value(codec, encoded, raw)
+
+    return Request(Get(encoded, revision), timeout, consistency_code(consistency), parse)
+
+
+def lookup(
+    key: Text,
+    *,
+    revision: int = 0,
+    consistency: Consistency = "linearizable",
+    timeout: float | None = None,
+) -> Request[Item[Any] | None]:
+    """Read a key's value and metadata. A missing key yields None."""
+    encoded = encode_key(key)
+    parse = partial(make_item, encoded)
+    return Request(Lookup(encoded, revision), timeout, consistency_code(consistency), parse)
+
+
+def contains(
+    key: Text,
+    *,
+    revision: int = 0,
+    consistency: Consistency = "linearizable",
+    timeout: float | None = None,
+) -> Request[bool]:
+    """Check whether a key exists. For a transaction's condition, use `exists`."""
+    command = Get(encode_key(key), revision)
+    return Request(command, timeout, consistency_code(consistency), lambda raw, _: raw is not None)
+
+
+def page(  # noqa: PLR0913
+    start: Text = b"",
+    end: Text = b"",
+    *,
+    revision: int = 0,
+    offset: int = 0,
+    limit: int = PAGE_KEYS,
+    reverse: bool = False,
+    keys_only: bool = False,
+    min_create_revision: int = 0,
+    max_create_revision: int = 0,
+    min_mod_revision: int = 0,
+    max_mod_revision: int = 0,
+    consistency: Consistency = "linearizable",
+    timeout: float | None = None,
+) -> Request[Page[Any]]:
+    """Read the first page of `[start, end)`: up to 1,000 keys or 512 KiB."""
+    low, high = Bound(to_bytes(start)), Bound(to_bytes(end))
+
+    def parse(raw: "tuple[Any, ...]", codec: "Codec[Any]") -> "Page[Any]":
+        read_revision, next_key, rows, read_offset, *scope = raw
+        rest = (low, next_key + b"\0") if reverse else (next_key, high)
+        items = make_items(rows, codec, keys_only=keys_only)
+        if not scope:
+            return Page(read_revision, items, rest if next_key else None, read_offset)
+        beyond = range_beyond((low, high), scope[0], reverse=reverse)
+        scoped = ScopedPage(read_revision, items, rest if next_key else beyond, read_offset)
+        scoped.scope = scope[0]
+        return scoped
+
+    options = REVERSE * reverse | KEYS_ONLY * keys_only
+    filters = (min_create_revision, max_create_revision, min_mod_revision, max_mod_revision)
+    command = Scan(low, high, revision, limit, options, *filters, offset)
+    return Request(command, timeout, consistency_code(consistency), parse)
+
+
+def sort(  # noqa: PLR0913
+    prefix: Text | None = None,
+    *,
+    start: Text = b"",
+    end: Text = b"",
+    by: SortOrder = "key",
+    reverse: bool = False,
+    limit: int | None = None,
+    keys_only: bool = False,
+    revision: int = 0,
+    min_create_revision: int = 0,
+    max_create_revision: int = 0,
+    min_mod_revision: int = 0,
+    max_mod_revision: int = 0,
+    consistency: Consistency = "linearizable",
+    timeout: float | None = None,
+) -> Request[list[Item[Any]]]:
+    """Read a whole range in the given order, or the first `limit` keys in that order."""
+    if by not in SORT_OPTIONS:
+        raise ValueError(f"by must be one of {', '.join(SORT_OPTIONS)}, not {by!r}")
+
+    def parse(raw: "tuple[Any, ...]", codec: "Codec[Any]") -> "list[Item[Any]]":
+        _, _, rows, _ = raw
+        return make_items(rows, codec, keys_only=keys_only)
+
+    low, high = map(Bound, key_range(prefix, start, end))
+    options = SORT_OPTIONS[by] | REVERSE * reverse | KEYS_ONLY * keys_only
+    filters = (min_create_revision, max_create_revision, min_mod_revision, max_mod_revision)
+    command = Scan(low, high, revision, INTEGER_MAX if limit is None else limit, options, *filters)
+    return Request(command, timeout, consistency_code(consistency), parse)
+
+
+def count(
+    prefix: Text | None = None,
+    *,
+    start: Text = b"",
+    end: Text = b"",
+    revision: int = 0,
+    offset: int = 0,
+    consistency: Consistency = "linearizable",
+    timeout: float | None = None,
+) -> Request[int]:
+    """Count the keys with a prefix, or in `[start, end)`."""
+    low, high = map(Bound, key_range(prefix, start, end))
+    command = Count(low, high, revision, offset)
+    return Request(command, timeout, consistency_code(consistency), lambda raw, _: raw[1])
+
+
+def changes(  # noqa: PLR0913
+    start: Text = b"",
+    end: Text = b"",
+    after: int = NOW,
+    *,
+    previous: bool = False,
+    puts: bool = True,
+    deletes: bool = True,
+    large_revisions: bool = True,
+    consistency: Consistency | Literal["wait"] = "linearizable",
+    timeout: float | None = None,
+) -> Request[WatchResponse[Any]]:
+    """Read one page of the changes to the keys in `[start, end)` since revision `after`.
+
+    If `after` is omitted, the result has no events, only the store's current revision.
+
+    `consistency="wait"` lets any node serve the read, and waits until there is an event or a minute
+    has passed.
+
+    If the changes of a single revision do not fit in one page, they are all returned anyway. Pass
+    `large_revisions=False` to get a `LargeRevision` error instead.
+    """
+    options = PREVIOUS * previous | NO_PUTS * (not puts) | NO_DELETES * (not deletes)
+    options |= PAGED * (not large_revisions)
+    command = Changes(Bound(to_bytes(start)), Bound(to_bytes(end)), after, options)
+    level = WAIT if consistency == "wait" else consistency_code(consistency)
+    level = STALE if level == WAIT and after == NOW else level
+    return Request(command, timeout, level, _watch_response)
+
+
+def changes_page(request: Request[WatchResponse[V]], offset: int = 0) -> Request[ChangesPage[V]]:
+    """Limit a `changes` request to one page of events, which may end partway through a revision.
+
+    A page's `revision` is the last revision that it covers completely, and its `offset` counts the
+    changes of `revision + 1` that it also covers. Pass them as `after` and `offset` to continue.
+    """
+    command = request.command
+    assert isinstance(command, Changes)
+    command = command._replace(options=command.options | PAGED, offset=offset)
+    return Request(command, request.timeout, request.consistency, _changes_page)
+
+
+def range_beyond(keys: KeyRange, part: KeyRange, *, reverse: bool) -> KeyRange | None:
+    """Return the rest of the range `keys` after a scan has read `part`, or None if none is left."""
+    if reverse:
+        return (keys[0], part[0]) if part[0] != keys[0] else None
+    return (part[1], keys[1]) if part[1] != keys[1] else None
+
+
+def _watch_response(raw: tuple[Any, ...], codec: Codec[Any]) -> WatchResponse[Any]:
+    revision, rows, previous, offset, *scope = raw
+    if offset:
+        raise LargeRevision(revision)
+    events = make_events(zip_longest(rows, previous))
+    if codec is not BYTES:
+        events = [decode_event(event, codec) for event in events]
+    if not scope:
+        return WatchResponse(revision, events)
+    response = ScopedWatchResponse(revision, events)
+    response.scope = scope[0]
+    return response
+
+
+def _changes_page(raw: tuple[Any, ...], codec: Codec[Any]) -> ChangesPage[Any]:
+    revision, rows, previous, offset = raw
+    return ChangesPage(*_watch_response((revision, rows, previous, 0), codec), offset)
+
+
+# Writes
+
+
+def put(
+    key: Text,
+    value: object = UNSET,
+    *,
+    ttl: Duration | None = None,
+    lease: SupportsIndex = 0,
+    keep_lease: bool = False,
+    keep_value: bool = False,
+    must_exist: bool = False,
+    timeout: float | None = None,
+) -> Request[int]:
+    """Set a key's value. The result is the new revision.
+
+    With `keep_value`, pass no value; the key must exist, and only its lease or TTL changes.
+    """
+    if (value is UNSET) != keep_value:
+        raise TypeError("put needs either a value or keep_value=True")
+    encoded_key, content = encode_key(key), Value(b"") if keep_value else encode_if_text(value)
+    command: Put | PutWithOptions
+    if ttl is None and not (lease or keep_lease or keep_value or must_exist):
+        command = Put(encoded_key, content)
+    elif bool(lease) + (ttl is not None) + keep_lease > 1:
+        raise ValueError("pass at most one of ttl, lease and keep_lease")
+    else:
+        ttl_ms = 0 if ttl is None else to_milliseconds(ttl)
+        options = KEEP_LEASE * keep_lease | KEEP_VALUE * keep_value | MUST_EXIST * must_exist
+        command = PutWithOptions(encoded_key, content, index(lease), ttl_ms, options)
+
+    def recode(codec: "Codec[Any]") -> Command:
+        if keep_value or (codec is BYTES and type(content) is bytes):
+            return command
+        return command._replace(value=Value(codec.encode(value)))
+
+    return Request(command, timeout, None, None, recode)
+
+
+def put_many(
+    items: Mapping[Any, object],
+    *,
+    ttl: Duration | None = None,
+    lease: SupportsIndex = 0,
+    timeout: float | None = None,
+) -> Request[TxnResult]:
+    """Set up to 1,024 keys in one transaction."""
+    puts = [put(key, value, ttl=ttl, lease=lease) for key, value in items.items()]
+    return txn(then=puts, timeout=timeout)
+
+
+def attach(key: Text, lease: SupportsIndex, *, timeout: float | None = None) -> Request[int]:
+    """Attach an existing key to a lease, or detach it with lease 0."""
+    return put(key, lease=lease, keep_value=True, timeout=timeout)
+
+
+def append(key: Text, value: Text, *, timeout: float | None = None) -> Request[int]:
+    """Append to a key's value. The result is the new revision."""
+    command = Append(encode_key(key), to_bytes(value))
+
+    def recode(codec: "Codec[Any]") -> Command:
+        require_append(codec)
+        return command if codec is BYTES else command._replace(value=Value(codec.encode(value)))
+
+    return Request(command, timeout, None, None, recode)
+
+
+def increment(
+    key: Text, amount: int = 1, *, ttl: Duration | None = None, timeout: float | None = None
+) -> Request[int]:
+    """Add to a counter. The result is the new count."""
+    command = Increment(
+        encode_key(key), Signed(index(amount)), 0 if ttl is None else to_milliseconds(ttl)
+    )
+
+    def recode(codec: "Codec[Any]") -> Command:
+        require_increment(codec)
+        return command
+
+    return Request(command, timeout, None, None, recode)
+
+
+def delete(key: Text, *, timeout: float | None = None) -> Request[bool]:
+    """Delete a key. The result is whether it existed."""
+    return Request(Delete(encode_key(key)), timeout)
+
+
+def delete_range(start: Text, end: Text, *, timeout: float | None = None) -> Request[int]:
+    """Delete all keys in `[start, end)`. The result is how many there were."""
+    return Request(DeleteRange(Bound(to_bytes(start)), Bound(to_bytes(end))), timeout)
+
+
+def delete_prefix(prefix: Text, *, timeout: float | None = None) -> Request[int]:
+    """Delete all keys with a prefix. The result is how many there were."""
+    return delete_range(*key_range(to_bytes(prefix)), timeout=timeout)
+
+
+# TTLs
+
+
+def expire(key: Text, ttl: Duration, *, timeout: float | None = None) -> Request[bool]:
+    """Give a key a new TTL. The result is False if the key does not exist."""
+    return Request(Expire(encode_key(key), to_milliseconds(ttl)), timeout)
+
+
+def persist(key: Text, *, timeout: float | None = None) -> Request[bool]:
+    """Remove a key's TTL. The result is False if it has none or does not exist."""
+    return Request(Expire(encode_key(key), 0), timeout)
+
+
+def ttl(
+    key: Text, *, consistency: Consistency = "linearizable", timeout: float | None = None
+) -> Request[float | None]:
+    """Read the seconds until a key expires. A missing key, or one without a TTL, yields None."""
+
+    def parse(milliseconds: "int | None", _: "Codec[Any]") -> "float | None":
+        return None if milliseconds is None else milliseconds / 1000
+
+    return Request(Ttl(encode_key(key)), timeout, consistency_code(consistency), parse)
+
+
+def clock(
+    *, consistency: Consistency = "linearizable", timeout: float | None = None
+) -> Request[int]:
+    """Read the clock by which keys and leases expire, in milliseconds.
+
+    This is not wall-clock time. It advances only through Raft log entries, so all replicas agree on
+    it.
+
+    In a sharded keyspace, each region has its own clock. To read a region's clock, put
+    this request in a transaction that also reads one of that region's keys.
+    """
+    return Request(Clock(), timeout, consistency_code(consistency))
+
+
+# Transactions
+
+
+def txn(
+    when: Iterable[Compare] = (),
+    then: Iterable[Request[Any]] = (),
+    otherwise: Iterable[Request[Any]] = (),
+    *,
+    timeout: float | None = None,
+) -> Request[TxnResult]:
+    """Atomically run `then` if all compares in `when` hold, and `otherwise` if not.
+
+    Transactions can be nested. The `timeout` and `consistency` of the inner requests are ignored.
+    """
+    compares, branches = tuple(when), (tuple(then), tuple(otherwise))
+    for compare in compares:
+        if not isinstance(compare, Compare):
+            raise TypeError(f"`when` takes compares such as op.exists(key), not {compare!r}")
+    for request in branches[0] + branches[1]:
+        check_request(request)
+        if request.wants_revision:
+            raise ValueError("apply with_revision to the whole transaction, not to its requests")
+
+    def parse(raw: "tuple[bool, tuple[Any, ...]]", codec: "Codec[Any]") -> TxnResult:
+        succeeded, results = raw
+        pairs = zip(branches[not succeeded], results, strict=True)
+        parsed = [part.parse(result, codec) if part.parse else result for part, result in pairs]
+        return TxnResult(succeeded, parsed)
+
+    def recode(codec: "Codec[Any]") -> Command:
+        return Transaction(
+            tuple(map(recode_compare, compares, repeat(codec))),
+            tuple(map(_command, branches[0], repeat(codec))),
+            tuple(map(_command, branches[1], repeat(codec))),
+        )
+
+    commands = tuple(map(_COMMAND, branches[0])), tuple(map(_COMMAND, branches[1]))
+    return Request(Transaction(compares, *commands), timeout, None, parse, recode)
+
+
+def compare_and_set(
+    key: Text, expected: object, value: object, *, timeout: float | None = None
+) -> Request[bool]:
+    """Set a key if its value is `expected`. The result is whether it was set."""
+    encoded = encode_key(key)
+
+    def build(codec: "Codec[Any]") -> Command:
+        write = (Put(encoded, Value(codec.encode(value))),)
+        if expected is None and (codec.empty is not None or codec.empty_bytes is None):
+            return Transaction((missing(encoded),), write, ())
+        operand = codec.encode(expected)
+        if operand != codec.empty_bytes:
+            return Transaction((_compare_value(encoded, EQUAL, operand),), write, ())
+        # A missing key fails every value compare, so it reaches `otherwise` like an empty value.
+        return Transaction((_compare_value(encoded, NOT_EQUAL, operand),), (), write)
+
+    return Request(build(_DEFERRED), timeout, None, _has_written, build)
+
+
+def create(
+    key: Text,
+    value: object,
+    *,
+    ttl: Duration | None = None,
+    lease: SupportsIndex = 0,
+    timeout: float | None = None,
+) -> Request[bool]:
+    """Set a key if it does not exist. The result is whether it was set."""
+    request = txn([missing(key)], [put(key, value, ttl=ttl, lease=lease)])
+    return Request(request.command, timeout, None, _has_written, request.recode)
+
+
+def _has_written(raw: tuple[bool, tuple[Any, ...]], _: Codec[Any]) -> bool:
+    _succeeded, results = raw
+    return bool(results)
+
+
+def _compare_value(key: bytes, relation: int, operand: bytes) -> Compare:
+    return Compare(VALUE, relation, key, key + b"\0", operand)
+
+
+_DEFERRED: Codec[Any] = BYTES._replace(encode=encode_if_text)
+
+
+# Leases
+
+
+def grant(ttl: Duration, *, lease: int = 0, timeout: float | None = None) -> Request[int]:
+    """Grant a lease. The result is its ID, or 0 if the requested ID is taken."""
+    return Request(Grant(lease, to_milliseconds(ttl)), timeout)
+
+
+def keep_alive(*leases: SupportsIndex, timeout: float | None = None) -> Request[list[bool]]:
+    """Renew leases. The result has one bool per lease: False if the lease no longer exists.
+
+    A renewal may be executed before writes that were submitted earlier, unless the renewal is part
+    of a transaction.
+    """
+    command = Renew(tuple(map(index, leases)))
+    return Request(command, timeout, RENEW, lambda raw, _: list(map(bool, raw)))
+
+
+def renew(*leases: SupportsIndex, timeout: float | None = None) -> Request[list[float]]:
+    """Renew leases. The result has each lease's TTL in seconds, or 0 if it no longer exists.
+
+    This is the same request as `keep_alive`, whose result has only bools.
+    """
+    command = Renew(tuple(map(index, leases)))
+    return Request(command, timeout, RENEW, lambda raw, _: [ttl_ms / 1000 for ttl_ms in raw])
+
+
+def revoke(lease: SupportsIndex, *, timeout: float | None = None) -> Request[bool]:
+    """Revoke a lease and delete its keys. The result is whether it existed."""
+    return Request(Revoke(index(lease)), timeout)
+
+
+def time_to_live(
+    lease: SupportsIndex,
+    *,
+    keys: bool = True,
+    consistency: Consistency = "linearizable",
+    timeout: float | None = None,
+) -> Request[LeaseInfo | None]:
+    """Read a lease's remaining time and, with `keys`, its keys. A missing lease yields None."""
+
+    def parse(raw: "tuple[Any, ...] | None", _: "Codec[Any]") -> "LeaseInfo | None":
+        if raw is None:
+            return None
+        ttl_ms, remaining_ms, attached, _next_page = raw
+        names = [space + b"/" + key if space else key for space, key in sorted(attached)]
+        return LeaseInfo(ttl_ms / 1000, remaining_ms / 1000, names)
+
+    return Request(
+        TimeToLive(index(lease), int(keys)), timeout, consistency_code(consistency), parse
+    )
+
+
+def leases(
+    after: int = 0, *, consistency: Consistency = "linearizable", timeout: float | None = None
+) -> Request[list[int]]:
+    """List the first 1,000 lease IDs above `after`."""
+    return Request(
+        ListLeases(after), timeout, consistency_code(consistency), lambda raw, _: list(raw)
+    )
+
+
+# Modifiers
+
+
+def with_revision(request: Request[T]) -> Request[WithRevision[T]]:
+    """Make a request also return the store's revision, for example to start a watch from it."""
+    command, timeout, consistency, parse, recode, codec, _ = request
+    fields = command, timeout, consistency, parse, recode, codec, True
+    return tuple.__new__(Request, fields)  # five times as fast as `_replace`
+
+
+def previous(write: Request[Any]) -> Request[Item[Any] | None]:
+    """Make a write to one key return the key's previous item, or None if it did not exist."""
+    command: Any = write.command
+    before = lookup(command.key)._replace(command=Lookup(command.key, space=command.space))
+    both = txn(then=[before, write])
+
+    def parse(raw: "tuple[bool, tuple[Any, ...]]", codec: "Codec[Any]") -> "Item[Any] | None":
+        _, (record, _) = raw
+        return make_item(command.key, record, codec)
+
+    return Request(both.command, write.timeout, None, parse, both.recode)
+
+
+@overload
+def in_space(name: Text, request: Request[T]) -> Request[T]: ...
+@overload
+def in_space(name: Text, request: Compare) -> Compare: ...
+def in_space(name: Text, request: Request[T] | Compare) -> Request[T] | Compare:
+    """Return a copy of a request or compare that uses the keyspace `name`.
+
+    This overrides the client's keyspace. An empty name selects the default keyspace.
+    """
+    space = to_bytes(name)
+    if isinstance(request, Compare):
+        if isinstance(request, ValueCompare):
+            return ValueCompare.of(_set_space(request, space), request.value)
+        compare: Compare = _set_space(request, space)
+        return compare
+    recode = request.recode
+    return request._replace(
+        command=_set_space(request.command, space),
+        recode=recode and (lambda codec: _set_space(recode(codec), space)),
+    )
+
+
+def bind(request: Request[T], space: bytes, codec: Codec[Any]) -> Request[T]:
+    """Return a copy of the request that uses a client's keyspace and value codec."""
+    command = request.command if request.recode is None else request.recode(codec)
+    if space:
+        command = _set_space(command, space)
+    if command is request.command and codec is request.codec:
+        return request
+    _, timeout, consistency, parse, _, _, wants_revision = request
+    return Request(command, timeout, consistency, parse, None, codec, wants_revision)
+
+
+def check_request(request: object) -> None:
+    """Raise TypeError unless `request` is a `Request`, such as the result of `op.put`."""
+    if not isinstance(request, Request):
+        raise TypeError(
+            f"expected a request such as op.put(key, value), not {type(request).__name__}"
+        )
+
+
+def _command(request: Request[Any], codec: Codec[Any]) -> Command:
+    return request.command if request.recode is None else request.recode(codec)
+
+
+def _set_space(command: Any, space: bytes) -> Any:  # noqa: ANN401 - any command or compare
+    """Set `space` as the keyspace of a command, unless the command already names a keyspace.
+
+    For a transaction, do the same for each compare and command inside the transaction.
+    """
+    if type(command) is Transaction:
+        return Transaction(*(tuple([_set_space(one, space) for one in part]) for part in command))
+    if command._fields[-1:] == ("space",) and command.space is None:
+        return type(command)(*command[:-1], space)
+    if space and type(command) is RaiseRevision:
+        raise ValueError(
+            f"raise_revision cannot be limited to the space {space.decode(errors='replace')!r}: it"
+            " applies to all unsharded spaces, and never to a sharded one. To raise their revision,"
+            ' use the default space, as in clerk.space("").admin.raise_revision(...)'
+        )
+    return command

@@ -1,0 +1,249 @@
+"""The write half of a session: opening it, and handling the responses to its writes."""
+
+from collections.abc import Callable, Sequence
+from random import Random
+
+from ...messages.client import (
+    ClientRequest,
+    ErrorResponse,
+    OpenSession,
+    Sealed,
+    SessionOpened,
+    Welcome,
+    WriteRequest,
+    WriteResponse,
+)
+from ...messages.errors import ErrorCode
+from .flow_control import (
+    FlowControl,
+)
+from .outcomes import NEVER, Completion
+from .write_queue import Bounds, WriteQueue
+
+CALLS_MAX = 65_536
+"""A session's limit on pending calls. It applies separately to writes, reads and watches."""
+
+BOUNDS = Bounds(
+    calls_max=CALLS_MAX,
+    bytes_max=256 * 1024 * 1024,
+    window_bytes=1024 * 1024,  # a server disconnects all clients once 128 MiB are queued
+)
+
+SESSION_IDLE_S = 1_800.0
+"""A client opens a new session if it has not used its current one for this long.
+
+Servers expire an idle session only after twice this time.
+"""
+
+SESSION_BITS = 63
+"""The number of random bits in a session ID, so that other clients cannot guess the ID."""
+
+ACKNOWLEDGE_S, ACKNOWLEDGE_S_MAX = 1.0, 64.0
+"""The initial and the maximum delay before an idle client sends or retries an acknowledgement.
+
+Acknowledging results lets servers discard them. A busy client does so with its next write.
+"""
+
+PERMANENT = {
+    ErrorCode.TOO_LARGE,
+    ErrorCode.UNSUPPORTED,
+    ErrorCode.PERMISSION_DENIED,
+    ErrorCode.QUOTA_EXCEEDED,
+    ErrorCode.SPACE_QUOTA_EXCEEDED,
+    ErrorCode.WRONG_REGION,
+    ErrorCode.CROSS_SHARD,
+    ErrorCode.LEASE_UNSUPPORTED,
+}
+"""Errors for a single write that a retry would only repeat."""
+
+NOT_EXECUTED = {
+    *PERMANENT,
+    ErrorCode.REGION_GONE,
+    ErrorCode.NOT_LEADER,
+    ErrorCode.REGION_NOT_FOUND,
+    ErrorCode.OVERLOADED,
+    ErrorCode.DISK_FULL,
+    ErrorCode.SESSION_EXPIRED,
+    ErrorCode.UNACKNOWLEDGED,
+    ErrorCode.UNAUTHENTICATED,
+}
+"""Errors that prove a request had no effect. LEADERSHIP_LOST does not: the next leader may still
+commit what the old one proposed."""
+
+
+class Writer:
+    """Sends a client's writes and handles their responses, opening a session first if needed."""
+
+    def __init__(self, region: int, random: Random, now: float) -> None:
+        self.flow_control = FlowControl(random)
+        self.queue = WriteQueue(BOUNDS, region)
+        self._region = region
+        self._random = random
+        self.completed: list[Completion] = []
+        self._open_request_id: int | None = None  # of the OpenSession in flight
+        self._open_before_ms: int | None = None  # from the latest Welcome
+        self._new_session_id = 0
+        self._resent_from = 0  # the sequence number of the latest OUT_OF_ORDER
+        self._used_at = now
+        self.acknowledge_at = NEVER  # applies only while no write is pending
+        self._acknowledge_s = ACKNOWLEDGE_S
+
+    @property
+    def is_opening(self) -> bool:
+        """Whether writes wait for a session, or for the Welcome before it."""
+        # OpenSession must carry a deadline, which the client learns from the Welcome.
+        needs_welcome = (
+            self.queue.pending and not self.queue.session and self._open_before_ms is None
+        )
+        return bool(self._open_request_id or needs_welcome)
+
+    def take_completed(self) -> list[Completion]:
+        completed, self.completed = self.completed, []
+        return completed
+
+    def acknowledge(self, now: float) -> WriteRequest:
+        self._acknowledge_s = min(2 * self._acknowledge_s, ACKNOWLEDGE_S_MAX)
+        self.acknowledge_at = now + self._acknowledge_s
+        return self.queue.acknowledgement()
+
+    def requests(
+        self, endpoint: str, next_id: Callable[[], int], now: float
+    ) -> Sequence[ClientRequest]:
+        """Return write requests that are ready to send, or OpenSession if no session exists."""
+        if self._open_request_id is not None or now < self.flow_control.not_before:
+            return ()
+        if not self.queue.in_flight and now - self._used_at > SESSION_IDLE_S:
+            self._restart(0)
+            if not self.queue.pending:
+                return ()  # every write had an unknown outcome and ended with the old session
+        if self.queue.session:
+            self._used_at = now
+            return self.queue.requests(endpoint, self.flow_control.window)
+        if self._open_before_ms is None:
+            return ()
+        request_id = self._open_request_id = next_id()
+        self._new_session_id = self._new_session_id or self._random.getrandbits(SESSION_BITS) or 1
+        return (OpenSession(request_id, self._new_session_id, self._open_before_ms, self._region),)
+
+    def resend_all(self) -> None:
+        self._open_request_id = None
+        self._resent_from = 0
+        self.queue.resend_all()
+
+    def fail_all(self, code: ErrorCode) -> None:
+        self.completed += self.queue.abandon_all(code)
+
+    def on_welcome(self, reply: Welcome) -> None:
+        self._open_before_ms = reply.open_before_ms
+
+    def on_session_opened(self, reply: SessionOpened, now: float) -> bool:
+        """Start using the session that the server has opened.
+
+        Return False, and ignore the reply, if the client is not waiting for that session.
+        """
+        if not self._new_session_id or reply.session != self._new_session_id:
+            return False
+        self._used_at = now
+        self._restart(reply.session)
+        return True
+
+    def on_response(self, reply: WriteResponse, now: float) -> bool:
+        """Complete the executed writes. Return False if the response is for another session."""
+        if reply.session != self.queue.session:
+            return False
+        self._resent_from = 0
+        self._acknowledge_s = ACKNOWLEDGE_S
+        self.completed += self.queue.on_executed(reply.through, reply.batches)
+        self.acknowledge_at = now + ACKNOWLEDGE_S if self.queue.has_unacknowledged else NEVER
+        return True
+
+    def on_sealed(self, reply: Sealed) -> None:
+        """Complete all pending writes, because the region is sealed (closed to writes).
+
+        A region is sealed before it is split or deleted. Writes that it had already executed get
+        their results from `reply`. The others fail with REGION_SEALED.
+        """
+        if reply.session == self.queue.session:
+            self.completed += self.queue.on_sealed(reply.through, reply.batches)
+            self._restart(0)
+
+    def on_region_gone(self, endpoint: str, reply: ErrorResponse) -> None:
+        """Fail all pending writes, because a server replied that the region no longer exists.
+
+        This waits until the server at `endpoint` has rejected every request in flight. A rejection
+        proves that the write was not executed, so it is safe to retry in another region. Without
+        the rejection, the write's outcome would be unknown.
+        """
+        if reply.session and reply.session == self.queue.session:
+            self.queue.on_refused(endpoint, reply.number, is_certain=True)
+        if not self.queue.expects_refusal(endpoint):
+            self.fail_all(ErrorCode.REGION_GONE)
+            self._restart(0)
+
+    def owns(self, reply: ErrorResponse) -> bool:
+        """Return whether an error response belongs to a write or to the OpenSession request."""
+        return reply.session != 0 or reply.number == self._open_request_id
+
+    def on_error(self, endpoint: str, reply: ErrorResponse, *, is_current: bool) -> bool:
+        """Handle a server's error response to a write.
+
+        `is_current` says whether the client is still using the server that sent the error.
+
+        Returns:
+            True if the caller must also act on the error, by following a redirect or backing off.
+        """
+        if not reply.session:
+            self._open_request_id = None
+            if reply.code == ErrorCode.SESSION_EXPIRED:
+                self._open_before_ms = None  # the deadline from the last Welcome has passed
+                return False
+            return True
+        if reply.session != self.queue.session:
+            return False
+        if reply.code == ErrorCode.OUT_OF_ORDER:
+            if is_current:
+                self._on_out_of_order(endpoint, reply.number)
+            return False
+        is_latest = self._on_transmission_refused(endpoint, reply)
+        if is_current and reply.code in PERMANENT:
+            self.queue.resend()  # the refused write has become a no-op
+            return False
+        if is_current and reply.code == ErrorCode.SESSION_EXPIRED:
+            self._restart(0)
+            return False
+        return is_current and is_latest
+
+    def back_off(self, reply: ErrorResponse, now: float) -> None:
+        is_full = reply.code == ErrorCode.DISK_FULL
+        if is_full and not reply.session:  # without a session, no write can be in doubt
+            self.fail_all(ErrorCode.DISK_FULL)
+        size = self.queue.bytes_in_flight if reply.code == ErrorCode.OVERLOADED else 0
+        code = ErrorCode.DISK_FULL if is_full else ErrorCode.OVERLOADED
+        self.flow_control.back_off(now, code, size)
+        if reply.session:
+            # The session may be full of results whose responses were lost, so fetch them again.
+            has_results = reply.code == ErrorCode.UNACKNOWLEDGED
+            self.queue.resend(0 if has_results else reply.number)
+
+    def _on_transmission_refused(self, endpoint: str, reply: ErrorResponse) -> bool:
+        is_certain = reply.code in NOT_EXECUTED
+        refusal = self.queue.on_refused(endpoint, reply.number, is_certain=is_certain)
+        if reply.code == ErrorCode.DISK_FULL:
+            not_executed = [call for call in refusal.cleared if not call.unresolved_sends]
+            self.completed += self.queue.abandon(not_executed, ErrorCode.DISK_FULL)
+        elif reply.code in PERMANENT:
+            call = self.queue.find(reply.number)
+            self.completed += self.queue.abandon([call] if call else [], ErrorCode(reply.code))
+        return refusal.is_latest
+
+    def _on_out_of_order(self, endpoint: str, sequence: int) -> None:
+        # Every request after the lost one reports the same gap; resend only once.
+        if sequence != self._resent_from:
+            self._resent_from = sequence
+            self.queue.write_off(endpoint)
+            self.queue.resend(sequence)
+
+    def _restart(self, session: int) -> None:
+        self._open_request_id = None
+        self._new_session_id, self.acknowledge_at = 0, NEVER
+        self.completed += self.queue.restart(session, ErrorCode.SESSION_EXPIRED)
