@@ -12,7 +12,7 @@ from threading import Event
 from msgspec.structs import astuple
 
 from ..config import OLDER, Config, ConfigError, raft_config
-from ..kv.placement.replicas import StoreSetup
+from ..kv.placement.peers import StoreSetup
 from ..kv.placement.settings import PlacementSettings
 from ..kv.region.host import Limits
 from ..kv.region.replica import RegionSetup, load_machine

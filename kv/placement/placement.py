@@ -28,7 +28,7 @@ from ..region.host import Host
 from ..region.region import Region
 from .controller import DOWN_REPORTS, Cluster, Controller
 from .monitor import ChangeLog, ClusterReports, store_gauges
-from .replicas import Replicas, StoreSetup
+from .peers import LocalPeers, StoreSetup
 
 CONFIRMATION = 0
 """The ReadIndex context for checking that this node's system region replica is up to date.
@@ -73,7 +73,7 @@ class Placement:
     ) -> None:
         self._regions = regions
         self._system = regions[SYSTEM_REGION]
-        self.replicas = Replicas(self._system.replica.server_id, regions, host, setup, on_stopped)
+        self.peers = LocalPeers(self._system.replica.server_id, regions, host, setup, on_stopped)
         self._host = host
         self._setup = setup
         self._interval_ms = setup.settings.report_ms
@@ -99,11 +99,11 @@ class Placement:
     @property
     def is_needed(self) -> bool:
         """Whether a sharded keyspace exists, or this node still hosts a replica of one."""
-        return bool(self._system.machine.catalog.regions.spaces or self.replicas)
+        return bool(self._system.machine.catalog.regions.spaces or self.peers)
 
     def reports(self) -> list[PeerReport]:
         """Return the latest status report of each peer on this store."""
-        return self._reports if self.replicas else []
+        return self._reports if self.peers else []
 
     def counters(self) -> CounterList:
         """Return metrics for this node's region replicas.
@@ -115,8 +115,8 @@ class Placement:
             ("regions", sum(record.state in SERVING for record in records)),
             ("region_catalog_version", self.catalog.version),
             ("region_splits", self._changes.splits),
-            ("region_peers_created", self.replicas.created),
-            ("region_peers_deleted", self.replicas.deleted),
+            ("region_peers_created", self.peers.created),
+            ("region_peers_deleted", self.peers.deleted),
             *store_gauges(self.reports()),
         )
         if self._controller is None:
@@ -189,18 +189,18 @@ class Placement:
         self._confirm(now_ms)
         if self._confirmed_ms is None:
             # The peers already serve, so operators must see them even without a system quorum.
-            if self.replicas.is_report_due or now_ms - self._reported_ms >= self._interval_ms:
-                self._reports = self.replicas.reports(self.catalog)
-                self._reported_ms, self.replicas.is_report_due = now_ms, False
+            if self.peers.is_report_due or now_ms - self._reported_ms >= self._interval_ms:
+                self._reports = self.peers.reports(self.catalog)
+                self._reported_ms, self.peers.is_report_due = now_ms, False
             return []
-        changed = self.replicas.turn(self.catalog, now_ms)
+        changed = self.peers.turn(self.catalog, now_ms)
         if not self._system.replica.is_caught_up_leader:
             self._controller = None
         elif self._controller is None:
             self._controller, self._reported_to = Controller(self._setup.settings), 0
             self._controller_since_ms = now_ms
         is_urgent = (
-            self.replicas.is_report_due or self._reported_to != self._system.replica.role.leader_id
+            self.peers.is_report_due or self._reported_to != self._system.replica.role.leader_id
         )
         divisor = URGENT_DIVISOR if is_urgent else CHANGING_DIVISOR if self._is_changing else 1
         if now_ms - self._reported_ms >= self._interval_ms // divisor:
@@ -239,8 +239,8 @@ class Placement:
 
     def _report(self) -> None:
         catalog, system = self.catalog, self._system
-        self._reports = self.replicas.reports(catalog)
-        self.replicas.is_report_due = False
+        self._reports = self.peers.reports(catalog)
+        self.peers.is_report_due = False
         self._reported_ms, self._reported_to = self._now_ms, system.replica.role.leader_id
         records = filter(None, (catalog.regions.get(report.region) for report in self._reports))
         self._is_changing = any(record.is_changing for record in records)

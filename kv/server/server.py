@@ -48,8 +48,8 @@ from ...messages.local import (
     TransferLeadership,
 )
 from ...messages.peer import SYSTEM_REGION, StateChunk, StateRequest, StoreRemoved, StoreReport
+from ..placement.peers import StoreSetup
 from ..placement.placement import CONFIRMATION, Placement
-from ..placement.replicas import StoreSetup
 from ..region.host import DiskStatus, Host, Limits, Outbox, Outgoing, ResponseBudget, WriteBudget
 from ..region.region import Region
 from ..region.replica import RegionSetup
@@ -140,7 +140,7 @@ class Server:
         sharded = host._replace(limits=limits._replace(quota_bytes=0, history_bytes=history_bytes))
         self.placement = Placement(self.regions, sharded, store, self._on_region_stopped)
         for setup in others:
-            self.placement.replicas.run(setup)
+            self.placement.peers.run(setup)
         self._flush_policy.on_turn(self.system)
         probe, placement = probe or HostProbe(), self.placement
         self._admin = AdminService(
@@ -207,7 +207,7 @@ class Server:
                 self._admin.on_request(client, request)
             return
         if region.id != SYSTEM_REGION and is_admitted and request.operations:
-            self.placement.replicas.meters[region.id].sample(request.operations)
+            self.placement.peers.meters[region.id].sample(request.operations)
 
     def on_disconnected(self) -> None:
         """Forget all logins after the listener was reset, because connection IDs may be reused."""
@@ -231,9 +231,9 @@ class Server:
         elif isinstance(message, StoreReport):
             self.placement.on_report(message)
         elif isinstance(message, (PeerStopped, StoreRemoved)):
-            self.placement.replicas.on_message(message)
+            self.placement.peers.on_message(message)
         elif not isinstance(message, StateChunk):  # a chunk can arrive late, after a repair
-            self.placement.replicas.is_report_due |= isinstance(message, RoleChanged)
+            self.placement.peers.is_report_due |= isinstance(message, RoleChanged)
             self._deliver(message)
 
     def _deliver(self, message: Any) -> None:  # noqa: ANN401 - any message for a `Region`
@@ -251,9 +251,9 @@ class Server:
         The result of a flush is handled here. The result of a snapshot operation goes to Raft.
         """
         if isinstance(message, (StateCreated, CopyPrepared, StateDeleted)):
-            self.placement.replicas.on_message(message)
+            self.placement.peers.on_message(message)
         elif isinstance(message, StateDamaged):
-            self.placement.replicas.quarantine(*message)
+            self.placement.peers.quarantine(*message)
         elif region := self.regions.get(message[0]):  # every message starts with its region
             self._pending[region.id] = None
             try:
@@ -316,7 +316,7 @@ class Server:
     def _on_damage(self, region: Region, error: Exception) -> None:
         if region.id == SYSTEM_REGION:
             raise error
-        self.placement.replicas.quarantine(region.id, str(error))
+        self.placement.peers.quarantine(region.id, str(error))
 
     def _on_region_stopped(self, region: int) -> None:
         self._flush_policy.forget(region)

@@ -8,7 +8,7 @@ from collections.abc import Callable
 from random import Random
 from typing import Any, NamedTuple, cast
 
-from ...kv.placement.replicas import StoreSetup
+from ...kv.placement.peers import StoreSetup
 from ...kv.region.hash_check import StateMismatch
 from ...kv.region.host import LargeReply, Limits
 from ...kv.region.replica import PARKED_MAX, MachineFactory, RegionSetup
@@ -180,7 +180,7 @@ class SimulatedNode(Process):
                 region in self.server.regions
                 and self.server.regions[region].replica.server_id == peer
             ):
-                self.server.placement.replicas.quarantine(region, "a read has failed")
+                self.server.placement.peers.quarantine(region, "a read has failed")
 
         self._actor.server.put(quarantine, None)
 

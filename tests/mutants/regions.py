@@ -45,7 +45,7 @@ MUTANTS = (
     Mutant(
         "child-starts-before-seal-is-flushed",
         "seal",
-        "kv/placement/replicas.py",
+        "kv/placement/peers.py",
         "0 < sealed_index <= region.state.applied_index",
         "0 < sealed_index",
         "The children lack the writes that were still in the parent's memtable.",
@@ -81,7 +81,7 @@ MUTANTS = (
     Mutant(
         "children-of-abandoned-split",
         "split copy",
-        "kv/placement/replicas.py",
+        "kv/placement/peers.py",
         "is_seal_flushed = is_decided and ",
         "is_seal_flushed = ",
         "A store with an outdated catalog starts the children of a split that was abandoned.",

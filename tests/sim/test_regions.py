@@ -151,7 +151,7 @@ def test_a_node_survives_damage_that_it_finds_while_reporting_on_a_split(monkeyp
         monkeypatch.setattr(region, "turn", lambda *_, **__: pytest.fail("a stopped region ran"))
         raise OSError("injected")
 
-    replicas = server.placement.replicas
+    replicas = server.placement.peers
     monkeypatch.setattr(replicas, "_setup", replicas._setup._replace(damage_errors=(OSError,)))
     monkeypatch.setattr(replicas.meters[FIRST_REGION], "report", report)
     server.turn(server._now_ms + 1_000)

@@ -12,8 +12,8 @@ from kvorum.kv.commands.put import Append, Put, PutWithOptions
 from kvorum.kv.commands.regions import Seal
 from kvorum.kv.commands.transaction import Transaction
 from kvorum.kv.commands.watch import Changes
+from kvorum.kv.placement.peers import StoreSetup
 from kvorum.kv.placement.placement import CONFIRMATION
-from kvorum.kv.placement.replicas import StoreSetup
 from kvorum.kv.placement.reports import HOT_REPORTS
 from kvorum.kv.placement.settings import PlacementSettings
 from kvorum.kv.region.replica import LeaderClock, RegionSetup

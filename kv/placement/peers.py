@@ -85,6 +85,15 @@ class Phase(Enum):
     DAMAGED = auto()
 
 
+class Split(Enum):
+    """How far a running peer has got with copying its keys for its region's children."""
+
+    NONE = auto()
+    COPYING = auto()  # the StateWriter copies the flushed keys, while the region serves
+    PREPARED = auto()  # the copy keeps up with each flush, so the region can be sealed
+    HANDED_OVER = auto()  # the seal is flushed, and the children are being created from the copy
+
+
 @dataclass(slots=True)
 class _LocalPeer:
     region: int
@@ -93,11 +102,11 @@ class _LocalPeer:
     is_kept: bool = False  # its log and its damaged state stay on disk after it stops
     desired: DesiredPeers | None = None  # as last sent to Raft
     copy: tuple[ChildCopy, ...] = ()  # as last sent to the StateWriter
-    is_prepared: bool = False
+    split: Split = Split.NONE
     flushed_at_ms: int = 0
 
 
-class Replicas:
+class LocalPeers:
     """Starts, splits and deletes this node's region replicas to match the desired placement.
 
     Args:
@@ -182,7 +191,7 @@ class Replicas:
                 except self._setup.damage_errors as error:
                     self.quarantine(local.region, str(error))
                 else:
-                    if local.is_prepared:
+                    if local.split is Split.PREPARED:
                         report = report._replace(flags=report.flags | PREPARED)
                     reports.append(report)
         return reports
@@ -212,7 +221,9 @@ class Replicas:
         elif isinstance(message, CopyPrepared):
             if region := self._regions.get(message.region):
                 local = self._peers[region.replica.server_id]
-                local.is_prepared = message.children == tuple(child.peer for child in local.copy)
+                is_current = message.children == tuple(child.peer for child in local.copy)
+                if local.split is Split.COPYING and is_current:
+                    local.split = Split.PREPARED
         elif isinstance(message, PeerStopped):
             local = self._peers[message.peer]
             local.phase = Phase.DELETING
@@ -236,7 +247,7 @@ class Replicas:
             if desired != local.desired:
                 local.desired = desired
                 self._host.outbox.to_raft.append(desired)
-            if record.state >= RegionState.SPLITTING or local.copy:
+            if record.state >= RegionState.SPLITTING or local.split is not Split.NONE:
                 self._splitting[peer] = record
 
     def _create_missing(self, catalog: RegionCatalog) -> None:
@@ -270,8 +281,8 @@ class Replicas:
         is_decided = record.state >= RegionState.SEALING
         is_seal_flushed = is_decided and 0 < sealed_index <= region.state.applied_index
         # A recovery gives a sealed region a new child, which needs another copy.
-        is_copied = any(child.initial and child.region in record.children for child in local.copy)
-        if shard and not is_copied:
+        has_same_children = any(child.region in record.children for child in local.copy)
+        if shard and not (local.split is Split.HANDED_OVER and has_same_children):
             self._copy(catalog, record, local, region.machine if is_seal_flushed else None)
         if is_seal_flushed or record.state is RegionState.ACTIVE:
             del self._splitting[peer]
@@ -298,7 +309,8 @@ class Replicas:
                 children.append(ChildCopy(child.id, peer, child.start, child.end, initial))
         if tuple(children) == local.copy:
             return
-        local.copy, local.is_prepared = tuple(children), False
+        local.copy = tuple(children)
+        local.split = (Split.HANDED_OVER if sealed else Split.COPYING) if children else Split.NONE
         self._host.outbox.to_state_writer.append(CopyState(record.id, local.copy))
         for region, peer, *_ in children if sealed else ():
             parent = self._regions[record.id].replica.server_id
