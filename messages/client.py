@@ -5,7 +5,9 @@ often they are sent, so the single number `WriteResponse.through` acknowledges a
 Reads are idempotent and need only a request ID.
 """
 
-from typing import Any, NamedTuple
+from typing import Annotated, Any, NamedTuple
+
+from msgspec import Meta
 
 from .history import Row
 from .peer import SYSTEM_REGION
@@ -34,13 +36,16 @@ SENT, RECEIVED, ROLE_CHANGED = 0, 1, 2
 ROLES = ("follower", "pre-candidate", "candidate", "leader")
 """On the wire, a Raft role is its index in this tuple."""
 
+Natural = Annotated[int, Meta(ge=0, le=2**63 - 1)]
+"""An integer field. The codec checks each message against its annotations."""
+
 Operation = tuple[Any, ...]
 """A command as plain values: `(opcode, *fields)`. kv/commands defines the opcodes."""
 
-CounterList = tuple[tuple[str, int], ...]
+CounterList = tuple[tuple[str, Natural], ...]
 """Named integers, in no particular order."""
 
-TraceRow = tuple[int, ...]
+TraceRow = Annotated[tuple[Natural, ...], Meta(min_length=1)]
 """One row of a diagnostic table, such as a Raft trace. docs/wire.md lists the columns."""
 
 
@@ -50,22 +55,22 @@ TraceRow = tuple[int, ...]
 class Hello(NamedTuple):
     """The first request on a connection. Clients repeat it as a keep-alive."""
 
-    request_id: int
-    version: int
-    region: int = SYSTEM_REGION
+    request_id: Natural
+    version: Natural
+    region: Natural = SYSTEM_REGION
 
 
 class Welcome(NamedTuple):
     """The response to Hello: the server's identity and limits, and the region's leader."""
 
-    request_id: int
-    version: int
+    request_id: Natural
+    version: Natural
     cluster: str
-    node: int
+    node: Natural
     leader: str  # the leader's client address as host:port; empty if unknown
-    key_bytes_max: int
-    value_bytes_max: int
-    open_before_ms: int  # the deadline to pass in OpenSession
+    key_bytes_max: Natural
+    value_bytes_max: Natural
+    open_before_ms: Natural  # the deadline to pass in OpenSession
 
 
 class Login(NamedTuple):
@@ -75,7 +80,7 @@ class Login(NamedTuple):
     client first sends this request with an empty `secret`.
     """
 
-    request_id: int
+    request_id: Natural
     user: str
     secret: str  # hex-encoded
 
@@ -83,7 +88,7 @@ class Login(NamedTuple):
 class LoginResponse(NamedTuple):
     """Confirms a login, or answers a client's request for a user's password salt."""
 
-    request_id: int
+    request_id: Natural
     user: str  # empty for the operator and in a salt response
     salt: str
 
@@ -96,17 +101,17 @@ class OpenSession(NamedTuple):
     be executed twice.
     """
 
-    request_id: int
-    session: int
-    before_ms: int
-    region: int = SYSTEM_REGION
+    request_id: Natural
+    session: Natural
+    before_ms: Natural
+    region: Natural = SYSTEM_REGION
 
 
 class SessionOpened(NamedTuple):
     """The response to OpenSession."""
 
-    request_id: int
-    session: int
+    request_id: Natural
+    session: Natural
 
 
 class ErrorResponse(NamedTuple):
@@ -115,9 +120,9 @@ class ErrorResponse(NamedTuple):
     See `ErrorCode` for the codes.
     """
 
-    session: int  # 0 unless the request was a WriteRequest
-    number: int  # the sequence number of the write that failed, or the request ID
-    code: int
+    session: Natural  # 0 unless the request was a WriteRequest
+    number: Natural  # the sequence number of the write that failed, or the request ID
+    code: Natural
     leader: str  # the leader's client address; empty if unknown
 
 
@@ -127,26 +132,28 @@ class ErrorResponse(NamedTuple):
 class WriteRequest(NamedTuple):
     """Execute a session's writes, numbered consecutively from `first_sequence`."""
 
-    session: int
-    first_sequence: int
-    acknowledged_below: int  # the client has all earlier results, so the server may discard them
+    session: Natural
+    first_sequence: Natural
+    acknowledged_below: (
+        Natural  # the client has all earlier results, so the server may discard them
+    )
     operations: tuple[Operation, ...]
-    region: int = SYSTEM_REGION
+    region: Natural = SYSTEM_REGION
 
 
 class Result(NamedTuple):
     """The outcome of one write. Unless `code` is OK, the write changed nothing."""
 
-    revision: int
-    code: int
+    revision: Natural
+    code: Natural
     value: Any  # the command's result, or the number that belongs to the error code
 
 
 class BatchResult(NamedTuple):
     """The results of consecutive writes of one session that were executed together."""
 
-    last_sequence: int  # the sequence number of the last write
-    revision: int  # the store's revision after the last write
+    last_sequence: Natural  # the sequence number of the last write
+    revision: Natural  # the store's revision after the last write
     # Empty if each write succeeded, took the next revision and returned no value.
     results: tuple[Result, ...]
 
@@ -154,9 +161,9 @@ class BatchResult(NamedTuple):
 class WriteResponse(NamedTuple):
     """All writes of the session up to sequence number `through` have been executed."""
 
-    session: int
-    through: int
-    revision: int  # the store's current revision
+    session: Natural
+    through: Natural
+    revision: Natural  # the store's current revision
     batches: tuple[BatchResult, ...]  # all unacknowledged results
 
 
@@ -168,19 +175,19 @@ class Sealed(NamedTuple):
     to the new regions.
     """
 
-    session: int
-    through: int
-    revision: int
+    session: Natural
+    through: Natural
+    revision: Natural
     batches: tuple[BatchResult, ...]
 
 
 class ReadRequest(NamedTuple):
     """Execute reads against one consistent state."""
 
-    request_id: int
-    consistency: int
+    request_id: Natural
+    consistency: Natural
     operations: tuple[Operation, ...]
-    region: int = SYSTEM_REGION
+    region: Natural = SYSTEM_REGION
 
 
 class ReadResponse(NamedTuple):
@@ -191,17 +198,17 @@ class ReadResponse(NamedTuple):
     revision.
     """
 
-    request_id: int
-    revision: int  # the store's revision when the reads were executed
-    offset: int
+    request_id: Natural
+    revision: Natural  # the store's revision when the reads were executed
+    offset: Natural
     values: tuple[Any, ...]
 
 
 class Busy(NamedTuple):
     """The server is making progress on a long command, so the client should keep waiting."""
 
-    request_id: int  # of a long read; 0 if a write delays all of the client's requests
-    region: int
+    request_id: Natural  # of a long read; 0 if a write delays all of the client's requests
+    region: Natural
 
 
 # Watches
@@ -210,33 +217,33 @@ class Busy(NamedTuple):
 class OpenWatch(NamedTuple):
     """Start a stream of the changes to a range. The request's ID identifies the watch."""
 
-    request_id: int
-    credit: int  # the server sends events until their bytes have used this up
+    request_id: Natural
+    credit: Natural  # the server sends events until their bytes have used this up
     operations: tuple[Operation, ...]  # one `Changes`, with the range and the starting position
-    region: int = SYSTEM_REGION
+    region: Natural = SYSTEM_REGION
 
 
 class ContinueWatch(NamedTuple):
     """Add to a watch's credit, and optionally ask for an update once it reaches a revision."""
 
-    request_id: int  # of the watch
-    credit: int
-    report_revision: int = 0
-    region: int = SYSTEM_REGION
+    request_id: Natural  # of the watch
+    credit: Natural
+    report_revision: Natural = 0
+    region: Natural = SYSTEM_REGION
 
 
 class CloseWatch(NamedTuple):
     """End a watch. The server does not respond."""
 
-    request_id: int  # of the watch
-    region: int = SYSTEM_REGION
+    request_id: Natural  # of the watch
+    region: Natural = SYSTEM_REGION
 
 
 class CheckWatches(NamedTuple):
     """Keep this connection's watches alive, and ask for an update on each of them."""
 
-    request_id: int
-    region: int = SYSTEM_REGION
+    request_id: Natural
+    region: Natural = SYSTEM_REGION
 
 
 class WatchUpdate(NamedTuple):
@@ -246,14 +253,14 @@ class WatchUpdate(NamedTuple):
     client must check that the update starts at the position that it has reached.
     """
 
-    watch: int
-    from_revision: int
-    from_offset: int
-    revision: int
-    offset: int
-    page: int  # an index into `WatchEvents.pages`
-    code: int  # unless it is OK, the watch has ended with this error
-    limit: int  # the number that belongs to the error code
+    watch: Natural
+    from_revision: Natural
+    from_offset: Natural
+    revision: Natural
+    offset: Natural
+    page: Natural  # an index into `WatchEvents.pages`
+    code: Natural  # unless it is OK, the watch has ended with this error
+    limit: Natural  # the number that belongs to the error code
 
 
 Change = tuple[Row, Row | None]
@@ -263,11 +270,11 @@ Change = tuple[Row, Row | None]
 class WatchEvents(NamedTuple):
     """What happened to a connection's watches. A change appears once, however many it matches."""
 
-    request_id: int  # if not 0, this answers a CheckWatches, and unlisted watches are not open
-    region: int
-    revision: int  # the store's current revision
+    request_id: Natural  # if not 0, this answers a CheckWatches, and unlisted watches are not open
+    region: Natural
+    revision: Natural  # the store's current revision
     changes: tuple[Change, ...]
-    pages: tuple[tuple[int, ...], ...]  # each is the credit it uses, then indexes into `changes`
+    pages: tuple[tuple[Natural, ...], ...]  # the credit used, then indexes into `changes`
     updates: tuple[WatchUpdate, ...]
 
 
@@ -277,32 +284,32 @@ class WatchEvents(NamedTuple):
 class StatusRequest(NamedTuple):
     """Ask a node for its identity and Raft state. The response is `Status`."""
 
-    request_id: int
-    region: int = SYSTEM_REGION
+    request_id: Natural
+    region: Natural = SYSTEM_REGION
 
 
 class Status(NamedTuple):
     """A node's identity and its Raft state in one region, as `kvorum status` shows them."""
 
-    request_id: int
+    request_id: Natural
     cluster: str
-    node: int
+    node: Natural
     name: str
     role: str
-    leader: int
-    term: int
-    commit_index: int
-    applied_index: int
-    last_index: int
-    truncated_index: int
-    writes: int  # operations executed since the node started
-    pid: int
+    leader: Natural
+    term: Natural
+    commit_index: Natural
+    applied_index: Natural
+    last_index: Natural
+    truncated_index: Natural
+    writes: Natural  # operations executed since the node started
+    pid: Natural
     cluster_id: str = ""  # unique, unlike the cluster's name
     reason: str = ""  # why the node is not participating; empty if it is
     members: CounterList = ()  # ("voter", "learner", "draining" or "stopping", node ID)
-    regions: int = 0  # in this node's catalog; 0 unless a sharded space exists
-    size: int = 0  # the bytes of the region's current keys and values, without users and roles
-    keys: int = 0  # the number of those keys
+    regions: Natural = 0  # in this node's catalog; 0 unless a sharded space exists
+    size: Natural = 0  # the bytes of the region's current keys and values, without users and roles
+    keys: Natural = 0  # the number of those keys
 
 
 class BootstrapRequest(NamedTuple):
@@ -311,20 +318,20 @@ class BootstrapRequest(NamedTuple):
     The permission expires after a short time. The response is `Status`.
     """
 
-    request_id: int
+    request_id: Natural
     secret: str  # the operator's secret, hex-encoded
 
 
 class MembersRequest(NamedTuple):
     """Ask a node to list the cluster's members. The response is `MemberList`."""
 
-    request_id: int
+    request_id: Natural
 
 
 class ListedMember(NamedTuple):
     """One node of the cluster, according to the replicated state."""
 
-    node: int
+    node: Natural
     kind: str  # "voter", "joining" (a learner that will be promoted), "learner" or "removed"
     name: str  # empty for removed nodes, and if unknown
     client: str  # host:port for clients; empty if unknown
@@ -334,37 +341,37 @@ class ListedMember(NamedTuple):
 class MemberList(NamedTuple):
     """All current and removed members of the cluster."""
 
-    request_id: int
+    request_id: Natural
     members: tuple[ListedMember, ...]
 
 
 class CountersRequest(NamedTuple):
     """Ask a node for its current metrics. The response is `Counters`."""
 
-    request_id: int
+    request_id: Natural
 
 
 class Counters(NamedTuple):
     """A node's metrics: current gauges, and counters since startup. docs/wire.md lists them."""
 
-    request_id: int
+    request_id: Natural
     counters: CounterList
 
 
 class RaftViewRequest(NamedTuple):
     """Ask a node for its detailed Raft state, and turn on message tracing for a few seconds."""
 
-    request_id: int
-    after: int  # return only trace rows with a later timestamp
-    every: int  # the sampling rate: trace one message per this many entries or read rounds
-    region: int = SYSTEM_REGION
+    request_id: Natural
+    after: Natural  # return only trace rows with a later timestamp
+    every: Natural  # the sampling rate: trace one message per this many entries or read rounds
+    region: Natural = SYSTEM_REGION
 
 
 class RaftView(NamedTuple):
     """A detailed view of a region's Raft state and recent messages, for the web page."""
 
-    request_id: int
-    clock_us: int  # the node's monotonic clock, which also timestamps the trace
+    request_id: Natural
+    clock_us: Natural  # the node's monotonic clock, which also timestamps the trace
     state: CounterList
     terms: tuple[TraceRow, ...]  # (term, first index) for the latest terms in the log
     snapshots: tuple[TraceRow, ...]  # (server, acknowledged bytes, total bytes or 0) in transfer
@@ -374,33 +381,33 @@ class RaftView(NamedTuple):
 class SamplesRequest(NamedTuple):
     """Ask a node for its metrics of the last ten minutes. The response is `Samples`."""
 
-    request_id: int
+    request_id: Natural
 
 
 class Samples(NamedTuple):
     """One row of metrics for each second of the last ten minutes."""
 
-    request_id: int
+    request_id: Natural
     rows: tuple[TraceRow, ...]
 
 
 class PeersRequest(NamedTuple):
     """Ask a node for the status of the region replicas that it hosts."""
 
-    request_id: int
+    request_id: Natural
 
 
 class PeerList(NamedTuple):
     """The response to PeersRequest."""
 
-    request_id: int
+    request_id: Natural
     rows: tuple[TraceRow, ...]  # the integer fields of each peer's `PeerReport`
 
 
 class ClientsRequest(NamedTuple):
     """Ask a node to list its client sessions and the key ranges that are being watched."""
 
-    request_id: int
+    request_id: Natural
 
 
 class WatchedRange(NamedTuple):
@@ -409,13 +416,13 @@ class WatchedRange(NamedTuple):
     space: bytes
     start: bytes
     end: bytes
-    clients: int
+    clients: Natural
 
 
 class ClientList(NamedTuple):
     """The most recently used sessions, and the ranges that are watched on this node."""
 
-    request_id: int
+    request_id: Natural
     sessions: tuple[TraceRow, ...]  # (low 16 bits of the ID, ms since last use, writes)
     watches: tuple[WatchedRange, ...]
 
