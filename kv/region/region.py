@@ -115,6 +115,7 @@ class Region:
         self.state.adopt()
         self.replica.load()
         self.applier.restart()
+        self._has_entries = True
 
     def stop(self) -> None:
         """Send all waiting clients to other nodes, because this peer is being removed."""
@@ -130,6 +131,7 @@ class Region:
         if self.replica.is_leader:
             # The clock stops on a full disk, because leases cannot be renewed then.
             self.replica.clock.advance(now_ms, is_running=self._host.disk.has_space)
+        may_have_changed = self._has_entries or self._is_timer_due
         if self._has_entries:
             self.applier.turn()
             self._has_entries = self.applier.has_work
@@ -138,21 +140,17 @@ class Region:
             self._do_periodic_work(now_ms)
         elif not self._is_timer_near:
             self._set_timer(is_active=True)
-        has_jobs = (
-            self._run_jobs(now_ms) if self._scheduler.size or self.watches.connections else False
-        )
+        if may_have_changed and self.watches.connections:
+            self.watches.wake()
+        has_jobs = False
+        if self._scheduler.size:
+            self._may_propose |= self._scheduler.sizes[Lane.RENEWAL] > 0
+            has_jobs = self._scheduler.turn(now_ms)
+            if self.watches.connections:
+                self.watches.send()
         if self._may_propose:
             self._propose(now_ms)
         return has_jobs or self._has_entries
-
-    def _run_jobs(self, now_ms: int) -> bool:
-        self._may_propose |= self._scheduler.sizes[Lane.RENEWAL] > 0
-        if not self.watches.connections:
-            return self._scheduler.turn(now_ms)
-        self.watches.wake()
-        has_jobs = self._scheduler.turn(now_ms)
-        self.watches.send()
-        return has_jobs
 
     def _propose(self, now_ms: int) -> None:
         # While an entry is being applied, more entries would only lengthen the wait behind it.

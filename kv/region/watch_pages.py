@@ -18,7 +18,7 @@ CHANGE_OVERHEAD_BYTES = 64
 _UNBOUNDED = Bound(b"")
 
 
-class Page(Struct, eq=False):
+class EventPage(Struct, eq=False):
     """The changes that follow a watch's position, and the position after them."""
 
     revision: int
@@ -27,7 +27,7 @@ class Page(Struct, eq=False):
     size: int
 
 
-EMPTY_PAGE = Page(0, 0, (), 0)
+EMPTY_PAGE = EventPage(0, 0, (), 0)
 
 
 class PageReader:
@@ -39,11 +39,11 @@ class PageReader:
 
     def __init__(self, view: ReadView) -> None:
         self.view = view
-        self._pages: dict[Changes, Page] = {}
+        self._pages: dict[Changes, EventPage] = {}
         self._positions: set[Changes] = set()
-        self._by_key: dict[Page, list[tuple[bytes, int]]] = {}  # each change's key and index
+        self._by_key: dict[EventPage, list[tuple[bytes, int]]] = {}  # each change's key and index
 
-    def read(self, command: Changes) -> Page:
+    def read(self, command: Changes) -> EventPage:
         """Return the result of a command, without checking permissions, or raise Rejected."""
         if page := self._pages.get(command):
             return page
@@ -57,12 +57,12 @@ class PageReader:
         self._positions.add(everything)
         return self._read_history(command)
 
-    def _read_history(self, command: Changes) -> Page:
+    def _read_history(self, command: Changes) -> EventPage:
         revision, rows, previous, offset = command.apply(self.view)
         page = self._pages[command] = _page(revision, offset, list(zip_longest(rows, previous)))
         return page
 
-    def _select(self, whole: Page, start: bytes, end: bytes) -> Page:
+    def _select(self, whole: EventPage, start: bytes, end: bytes) -> EventPage:
         if whole not in self._by_key:
             numbered = enumerate(whole.changes)
             self._by_key[whole] = sorted([(key, index) for index, ((key, *_), _) in numbered])
@@ -85,9 +85,9 @@ class MessageBuilder:
         self.size = self.steps = 0
         self._changes: dict[Change, int] = {}  # with their indexes
         self._pages: list[tuple[int, ...]] = []
-        self._page_indexes: dict[Page, int] = {}
+        self._page_indexes: dict[EventPage, int] = {}
 
-    def index_of(self, page: Page) -> int:
+    def index_of(self, page: EventPage) -> int:
         """Add a page unless the message has it already, and return its index."""
         if page not in self._page_indexes:
             self._page_indexes[page], changes = len(self._pages), self._changes
@@ -103,6 +103,6 @@ class MessageBuilder:
         return WatchEvents(request_id, region, revision, *contents)
 
 
-def _page(revision: int, offset: int, changes: Sequence[Change]) -> Page:
+def _page(revision: int, offset: int, changes: Sequence[Change]) -> EventPage:
     size = rows_bytes([row for change in changes for row in change if row])
-    return Page(revision, offset, changes, size + CHANGE_OVERHEAD_BYTES * len(changes))
+    return EventPage(revision, offset, changes, size + CHANGE_OVERHEAD_BYTES * len(changes))

@@ -24,7 +24,7 @@ from .host import Host
 from .range_index import RangeIndex
 from .replica import Replica
 from .scheduler import Job, Lane, Scheduler
-from .watch_pages import EMPTY_PAGE, MessageBuilder, Page, PageReader
+from .watch_pages import EMPTY_PAGE, EventPage, MessageBuilder, PageReader
 
 WATCHES_MAX, WATCHES_PER_CLIENT_MAX = 65_536, 8_192
 """The most watches in one region, and per connection. Further ones are refused as OVERLOADED."""
@@ -45,7 +45,7 @@ SAMPLED_MAX, RANGES_MAX = 10_000, 100
 """`top_ranges` examines at most SAMPLED_MAX watches and returns at most RANGES_MAX ranges."""
 
 
-class State(Enum):
+class WatchState(Enum):
     """What a watch is waiting for."""
 
     OPENING = auto()  # its first turn in the scheduler
@@ -56,7 +56,7 @@ class State(Enum):
 
 
 @dataclass(slots=True, eq=False)
-class Watch:
+class ServedWatch:
     """One open watch."""
 
     client: bytes
@@ -68,7 +68,7 @@ class Watch:
     position: tuple[int, int]  # the revision and offset up to which it has no unsent events
     sent: tuple[int, int]  # the position that the client knows of
     report_revision: int = 0  # if set, the client gets an update there even without events
-    state: State = State.OPENING
+    state: WatchState = WatchState.OPENING
 
     @property
     def trigger(self) -> KeyRange:
@@ -77,13 +77,13 @@ class Watch:
 
 
 @dataclass(slots=True)
-class Connection:
+class Watcher:
     """The watches of one client."""
 
     account: bytes
     checked_ms: int
     check_id: int = 0  # of the `CheckWatches` that waits for its turn
-    watches: dict[int, Watch] = field(default_factory=dict)
+    watches: dict[int, ServedWatch] = field(default_factory=dict)
 
 
 @dataclass(slots=True)
@@ -91,24 +91,25 @@ class IdleWatches:
     """The watches of one space that have no unsent events up to `revision`."""
 
     revision: int
-    index: RangeIndex[Watch] = field(default_factory=RangeIndex)
+    index: RangeIndex[ServedWatch] = field(default_factory=RangeIndex)
 
 
 class Watches:
     """The watches of one region.
 
-    While there are `connections`, each turn must call `wake`, run the scheduler, and call `send`.
+    Call `wake` between a change of the state and the scheduler's turn, and `send` after that turn.
     """
 
     def __init__(self, replica: Replica, host: Host, scheduler: Scheduler) -> None:
         self.count = 0
-        self.connections: dict[bytes, Connection] = {}  # least recently checked first
+        self.connections: dict[bytes, Watcher] = {}  # least recently checked first
         self._replica = replica
         self._host = host
         self._scheduler = scheduler
         self._count_by_user = Counter[bytes | None]()
         self._idle: dict[bytes, IdleWatches] = {}  # by space
-        self._users_revision = self._compacted = 0  # as of the last `wake`
+        self._users_revision = host.system.machine.users_revision  # as of the last `wake`
+        self._compacted = 0  # likewise
         self._leaderless_since_ms: int | None = None
         # These last for one turn.
         self._reader: PageReader | None = None
@@ -122,7 +123,7 @@ class Watches:
         self.close(client, request.request_id)
         connection, user = self._connection(client), self._host.user_of(client)
         space, start = command.space or b"", (command.after, command.offset)
-        watch = Watch(
+        watch = ServedWatch(
             client, request.request_id, user, space, command, request.credit, start, start
         )
         if command.offset:  # the client holds back the first part of that revision
@@ -141,6 +142,7 @@ class Watches:
             self._scheduler.add_linearizable(self._job(watch))
         else:
             self._scheduler.add(self._job(watch))
+        self.send()
 
     def resume(self, client: bytes, request: ContinueWatch) -> None:
         """Give a watch more credit, or a revision to report."""
@@ -152,9 +154,9 @@ class Watches:
     def close(self, client: bytes, watch_id: int) -> None:
         """Remove a watch if it is open, without telling its client."""
         if watch := self._find(client, watch_id):
-            if watch.state is State.IDLE:
+            if watch.state is WatchState.IDLE:
                 self._idle[watch.space].index.remove(watch.trigger, watch)
-            watch.state = State.CLOSED
+            watch.state = WatchState.CLOSED
             del self.connections[client].watches[watch_id]
             self.count -= 1
             self._count_by_user[watch.user] -= 1
@@ -176,14 +178,12 @@ class Watches:
             self.redirect_all()
         affects_all = machine.is_sealed or system.machine.users_revision != self._users_revision
         self._users_revision = system.machine.users_revision
-        for name, idle in list(self._idle.items()):
+        for name, idle in self._idle.items():
             revision = self._revision_of(name)
             if revision != idle.revision or affects_all:
                 for watch in idle.index.all() if affects_all else self._affected(name, idle):
                     self._queue(watch)
                 idle.revision = revision
-                if not idle.index:
-                    del self._idle[name]
         if machine.compacted != self._compacted:
             self._compacted = machine.compacted
             for watch in self._all():  # each client needs a position at which it can reopen
@@ -215,6 +215,7 @@ class Watches:
             for watch_id in list(connection.watches):
                 self.close(client, watch_id)
             del self.connections[client]
+        self._idle = {name: idle for name, idle in self._idle.items() if idle.index}
 
     def redirect_all(self) -> None:
         """End all watches, so that their clients reopen them on another node."""
@@ -228,28 +229,28 @@ class Watches:
         counts = Counter([(each.space, each.command.start, each.command.end) for each in sample])
         return tuple([WatchedRange(*key, count) for key, count in counts.most_common(RANGES_MAX)])
 
-    def _all(self) -> list[Watch]:
+    def _all(self) -> list[ServedWatch]:
         return [watch for each in self.connections.values() for watch in each.watches.values()]
 
-    def _find(self, client: bytes, watch_id: int) -> Watch | None:
+    def _find(self, client: bytes, watch_id: int) -> ServedWatch | None:
         connection = self.connections.get(client)
         return connection.watches.get(watch_id) if connection else None
 
-    def _connection(self, client: bytes) -> Connection:
+    def _connection(self, client: bytes) -> Watcher:
         account = self._host.account_of(client)
         if client not in self.connections:
-            self.connections[client] = Connection(account, self._host.timers.now_ms)
+            self.connections[client] = Watcher(account, self._host.timers.now_ms)
         self.connections[client].account = account  # the client may have logged in since
         return self.connections[client]
 
-    def _is_in_named_space(self, watch: Watch) -> bool:
+    def _is_in_named_space(self, watch: ServedWatch) -> bool:
         return bool(watch.space) and self._replica.id == SYSTEM_REGION
 
     def _revision_of(self, space: bytes) -> int:
         machine = self._replica.machine
         return machine.users_revision if space == USERS else machine.revision
 
-    def _affected(self, name: bytes, idle: IdleWatches) -> list[Watch]:
+    def _affected(self, name: bytes, idle: IdleWatches) -> list[ServedWatch]:
         machine = self._replica.machine
         space = machine.catalog.spaces.get(name)
         if space is None or not machine.has_events(space, idle.revision):
@@ -257,23 +258,23 @@ class Watches:
         keys = machine.keyspaces[space.database].changed_keys(position_of(idle.revision + 1, 0))
         return idle.index.all() if keys is None else idle.index.matching([b"", *keys])
 
-    def _job(self, watch: Watch) -> Job:
+    def _job(self, watch: ServedWatch) -> Job:
         account = self.connections[watch.client].account
         return Job(Lane.WATCH, account, watch.client, watch.id, self._serve, watch)
 
-    def _queue(self, watch: Watch) -> None:
-        if watch.state is State.IDLE:
+    def _queue(self, watch: ServedWatch) -> None:
+        if watch.state is WatchState.IDLE:
             idle = self._idle[watch.space]
             idle.index.remove(watch.trigger, watch)
             watch.position = max(watch.position, (idle.revision, 0))
-        elif watch.state is not State.BLOCKED:
+        elif watch.state is not WatchState.BLOCKED:
             return
-        watch.state = State.QUEUED
+        watch.state = WatchState.QUEUED
         self._scheduler.add(self._job(watch))
 
-    def _serve(self, client: bytes, watch: Watch) -> int:
+    def _serve(self, client: bytes, watch: ServedWatch) -> int:
         """Send a watch its next page, decide what it waits for next, and return the work done."""
-        if watch.state is State.CLOSED:
+        if watch.state is WatchState.CLOSED:
             return 0
         machine = self._replica.machine
         reader = self._reader = self._reader or PageReader(ReadView(machine, None, 0))
@@ -285,7 +286,7 @@ class Watches:
             return reader.view.steps
         steps, revision = reader.view.steps, self._revision_of(watch.space)
         if page.changes and watch.credit <= 0:
-            watch.state = State.BLOCKED
+            watch.state = WatchState.BLOCKED
             return steps
         watch.position = page.revision, page.offset
         if is_reported := 0 < watch.report_revision <= page.revision:
@@ -294,10 +295,10 @@ class Watches:
         if page.changes or is_reported or (sent_offset and not page.offset):
             steps += self._update(watch, page)
         if page.revision < revision or machine.is_sealed:
-            watch.state = State.QUEUED
+            watch.state = WatchState.QUEUED
             self._scheduler.add(self._job(watch))
         else:
-            watch.state = State.IDLE
+            watch.state = WatchState.IDLE
             if watch.space not in self._idle:
                 self._idle[watch.space] = IdleWatches(revision)
             self._idle[watch.space].index.add(watch.trigger, watch)
@@ -305,9 +306,9 @@ class Watches:
             self._send(client)
         return steps
 
-    def _read(self, watch: Watch, reader: PageReader) -> Page:
+    def _read(self, watch: ServedWatch, reader: PageReader) -> EventPage:
         """Return a watch's next page, or raise Rejected with the error that ends the watch."""
-        replica, client, is_new = self._replica, watch.client, watch.state is State.OPENING
+        replica, client, is_new = self._replica, watch.client, watch.state is WatchState.OPENING
         start, end, _, options, _, space = watch.command
         after, offset = watch.position
         command = Changes(start, end, after, options | ESTABLISHED * (not is_new), offset, space)
@@ -328,29 +329,31 @@ class Watches:
                 # This node is not lagging, so the revision is from a dropped sharded space.
                 oldest = replica.machine.oldest_retained(view.catalog.spaces[watch.space])
                 raise Rejected(ErrorCode.COMPACTED, oldest + 1) from None
-            return Page(after, offset, (), 0)
+            return EventPage(after, offset, (), 0)
 
-    def _list(self, client: bytes, connection: Connection) -> int:
+    def _list(self, client: bytes, connection: Watcher) -> int:
         """Answer a connection's `CheckWatches`."""
         if self.connections.get(client) is not connection:
             return 0
         self._messages.setdefault(client, MessageBuilder())
         for watch in list(connection.watches.values()):
-            if watch.state is State.BLOCKED:  # its credit may have been lost, so have it reopened
+            if (
+                watch.state is WatchState.BLOCKED
+            ):  # its credit may have been lost, so have it reopened
                 self.close(client, watch.id)
                 continue
-            if watch.state is State.IDLE:
+            if watch.state is WatchState.IDLE:
                 watch.position = max(watch.position, (self._idle[watch.space].revision, 0))
             self._update(watch, EMPTY_PAGE)
         self._send(client, connection.check_id)
         connection.check_id = 0
         return 2 * len(connection.watches)
 
-    def _end(self, watch: Watch, code: int, limit: int = 0) -> None:
+    def _end(self, watch: ServedWatch, code: int, limit: int = 0) -> None:
         self._update(watch, EMPTY_PAGE, code, limit)
         self.close(watch.client, watch.id)
 
-    def _update(self, watch: Watch, page: Page, code: int = 0, limit: int = 0) -> int:
+    def _update(self, watch: ServedWatch, page: EventPage, code: int = 0, limit: int = 0) -> int:
         """Tell the client a watch's position and the events before it. Return the work done."""
         message = self._messages.get(watch.client)
         if message is None:

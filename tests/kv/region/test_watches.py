@@ -212,7 +212,7 @@ def test_watches_continue_after_a_snapshot_is_installed(node, writer):
     assert behind.send(b"clerk", watch(1, after=1), watch(2, after=2)) == []
 
     behind.region.replica.machine = node.machine
-    behind.server.on_raft(FOLLOWER)
+    behind.now_ms = behind.server.timers.due_ms
 
     assert keys_of(behind.turn()) == [(1, b"a"), (1, b"b"), (2, b"b")]
 
