@@ -25,7 +25,7 @@ from ..actors.clerk.threaded import Transport
 from ..kv.client import op
 from ..kv.client.op import BYTES, Codec, Event, V, WatchResponse
 from ..kv.client.stream import Stream
-from ..kv.client.watch import Position, WatchCall, WatchLoop, decode_cursor, encode_cursor
+from ..kv.client.watch import Position, WatchCall, WatchLoop
 from .errors import ClerkClosed, Compacted, CrossShard
 
 logger = logging.getLogger("kvorum")
@@ -126,7 +126,7 @@ class _Calls:
             if unneeded := loop.on_response(call, future.result()):
                 self._cancel(unneeded)
         elif isinstance(error, CrossShard) and not (loop.is_divided or loop.has_started):
-            loop.divide(loop.positions)
+            loop.divide()
         elif self.error is None:
             self.error = error
             self._cancel_all()  # other regions' events must not postpone the error for ever
@@ -192,7 +192,7 @@ class BaseWatch(Generic[V]):
         if cursor is not None:
             if loop.has_started:
                 raise ValueError("pass either `after` or `cursor`, not both")
-            loop.divide(decode_cursor(cursor, space, loop.range))
+            loop.resume(cursor, space)
         self._events = loop.events
         self._space = space
         self._codec = codec
@@ -217,7 +217,7 @@ class BaseWatch(Generic[V]):
         space. Unlike `revision`, it is available in sharded spaces too. Do not use it after the
         space has been dropped and created again.
         """
-        return encode_cursor(self._space, self._loop.positions)
+        return self._loop.cursor(self._space)
 
     def request_progress(self, revision: int = 0) -> None:
         """Request a progress notification, as in etcd.

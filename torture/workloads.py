@@ -122,7 +122,7 @@ async def watches(client: Client) -> None:
                     if not batch.is_ok:
                         return
                     await client.pause()
-                by_cursor = not watch.revision or client.rng.random() < 0.5
+                by_cursor = client.rng.random() < 0.5
                 position = {"cursor": watch.cursor} if by_cursor else {"after": watch.revision}
         await asyncio.sleep(client.rng.random() ** 3)
 

@@ -11,7 +11,7 @@ delivered. To produce one, the loop reads the current revision and waits for the
 import math
 from base64 import urlsafe_b64decode, urlsafe_b64encode
 from collections import deque
-from collections.abc import Callable, Iterable
+from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
@@ -103,6 +103,7 @@ class WatchLoop:
         self.events: deque[Event] = deque()
         self.progress_at = math.inf
         self.is_divided = False
+        self._is_pinned = False  # its revisions come from the regions that serve it
         self._template = changes(previous=previous, puts=puts, deletes=deletes)
         self._allows_large_revisions = large_revisions
         self._progress_s = progress or math.inf
@@ -134,10 +135,20 @@ class WatchLoop:
             positions.append((start, end, event.revision - 1 if event else after))
         return positions
 
-    def divide(self, positions: list[Position]) -> None:
-        """Let the watch span several regions, starting at `positions`."""
-        self.is_divided = True
+    def cursor(self, space: bytes) -> str:
+        """Return a marker of `positions`, for a watch in `space`."""
+        return urlsafe_b64encode(msgpack.packb((space, self.positions, self.is_divided))).decode()
+
+    def resume(self, cursor: str, space: bytes) -> None:
+        """Continue from the cursor of an earlier watch on the same keys, or raise ValueError."""
+        positions, self.is_divided = _decode_cursor(cursor, space, self.range)
         self.rewind(positions)
+        self._is_pinned = self.is_divided or self.has_started
+
+    def divide(self) -> None:
+        """Let the watch span several regions."""
+        self.is_divided = self._is_pinned = True
+        self.rewind(self.positions)
 
     def rewind(self, positions: list[Position]) -> None:
         """Drop the buffered events and forget the calls in flight, and resume at `positions`."""
@@ -210,6 +221,7 @@ class WatchLoop:
         if isinstance(response, ScopedWatchResponse) and response.scope != keys:
             self._take(segment)
             (_, middle), wanted = response.scope, NOW if self._is_notifying else 0
+            self.is_divided = True
             halves = (segment.start, middle), (middle, segment.end)
             index = self._segments.index(segment)
             self._segments[index : index + 1] = [
@@ -228,7 +240,7 @@ class WatchLoop:
     ) -> Request[WatchResponse]:
         template = self._template.command
         assert isinstance(template, Changes)
-        options = template.options | PINNED * self.is_divided | ESTABLISHED * segment.is_established
+        options = template.options | PINNED * self._is_pinned | ESTABLISHED * segment.is_established
         command = Changes(Bound(segment.start), Bound(segment.end), after, options)
         return self._template._replace(command=command, timeout=timeout)
 
@@ -251,15 +263,9 @@ class WatchLoop:
                 return
 
 
-def encode_cursor(space: bytes, positions: Iterable[Position]) -> str:
-    """Encode a watch's resume points, `(start, end, revision)` for each range, as a cursor."""
-    return urlsafe_b64encode(msgpack.packb((space, list(positions)))).decode()
-
-
-def decode_cursor(cursor: str, space: bytes, keys: KeyRange) -> list[Position]:
-    """Decode the cursor of a watch on `keys` in `space`, or raise ValueError."""
+def _decode_cursor(cursor: str, space: bytes, keys: KeyRange) -> tuple[list[Position], bool]:
     try:
-        origin, rows = msgpack.unpackb(urlsafe_b64decode(cursor))
+        origin, rows, is_divided = msgpack.unpackb(urlsafe_b64decode(cursor))
         origin = to_bytes(origin)
         positions = [(start, end, after) for start, end, after in rows]
     except (ValueError, TypeError) as error:
@@ -274,7 +280,7 @@ def decode_cursor(cursor: str, space: bytes, keys: KeyRange) -> list[Position]:
     is_valid = all(list(map(type, each)) == [bytes, bytes, int] for each in positions)
     if not (positions and is_valid) or [*starts, keys[1]] != [keys[0], *ends]:
         raise ValueError("the cursor belongs to a watch on other keys")
-    return positions
+    return positions, bool(is_divided) or len(positions) > 1
 
 
 def _describe(space: bytes) -> str:

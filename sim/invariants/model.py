@@ -463,7 +463,7 @@ class ModelKeys:
     def events(
         self, keys: KeyRange, after: int, offset: int, *, previous: bool, compacted: bool = False
     ) -> EventChunk:
-        del compacted  # only long polls set it, and the model does not serve them
+        del compacted  # only watch streams set it, and the model does not serve them
         model = self._model
         if after < self._oldest_retained() and model.enforces_retention:
             raise Rejected(ErrorCode.COMPACTED, self._oldest_retained() + 1)

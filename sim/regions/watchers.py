@@ -2,7 +2,7 @@
 
 from ...kv.client.op import Event
 from ...kv.client.outcomes import Failed
-from ...kv.client.watch import Position, WatchCall, WatchLoop, decode_cursor, encode_cursor
+from ...kv.client.watch import WatchCall, WatchLoop
 from ...messages.errors import ErrorCode
 from ..invariants.keys import SPACE
 from ..invariants.shards import CatalogInvariants
@@ -53,11 +53,13 @@ class ShardWatcher:
         self._delivered: dict[bytes, int] = {}  # by key: the index of its last delivered version
         self._open(None)
 
-    def _open(self, positions: list[Position] | None) -> None:
+    def _open(self, cursor: str | None) -> None:
         self._loop = WatchLoop(start=self._keys[0], end=self._keys[1])
-        self._loop.divide(positions or self._loop.positions)
+        self._loop.divide()
+        if cursor is not None:
+            self._loop.resume(cursor, SPACE)
         self._driver = WatchDriver(self._loop, self._clerk)
-        self._has_started = positions is not None
+        self._has_started = cursor is not None
         self._progress_time: int | None = None  # of the request for a notification
         self._is_last_progress = False
 
@@ -73,9 +75,8 @@ class ShardWatcher:
             self._has_started = True
             self._on_started()
         if self._has_started and not self._is_finishing and random.random() < RESUME_CHANCE:
-            cursor = encode_cursor(SPACE, self._loop.positions)
             self._driver.close()
-            self._open(decode_cursor(cursor, SPACE, self._keys))
+            self._open(self._loop.cursor(SPACE))
         if self._progress_time is None and (
             self._is_finishing or random.random() < PROGRESS_CHANCE
         ):

@@ -42,6 +42,14 @@ def test_a_watch_that_falls_behind_reports_the_last_delivered_revision(clerk):
     )
 
 
+def test_a_watch_that_resumes_from_a_cursor_has_a_revision(clerk):
+    cursor = clerk.watch(key="resumed").cursor
+    revision = clerk.put("resumed", "")
+
+    with clerk.watch(key="resumed", cursor=cursor) as watch:
+        assert next(watch).revision == revision <= watch.revision
+
+
 def test_closing_a_watch_ends_its_iteration(clerk):
     with clerk.watch(key="quiet", progress=0.01) as watch:
         assert all(next(watch).is_progress for _ in range(3))
