@@ -186,7 +186,7 @@ class Leases(Protocol):
         """Revoke a lease and delete its keys. Return False if it does not exist."""
 
 
-class Admin(Protocol):
+class AdminActions(Protocol):
     """The state machine operations that a command may use only if its user is an administrator."""
 
     def create_space(self, name: bytes, history: int, value_bytes_max: int) -> bool:
@@ -306,7 +306,7 @@ class Txn(View, Protocol):
         For a transaction, both branches are checked, including the one that does not run.
         """
 
-    def admin(self) -> Admin:
+    def admin(self) -> AdminActions:
         """Return the interface for administrative operations.
 
         If the user is not an administrator, reject the current command instead.

@@ -18,7 +18,7 @@ from ...messages.regions import (
 )
 from ..commands.spans import spans_of
 from ..region.region import Region
-from ..state.stores import Keyspace
+from ..state.keyspace import Keyspace
 from .settings import PlacementSettings
 
 SAMPLES, SAMPLES_PER_REQUEST = 256, 4

@@ -12,8 +12,8 @@ from ...messages.peer import SYSTEM_REGION, Snapshot
 from ..commands import decode, revision_of
 from ..commands.spans import region_error
 from ..commands.watch import Changes
+from ..state.keyspace import Keyspaces
 from ..state.machine import StateMachine
-from ..state.stores import Keyspaces
 from ..state.txn import ReadView
 from .hash_check import CHECK_INTERVAL_MS
 from .host import Host

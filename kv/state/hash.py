@@ -11,7 +11,7 @@ from collections.abc import Mapping
 from ...messages.history import KeyRange, Position, Row
 from ...messages.meta import extend_hash
 from ..commands.command import Sliced
-from .stores import Keyspace
+from .keyspace import Keyspace
 
 SCRUB_INTERVAL_MS = 10_000
 """How often, on the replicated clock, a few more stored keys are added to the state hash.

@@ -16,7 +16,7 @@ from struct import Struct
 from ...messages.history import LATEST, KeyRange, Position, Row
 from ...messages.meta import EXPIRY_KEY
 from ..commands.command import Attachment, Sliced
-from .stores import Keyspace
+from .keyspace import Keyspace
 
 LEASES: KeyRange = b"l", b"m"
 

@@ -19,7 +19,7 @@ import msgpack
 
 from ...messages.history import KeyRange
 from .index import LEASES, number_in
-from .stores import Keyspace
+from .keyspace import Keyspace
 
 UNSAVED_RENEWALS_MAX = 20_000
 """The most renewals that are saved with the state's metadata rather than in the index database.

@@ -53,9 +53,9 @@ from ..commands.command import NAME_BYTES_MAX, Rejected, Sliced, complete, execu
 from ..commands.transaction import METADATA_TARGETS, Compare
 from . import index
 from .hash import SCRUB_INTERVAL_MS, HashChain
+from .keyspace import Keyspaces
 from .leases import LeaseTable, encode_lease
 from .sessions import SESSION_IDLE_MS, Session, Sessions
-from .stores import Keyspaces
 from .system import Catalog, Revisions
 from .txn import ReadView, WriteTxn
 

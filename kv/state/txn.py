@@ -43,10 +43,10 @@ from ..commands.command import (
 )
 from ..commands.compact import REVISION_MAX
 from . import index
+from .keyspace import Keyspace
 from .leases import ALLOCATED_ID_MAX, Lease, encode_lease
 from .members import MemberEditor
 from .regions import CatalogEditor
-from .stores import Keyspace
 from .system import Catalog, Revisions
 
 if TYPE_CHECKING:

@@ -11,9 +11,9 @@ from functools import partial
 
 from ...kv.commands.command import Sliced
 from ...kv.region.replica import MachineFactory
+from ...kv.state.keyspace import Keyspaces
 from ...kv.state.machine import EntryBudget, Response, StateMachine
 from ...kv.state.sessions import Session
-from ...kv.state.stores import Keyspaces
 from ...messages.client import ClientReply, Operation, ReadResponse, Result, WatchEvents
 from ...messages.errors import ErrorCode
 from ...messages.hello import node_of

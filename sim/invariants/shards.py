@@ -15,9 +15,9 @@ from ...kv.commands import decode
 from ...kv.commands.command import Sliced, complete
 from ...kv.commands.delete import DeleteRange
 from ...kv.region.replica import MachineFactory
+from ...kv.state.keyspace import Keyspaces
 from ...kv.state.machine import EntryBudget, Response, StateMachine
 from ...kv.state.sessions import Session
-from ...kv.state.stores import Keyspaces
 from ...kv.state.system import Catalog
 from ...messages.client import Operation, Result
 from ...messages.history import KeyRange

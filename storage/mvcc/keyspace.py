@@ -74,7 +74,7 @@ _new: Any = tuple.__new__  # twice as fast as calling a NamedTuple class
 
 
 class Keyspace:
-    """Multi-version storage for one space. It implements `Keyspace` in kv/state/stores.py."""
+    """Multi-version storage for one space. It implements `Keyspace` in kv/state/keyspace.py."""
 
     def __init__(self, database: Database, layout: Layout) -> None:
         self.memtable = Memtable()

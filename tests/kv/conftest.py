@@ -13,7 +13,7 @@ from kvorum.kv.region.replica import RegionSetup
 from kvorum.kv.server.admin import NodeInfo
 from kvorum.kv.server.flush import FlushLimits
 from kvorum.kv.server.server import Server
-from kvorum.kv.state.stores import Keyspace
+from kvorum.kv.state.keyspace import Keyspace
 from kvorum.messages.client import (
     ClientRequest,
     OpenSession,

@@ -4,7 +4,7 @@ from collections.abc import Mapping, Sequence
 from random import Random
 from typing import Any
 
-from kvorum.kv.state.stores import Keyspace
+from kvorum.kv.state.keyspace import Keyspace
 from kvorum.messages.history import LATEST, Position, Row, position_of
 from kvorum.messages.peer import COMMAND, Entry, HardState, Membership, Snapshot
 from kvorum.storage.identity import Identity

@@ -23,9 +23,9 @@ from kvorum.kv.region.host import Limits
 from kvorum.kv.region.replica import RegionSetup
 from kvorum.kv.server.admin import NodeInfo
 from kvorum.kv.server.server import Server
+from kvorum.kv.state.keyspace import Keyspaces
 from kvorum.kv.state.machine import StateMachine
 from kvorum.kv.state.sessions import SESSION_IDLE_MS
-from kvorum.kv.state.stores import Keyspaces
 from kvorum.messages.client import LINEARIZABLE, ClientReply
 from kvorum.messages.client_codec import decode_reply, encode
 from kvorum.messages.errors import ErrorCode
