@@ -85,10 +85,12 @@ class Backup:
         """
         reads: list[Request[Any]] = [op.page(limit=1, keys_only=True), LIST_SPACES, op.clock()]
         page, spaces, self._clock_ms = clerk.txn(then=reads).results
-        if unknown := set(without).difference(space[0] for space in spaces):
+        if unknown := set(without).difference(name for name, *_ in spaces):
             names = ", ".join(name.decode(errors="replace") for name in sorted(unknown))
             raise BackupError(f"no such space: {names}")
-        self._sharded = {row[0]: ShardingSummary(*row[4:]) for row in spaces if row[4:]}
+        self._sharded = {
+            name: ShardingSummary(*sharding) for name, _, _, _, *sharding in spaces if sharding
+        }
         excluded = set(without)
         if self._sharded:
             catalog = clerk.call(op.regions(after=INTEGER_MAX))
@@ -96,7 +98,9 @@ class Backup:
         self._sharded = {name: each for name, each in self._sharded.items() if name not in excluded}
         self._spaces = [DEFAULT_SPACE]
         self._spaces += [
-            SpaceSummary(row[0], *row[2:4]) for row in spaces if row[0] not in excluded
+            SpaceSummary(name, history, value_bytes_max)
+            for name, _, history, value_bytes_max, *_ in spaces
+            if name not in excluded
         ]
         self._users_revision = 0  # the users space has its own revisions
         self.lacks_users = False
@@ -218,15 +222,16 @@ def _region_clock_ms(space: Clerk, key: bytes) -> int:
     Each region has its own clock, and a key's TTL deadline is relative to that clock.
     """
     reads: list[Request[Any]] = [op.page(key, key + b"\0", keys_only=True), op.clock()]
-    clock_ms: int = space.txn(then=reads).results[1]
-    return clock_ms
+    _, clock_ms = space.txn(then=reads).results
+    return int(clock_ms)
 
 
 def _split_into_blocks(entries: Iterable[Entry]) -> Iterator[tuple[Entry, ...]]:
     block: list[Entry] = []
     size = 0
     for entry in entries:
-        length = len(entry[0]) + len(entry[1])
+        key, value, _ = entry
+        length = len(key) + len(value)
         if block and (len(block) == BLOCK_KEYS or size + length > BLOCK_BYTES):
             yield tuple(block)
             block, size = [], 0

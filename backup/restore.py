@@ -178,7 +178,11 @@ class Restore:
         """
         # Each block is written in one transaction, so the revision counts the restored blocks.
         for block in self._unsharded_blocks():
-            items = tuple(entry for entry in block.items if self._force or not _ttl(entry))
+            items = tuple(
+                (key, value, ttl_ms)
+                for key, value, ttl_ms in block.items
+                if self._force or not ttl_ms
+            )
             if block.space == USERS:
                 items = _without_auth_setting(items)
             if (items or block.options) and (self._force or block.space != USERS):
@@ -188,7 +192,7 @@ class Restore:
         for block in self._unsharded_blocks():
             if block.space == USERS:
                 yield block._replace(items=_without_auth_setting(block.items))
-            elif items := tuple(filter(_ttl, block.items)):
+            elif items := tuple((key, value, ttl) for key, value, ttl in block.items if ttl):
                 yield block._replace(items=items)
 
     def _send(
@@ -216,7 +220,9 @@ class Restore:
         if page.revision == self._base:
             return self.block_count if self.is_finished else 0
         # A new cluster may have users, since authentication is enabled before the restore.
-        is_empty = not page.items and all(row[0] == USERS for row in self._clerk.call(LIST_SPACES))
+        is_empty = not page.items and all(
+            name == USERS for name, *_ in self._clerk.call(LIST_SPACES)
+        )
         if self.is_finished and self._matches_backup():
             return self.block_count
         if is_empty:
@@ -243,7 +249,10 @@ class Restore:
         summary = self._backup.summary
         skipped = {USERS, *self._sharded}
         spaces = [space for space in summary.spaces if space.name not in skipped]
-        if sum(row[0] not in skipped for row in self._clerk.call(LIST_SPACES)) != len(spaces) - 1:
+        if (
+            sum(name not in skipped for name, *_ in self._clerk.call(LIST_SPACES))
+            != len(spaces) - 1
+        ):
             return False
         entries = (
             (block.space, key, value, ttl_ms > 0)
@@ -262,19 +271,19 @@ class Restore:
         return not is_changed and permanent == expected
 
 
-def _ttl(entry: Entry) -> float | None:
-    return entry[2] / 1000 or None
+def _ttl(ttl_ms: int) -> float | None:
+    return ttl_ms / 1000 or None
 
 
 def _without_auth_setting(entries: Iterable[Entry]) -> tuple[Entry, ...]:
-    return tuple(entry for entry in entries if entry[0] != AUTH_ENABLED)
+    return tuple((key, value, ttl_ms) for key, value, ttl_ms in entries if key != AUTH_ENABLED)
 
 
 def _create_keys(block: BackupBlock) -> Request[Any]:
     """Build a transaction that creates a block's missing keys, and leaves the others unchanged."""
     if block.options:
         return _write_block(block, force=False)
-    creates = [op.create(entry[0], entry[1], ttl=_ttl(entry)) for entry in block.items]
+    creates = [op.create(key, value, ttl=_ttl(ttl_ms)) for key, value, ttl_ms in block.items]
     return op.in_space(block.space, op.txn(then=creates))
 
 
@@ -289,11 +298,13 @@ def _write_block(block: BackupBlock, *, force: bool) -> Request[int]:
     read_revision = _read_create_revision(block)
     writes: list[Request[Any]]
     if options:
+        history, value_bytes_max = options
         when = []
-        writes = [op.create_space(space, history=options[0], value_bytes_max=options[1])]
+        writes = [op.create_space(space, history=history, value_bytes_max=value_bytes_max)]
     else:
-        when = [] if force else [op.missing(items[0][0])]
-        writes = [op.put(entry[0], entry[1], ttl=_ttl(entry)) for entry in items]
+        first_key, _, _ = items[0]
+        when = [] if force else [op.missing(first_key)]
+        writes = [op.put(key, value, ttl=_ttl(ttl_ms)) for key, value, ttl_ms in items]
     txn = op.txn(when, [*writes, read_revision], [read_revision])
     request: Request[int] = Request(txn.command, parse=lambda raw, _: txn.returns(raw).results[-1])
     return op.in_space(DEFAULT_SPACE.name if options else space, request)
@@ -307,9 +318,11 @@ def _read_create_revision(block: BackupBlock) -> Request[int]:
     """
     if block.options:
         return LIST_SPACES._replace(
-            parse=lambda rows, _: next((row[1] for row in rows if row[0] == block.space), 0)
+            parse=lambda rows, _: next(
+                (created for name, created, *_ in rows if name == block.space), 0
+            )
         )
-    key = block.items[0][0]
+    key, _, _ = block.items[0]
     page = op.in_space(block.space, op.page(key, key + b"\0", keys_only=True))
 
     def parse(raw: object, _codec: object) -> int:

@@ -10,11 +10,12 @@ from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
 from struct import Struct
+from typing import NamedTuple
 
 META_PAGES = 2
 
 _FORMAT = (0xBEEFC0DE, 1)  # the magic number and data version of LMDB 0.9
-_META = Struct("=16xII56xQ40xQQQ")  # the format, both roots, the last page and the transaction ID
+_META = Struct("=16xII56xQ40xQQQ")
 _PAGE = Struct("=Q2xHHH")  # the page's number, its kind, and the bounds of its free space
 _OVERFLOW_PAGE = Struct("=Q2xHI")  # ends with the number of pages that the value takes
 _NODE = Struct("=IHH")  # the value's size or the child page, the flags, and the key's size
@@ -25,21 +26,33 @@ _IN_OVERFLOW, _IS_DATABASE = 1, 2
 _NO_PAGE = 2**64 - 1
 
 
+class _Meta(NamedTuple):
+    magic: int
+    version: int
+    free_root: int
+    main_root: int
+    last_page: int
+    txn_id: int
+
+
 def check_pages(file: Path, page_bytes: int) -> None:
     """Raise ValueError if an LMDB file has an invalid page header, or references a page twice.
 
     Nothing may write to the file during the check.
     """
     with file.open("rb") as stream:
-        first, second = (_META.unpack_from(stream.read(page_bytes)) for _ in range(META_PAGES))
-        if first[:2] != _FORMAT:
+        first, second = (
+            _Meta(*_META.unpack_from(stream.read(page_bytes))) for _ in range(META_PAGES)
+        )
+        if (first.magic, first.version) != _FORMAT:
             return  # LMDB has accepted the file, so it has a layout that this module does not know
         # LMDB uses the meta page with the higher ID, so a damaged ID could undo the last commit.
-        if abs(first[-1] - second[-1]) != 1:
+        if abs(first.txn_id - second.txn_id) != 1:
             raise ValueError(
-                f"LMDB's meta pages have non-consecutive transaction IDs {first[-1]}, {second[-1]}"
+                "LMDB's meta pages have non-consecutive transaction IDs"
+                f" {first.txn_id}, {second.txn_id}"
             )
-        *_, free_root, main_root, last_page, _ = max(first, second, key=lambda meta: meta[-1])
+        *_, free_root, main_root, last_page, _ = max(first, second, key=lambda meta: meta.txn_id)
         walk = _Walk(stream.fileno(), page_bytes, last_page)
         try:
             walk.tree(main_root, is_free_list=False)
@@ -54,8 +67,8 @@ def claimed_bytes(file: Path) -> int:
     Return 0 if the meta pages cannot be read.
     """
     with suppress(OSError, struct.error), file.open("rb") as stream:
-        metas = [_META.unpack_from(stream.read(mmap.PAGESIZE)) for _ in range(META_PAGES)]
-        return max(int(meta[-2]) + 1 for meta in metas) * mmap.PAGESIZE
+        metas = [_Meta(*_META.unpack_from(stream.read(mmap.PAGESIZE))) for _ in range(META_PAGES)]
+        return max(meta.last_page + 1 for meta in metas) * mmap.PAGESIZE
     return 0
 
 

@@ -140,7 +140,8 @@ class StateCopy(Generic[S_co]):
         """
         keys = self._parent.frozen_keys(REGION_DATABASE)
         if self._unread is not None:
-            keys = [key for key in keys if key < self._unread[0]]
+            first_unread, _ = self._unread
+            keys = [key for key in keys if key < first_unread]
         self._changed.update(dict.fromkeys(keys))
 
     def resume(self) -> None:
@@ -205,7 +206,7 @@ class StateCopy(Generic[S_co]):
             records: list[tuple[bytes, Record | None]]
             if self._unread is not None:
                 rows, self._unread, _ = parent.scan(*self._unread)
-                records = [(row[0], Record._make(row[1:])) for row in rows]
+                records = [(key, Record._make(fields)) for key, *fields in rows]
             elif self._changed:
                 key, _ = self._changed.popitem()
                 records = [(key, parent.record(key))]

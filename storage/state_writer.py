@@ -150,7 +150,8 @@ class StateWriter(Generic[StateT]):
             return self._delete(request)
         if isinstance(request, CreateState):
             return self._create(request)
-        return self._guarded(request[0], self._execute, request)
+        region = request.group if isinstance(request, StateRequest) else request.region
+        return self._guarded(region, self._execute, request)
 
     @property
     def has_copies(self) -> bool:
@@ -162,11 +163,11 @@ class StateWriter(Generic[StateT]):
 
         A split in its final phase goes first, because its region's writes are paused until it ends.
         """
-        waiting = [item for item in self._copies.items() if item[1].has_work]
+        waiting = [copy for copy in self._copies.values() if copy.has_work]
         if not waiting:
             return []
-        region, copy = max(waiting, key=lambda item: item[1].is_final)
-        return self._guarded(region, self._advance_copy, copy)
+        copy = max(waiting, key=lambda each: each.is_final)
+        return self._guarded(copy.region, self._advance_copy, copy)
 
     def verify_step(self) -> list[FromStateWriter]:
         """Check a few more stored rows for damage, if a verification is due."""
@@ -239,8 +240,8 @@ class StateWriter(Generic[StateT]):
 
     def _forget(self, region: int) -> None:
         """Abandon all work in progress on a region's state."""
-        for key in [key for key in self._readers if key[0] == region]:
-            self._close_reader(key)
+        for _, follower in list(self._readers):
+            self._close_reader((region, follower))
         self._stagers.pop(region, None)
         self._held_installs.pop(region, None)
         self.verification.forget(region)
