@@ -3,7 +3,7 @@
 from collections.abc import Callable, Sequence
 from operator import itemgetter
 from struct import Struct
-from typing import Any, NamedTuple
+from typing import Any, Final, NamedTuple
 
 Position = bytes
 """The place of one change in the history of a space: (revision, index in that revision), packed.
@@ -28,11 +28,22 @@ LATEST: Position = b"\xff" * _POSITION.size
 Row = tuple[bytes, int, int, int, bytes, int]
 """A key followed by the fields of its `Record`. A row with version 0 stands for a deletion."""
 
+# The fields of a `Row`, which is a plain tuple because scans create millions of them.
+KEY: Final = 0
+CREATE_REVISION: Final = 1
+MOD_REVISION: Final = 2
+VERSION: Final = 3
+VALUE: Final = 4
+EXPIRY: Final = 5
+
+KeyWrite = tuple[int, bytes, Any, int]
+"""A put, as storage receives it: (revision, key, value, expiry)."""
+
 KeyRange = tuple[bytes, bytes]
 """The keys in `[start, end)`. An empty end means no upper bound."""
 
 
-_KEY, _VALUE = itemgetter(0), itemgetter(4)
+_KEY, _VALUE = itemgetter(KEY), itemgetter(VALUE)
 
 
 def rows_bytes(rows: Sequence[Row]) -> int:

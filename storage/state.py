@@ -5,7 +5,7 @@ it. The background StateWriter thread calls only `flush` and `verify`. These are
 use their own LMDB transactions, and read no memtable that can still change.
 """
 
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from functools import partial
 from itertools import takewhile
@@ -52,9 +52,7 @@ class LmdbDatabase:
     def __init__(self, txn: "lmdb.Transaction[bytes]", database: "lmdb._Database") -> None:
         self._txn = txn
         self._database = database
-
-    def get(self, key: bytes) -> bytes | None:
-        return self._txn.get(key, None, self._database)
+        self.get: Callable[[bytes], bytes | None] = partial(txn.get, db=database)
 
     def get_many(self, keys: Sequence[bytes]) -> dict[bytes, bytes]:
         return dict(self._txn.cursor(self._database).getmulti(keys))
@@ -104,6 +102,7 @@ class StateStore:
         self._is_system = numbers is ALL_DATABASES  # only that state holds back disk space
         self._frozen: Frozen | None = None
         self.has_garbage = False  # the last flush left compacted versions for the next to delete
+        self._page_bytes = environment.stat()["psize"]
         self._switch_to(environment.begin())
         self.keyspaces = Keyspaces(self._databases, LAYOUT)
 
@@ -305,12 +304,10 @@ class StateStore:
     def _switch_to(self, newer: "lmdb.Transaction[bytes]") -> None:
         self._read = newer
         self._saved = read_header(newer)
-        stats = [newer.stat(database) for database in self.slots[self._saved.slot].values()]
-        self._leaf_pages = sum(stat["leaf_pages"] for stat in stats)
-        self._data_pages = self._leaf_pages + sum(
-            stat["branch_pages"] + stat["overflow_pages"] for stat in stats
-        )
-        self._page_bytes = stats[0]["psize"]
+        self._leaf_pages = self._data_pages = 0
+        for stat in map(newer.stat, self.slots[self._saved.slot].values()):
+            self._leaf_pages += stat["leaf_pages"]
+            self._data_pages += stat["leaf_pages"] + stat["branch_pages"] + stat["overflow_pages"]
         self._databases = databases_of(newer, self.slots[self._saved.slot])
 
 

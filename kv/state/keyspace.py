@@ -5,9 +5,10 @@ revision and its index within that revision. A read sees the changes whose posit
 `before`. Every method does a small, bounded amount of work.
 """
 
+from collections.abc import Sequence
 from typing import Any, Protocol
 
-from ...messages.history import LATEST, Chunk, EventChunk, KeyRange, Position, Record
+from ...messages.history import LATEST, Chunk, EventChunk, KeyRange, KeyWrite, Position, Record
 
 
 class Keyspace(Protocol):
@@ -96,6 +97,9 @@ class Keyspace(Protocol):
 
         An expiry is a lease ID if positive, a negated deadline if negative, and 0 for no expiry.
         """
+
+    def put_all(self, writes: Sequence[KeyWrite]) -> dict[bytes, int]:
+        """Apply puts in order, and return the previous expiry of each key that had one."""
 
     def append(self, revision: int, key: bytes, suffix: bytes) -> None:
         """Append to the key's value."""

@@ -63,7 +63,7 @@ class DictDatabase:
         return {key: self.rows[key] for key in keys if key in self.rows}
 
     def between(self, start: bytes, end: bytes) -> Iterator[RawRow]:
-        return iter(sorted([row for row in self.rows.items() if start <= row[0] < end]))
+        return iter(sorted([(key, self.rows[key]) for key in self.rows if start <= key < end]))
 
     def put_many(self, rows: Iterable[RawRow]) -> None:
         self.rows.update(rows)
@@ -73,10 +73,15 @@ class DictDatabase:
 
 
 class LongKeys:
-    """Wraps a `Database` whose keys are limited to 511 bytes, to support keys of any length."""
+    """Wraps a `Database` whose keys are limited to 511 bytes, to support keys of any length.
+
+    Attributes:
+        get_short: Like `get`, but only for keys of up to PART_BYTES.
+    """
 
     def __init__(self, database: Database) -> None:
         self._database = database
+        self.get_short = database.get
 
     def get(self, key: bytes) -> bytes | None:
         return self._database.get(key if len(key) <= PART_BYTES else _path(key)[-1])
@@ -139,16 +144,16 @@ class LongKeys:
         low, high, skip = start[:PART_BYTES], end or _AFTER_ALL_PARTS, len(namespace)
         if len(high) > PART_BYTES:
             high = high[:PART_BYTES] + _LINK + _LINK
-        for row in self._database.between(namespace + low, namespace + high):
-            part = row[0][skip:]
+        for key, value in self._database.between(namespace + low, namespace + high):
+            part = key[skip:]
             if len(part) <= PART_BYTES:
                 if part >= start:
-                    yield prefix + part, row[1]
+                    yield prefix + part, value
                 continue
             part = part[:PART_BYTES]
             inner_start = start[PART_BYTES:] if start.startswith(part) else b""
             inner_end = end[PART_BYTES:] if end.startswith(part) else b""
-            yield from self._walk(_namespace(row[0]), prefix + part, inner_start, inner_end)
+            yield from self._walk(_namespace(key), prefix + part, inner_start, inner_end)
 
 
 def _are_short(keys: Sequence[bytes]) -> bool:

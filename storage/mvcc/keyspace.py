@@ -18,6 +18,7 @@ from ...messages.history import (
     Chunk,
     EventChunk,
     KeyRange,
+    KeyWrite,
     Position,
     Record,
     Row,
@@ -34,6 +35,7 @@ from .version import (
     EXPIRY,
     IS_OVERWRITTEN,
     KEY,
+    LENGTH,
     MOD_REVISION,
     POSITION,
     PREVIOUS,
@@ -84,7 +86,7 @@ class Keyspace:
         self._gaps = Gaps()
         self.live_bytes = self._live_bytes_before = self._disk.status.live_bytes
         self._revision = self._index = 0  # of the latest change
-        self._last_read: Version | None = None  # from disk; a write often follows a read of its key
+        self._last_read: dict[bytes, Version | None] = {}  # a write often follows a read of its key
         self._loads = 0  # the versions that the current read has followed
 
     @property
@@ -131,7 +133,7 @@ class Keyspace:
     def release(self, database: Database) -> None:
         """Drop the flushed memtable, and read from `database`, which now contains its changes."""
         self._disk = Tables(database, self._layout, self._disk.verified)
-        self.frozen, self._gaps, self._last_read = None, Gaps(), None
+        self.frozen, self._gaps, self._last_read = None, Gaps(), {}
 
     # Writes
 
@@ -140,20 +142,55 @@ class Keyspace:
 
         An expiry is a lease ID if positive, a negated deadline if negative, and 0 for neither.
         """
-        return self._write(revision, key, self._head_for_write(key), value, len(value), expiry)
+        replaced = self.put_all([(revision, key, value, expiry)])
+        return replaced.get(key, 0)
+
+    def put_all(self, writes: Sequence[KeyWrite]) -> dict[bytes, int]:
+        """Apply puts in order, and return the previous expiry of each key that had one."""
+        memtable, disk, interval = self.memtable, self._disk, self._layout.checkpoint_interval
+        frozen = self.frozen.newest if self.frozen else {}
+        old_expiries = {}
+        for revision, key, value, expiry in writes:
+            head = (
+                memtable.newest.get(key)
+                or frozen.get(key)
+                or self._last_read.get(key)
+                or disk.head(disk.live, key, verify_absence=False)
+                or disk.head(disk.deleted, key, verify_absence=False)
+            )
+            at = self._next_position(revision)
+            created, number, delta, depth, previous = revision, 1, 1, 1, b""
+            if head is not None:
+                depth, previous = (head[DEPTH] + 1) % interval, head[POSITION]
+                is_same_revision = head[MOD_REVISION] == revision
+                if is_same_revision:
+                    memtable.mark_overwritten(head)
+                if head[VERSION]:
+                    created, old, delta = head[CREATE_REVISION], head[VALUE], 0
+                    number = head[VERSION] + (not is_same_revision)
+                    self.live_bytes -= len(key) + (old if type(old) is int else value_length(head))
+                if head[EXPIRY]:
+                    old_expiries[key] = head[EXPIRY]
+            size = len(key) + (len(value) if type(value) is bytes else value[LENGTH])
+            self.live_bytes += size
+            new = key, created, revision, number, value, expiry, at, depth, previous, delta, False
+            memtable.add(new, size)
+            if self._gaps.edges:
+                self._gaps.remove(key)
+        return old_expiries
 
     def append(self, revision: int, key: bytes, suffix: bytes) -> None:
         """Append to a key's value, creating the key if it does not exist."""
-        head = self._head_for_write(key)
+        head = self._head(key, LATEST)
         if head is not None and key in self.memtable.newest and type(head[VALUE]) is tuple:
             buffer, length = head[VALUE]
             del buffer[length:]  # left by a rollback
             self.memtable.data_bytes -= length  # a flush writes the buffer only once
         else:
-            buffer = bytearray(self._row(head)[4] if head else b"")
+            buffer = bytearray(self._row(head)[VALUE] if head else b"")
         buffer += suffix
         expiry = head[EXPIRY] if head else 0
-        self._write(revision, key, head, (buffer, len(buffer)), len(buffer), expiry)
+        self.put_all([(revision, key, (buffer, len(buffer)), expiry)])
 
     def delete(self, revision: int, key: bytes) -> int | None:
         """Delete a key and return the expiry that it had, or None if it did not exist.
@@ -232,54 +269,6 @@ class Keyspace:
             self._revision, self.live_bytes = 0, self._live_bytes_before
         return remaining - count
 
-    def _head_for_write(self, key: bytes) -> Version | None:
-        """Return a key's latest version, which may be a tombstone, or None if it has no version."""
-        head = self.memtable.newest.get(key) or (self.frozen and self.frozen.newest.get(key))
-        if head:
-            return head
-        if self._last_read is not None and self._last_read[KEY] == key:
-            return self._last_read
-        disk = self._disk
-        head = disk.head(disk.live, key, verify_absence=False)
-        return head or disk.head(disk.deleted, key, verify_absence=False)
-
-    def _write(
-        self, revision: int, key: bytes, head: Version | None, value: object, size: int, expiry: int
-    ) -> int:
-        position = self._next_position(revision)
-        if self._gaps.edges:
-            self._gaps.remove(key)
-        created, number, delta, old_expiry, depth, previous = revision, 1, 1, 0, 1, b""
-        self.live_bytes += size
-        if head is not None:
-            depth, previous = (head[DEPTH] + 1) % self._layout.checkpoint_interval, head[POSITION]
-            is_same_revision = head[MOD_REVISION] == revision
-            if is_same_revision:
-                self.memtable.mark_overwritten(head)
-            if head[VERSION]:
-                created, old_expiry, delta = head[CREATE_REVISION], head[EXPIRY], 0
-                number = head[VERSION] + (not is_same_revision)
-                self.live_bytes -= value_length(head)
-        if delta:
-            self.live_bytes += len(key)
-        self.memtable.add(
-            (
-                key,
-                created,
-                revision,
-                number,
-                value,
-                expiry,
-                position,
-                depth,
-                previous,
-                delta,
-                False,
-            ),
-            len(key) + size,
-        )
-        return old_expiry
-
     def _delete_all(self, revision: int, heads: list[Version]) -> None:
         memtable, interval = self.memtable, self._layout.checkpoint_interval
         for head in heads:
@@ -313,7 +302,7 @@ class Keyspace:
         if type(version[VALUE]) is int:
             version = self._disk.version(version[POSITION])
         value = version[VALUE]
-        return value if type(value) is bytes else self._row(version)[4]
+        return value if type(value) is bytes else self._row(version)[VALUE]
 
     def record(self, key: bytes, before: Position = LATEST, *, value: bool = True) -> Record | None:
         """Return a key's value and metadata, or None if it does not exist.
@@ -324,7 +313,8 @@ class Keyspace:
         head = self._head(key, before)
         if head is None:
             return None
-        fields = self._row(head)[1:] if value else (*head[1:VALUE], b"", head[EXPIRY])
+        data = self._row(head)[VALUE] if value else b""
+        fields = head[CREATE_REVISION], head[MOD_REVISION], head[VERSION], data, head[EXPIRY]
         record: Record = _new(Record, fields)
         return record
 
@@ -338,7 +328,8 @@ class Keyspace:
         head = self.memtable.newest.get(key) or (self.frozen and self.frozen.newest.get(key))
         if not head:
             disk = self._disk
-            head = self._last_read = disk.head(disk.live, key)
+            head = disk.head(disk.live, key)
+            self._last_read = {key: head}
             if head is None and before <= disk.status.last:
                 head = disk.head(disk.deleted, key)
             if head is None:
@@ -513,7 +504,8 @@ class Keyspace:
                 self._remember_gap(heads, low, high, reverse=reverse)
         rest = None
         if (low, high) != part:
-            rest = (part[0], low) if reverse else (high, part[1])
+            start, end = part
+            rest = (start, low) if reverse else (high, end)
         return heads, rest, 20 + len(newest) + 3 * self._loads
 
     def _newest(
@@ -538,7 +530,8 @@ class Keyspace:
         if others:
             by_key = {version[KEY]: version for version in (*newest, *others)}
             newest = [by_key[key] for key in sorted(by_key)]
-        is_narrowed = newest and (newest[0][KEY] < part[0] or b"" < part[1] <= newest[-1][KEY])
+        low, high = part
+        is_narrowed = newest and (newest[0][KEY] < low or b"" < high <= newest[-1][KEY])
         return _in_range(newest, *part) if is_narrowed else newest, part
 
     def _remember_gap(
@@ -620,7 +613,7 @@ class Keyspace:
         """
         versions, first = self.memtable.versions, self.memtable.index_of(since)
         changes = [
-            each[ROW] if type(each[VALUE]) is bytes else (*each[:VALUE], each[VALUE][1])
+            each[ROW] if type(each[VALUE]) is bytes else (*each[:VALUE], each[VALUE][LENGTH])
             for each in versions[first : first + limit]
         ]
         return changes, versions[first + limit][POSITION] if first + limit < len(versions) else None
@@ -681,7 +674,10 @@ def _in_range(versions: list[Version], start: bytes, end: bytes) -> list[Version
 
 
 def _without_values(versions: list[Version]) -> list[Row]:
-    return [(each[0], each[1], each[2], each[3], b"", each[EXPIRY]) for each in versions]
+    return [
+        (each[KEY], each[CREATE_REVISION], each[MOD_REVISION], each[VERSION], b"", each[EXPIRY])
+        for each in versions
+    ]
 
 
 def _within_chunk_bytes(versions: list[Version]) -> tuple[int, int]:
@@ -691,7 +687,7 @@ def _within_chunk_bytes(versions: list[Version]) -> tuple[int, int]:
     `CHUNK_BYTES`. If the total stays below that limit, all versions are counted.
     """
     lengths = [
-        value if type(value) is int else len(value) if type(value) is bytes else value[1]
+        value if type(value) is int else len(value) if type(value) is bytes else value[LENGTH]
         for value in map(_VALUE, versions)
     ]
     sizes = list(accumulate(lengths, initial=0))

@@ -21,7 +21,8 @@ class Unflushed(NamedTuple):
 
     def keys_of(self, database: int) -> Iterable[bytes]:
         """Return the keys that the next flush has to write to the given database."""
-        return self.memtables[database][0].newest if database in self.memtables else ()
+        memtable, _ = self.memtables.get(database, (None, 0))
+        return memtable.newest if memtable else ()
 
 
 class Keyspaces:

@@ -7,16 +7,18 @@ whole segments and checks them against their summaries, and a count adds up the 
 """
 
 from bisect import bisect_left, bisect_right
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from itertools import islice, repeat
 from math import inf
 from operator import add, itemgetter, lt
-from struct import Struct
+from struct import Struct, unpack
 from typing import NamedTuple
 from zlib import crc32
 
+import msgspec
+
 from ...messages.history import CorruptRecord, KeyRange
-from .database import LongKeys
+from .database import PART_BYTES, LongKeys
 
 SUMMARY = b"s"
 """The key prefix of summary rows, which hold the row count, size and checksum of a key range."""
@@ -42,29 +44,25 @@ class SegmentLimit(NamedTuple):
     size: int = 1_048_576
 
 
-class Totals(NamedTuple):
-    """The row count, total value size and sum of checksums of a group of rows."""
-
-    rows: int = 0
-    size: int = 0
-    digest: int = 0
-
-    @classmethod
-    def of(cls, values: Sequence[bytes]) -> "Totals":
-        digest = sum(map(int.from_bytes, map(_checksum_of, values)))
-        return cls(len(values), sum(map(len, values)), digest)
-
-    def plus(self, other: "Totals", sign: int = 1) -> "Totals":
-        rows, size, digest = other
-        return Totals(self.rows + sign * rows, self.size + sign * size, self.digest + sign * digest)
-
-
-class Segment(NamedTuple):
-    """A range `[start, end)` of table rows, with the row count and checksum to verify it by."""
+class Segment(msgspec.Struct):
+    """A range `[start, end)` of table rows, with the totals to verify it by."""
 
     start: bytes
     end: bytes
-    totals: Totals
+    rows: int = 0
+    size: int = 0  # of the stored values
+    digest: int = 0  # the sum of their checksums
+
+    def plus(self, values: Sequence[bytes], sign: int = 1) -> "Segment":
+        """Return a copy with these stored values added, or removed if `sign` is -1."""
+        checksums = unpack(f">{len(values)}I", b"".join(map(_checksum_of, values)))
+        return Segment(
+            self.start,
+            self.end,
+            self.rows + sign * len(values),
+            self.size + sign * sum(map(len, values)),
+            self.digest + sign * sum(checksums),
+        )
 
 
 def seal(key: bytes, body: bytes) -> bytes:
@@ -75,7 +73,7 @@ def seal(key: bytes, body: bytes) -> bytes:
 def unseal(key: bytes, value: bytes) -> bytes:
     """Strip the checksum from a stored value, or raise CorruptRecord if it does not match."""
     if crc32(value, crc32(key)) != _CRC_RESIDUE:
-        raise CorruptRecord(f"the LMDB record {key[:80]!r} does not match its checksum")
+        raise CorruptRecord(_checksum_mismatch(key))
     return value[: -_CRC.size]
 
 
@@ -109,10 +107,12 @@ class Table:
         Disk corruption can make an existing key look missing. With `verify_absence`, the rows
         around a missing key are therefore checked for corruption, unless they were checked earlier.
         """
-        key = self._prefix + key
-        value = self._database.get(key)
+        key, database = self._prefix + key, self._database
+        value = database.get_short(key) if len(key) <= PART_BYTES else database.get(key)
         if value is not None:
-            return unseal(key, value)
+            if crc32(value, crc32(key)) != _CRC_RESIDUE:
+                raise CorruptRecord(_checksum_mismatch(key))
+            return value[: -_CRC.size]
         if verify_absence and (segment := self._segment_of(key)).end not in self._verified:
             self._verify(segment)
         return None
@@ -157,9 +157,10 @@ class Table:
         count = 0
         for segment in islice(self._segments(low + b"\0"), SUMMARIES_PER_COUNT):
             if segment.start == low and segment.end <= high:
-                count += segment.totals.rows
+                count += segment.rows
             else:
-                count += len(self.read(low[1:], end)[0])
+                keys, _, _ = self.read(low[1:], end)
+                count += len(keys)
             low = segment.end
             if low >= high:
                 return count, end
@@ -170,14 +171,15 @@ class Table:
     def key_at(self, index: int) -> bytes:
         """Return the key at position `index` (0-based, in key order), or b"" if there is none."""
         for segment in self._segments(self._prefix + b"\0"):
-            if index < segment.totals.rows:
-                return self._cached_rows(segment)[0][index]
-            index -= segment.totals.rows
+            if index < segment.rows:
+                keys, _ = self._cached_rows(segment)
+                return keys[index]
+            index -= segment.rows
         return b""
 
     def value_bytes(self) -> int:
         """Return the total size of the stored values, without reading the rows."""
-        return sum(segment.totals.size for segment in self._segments(self._prefix + b"\0"))
+        return sum(segment.size for segment in self._segments(self._prefix + b"\0"))
 
     def verify(self, start: bytes) -> tuple[int, bytes]:
         """Check the segment that contains `start` for altered or missing rows.
@@ -199,7 +201,7 @@ class Table:
         if len(self._verified) >= VERIFIED_SEGMENTS_MAX:
             self._verified.clear()
         self._verified.add(segment.end)
-        return segment.totals.size + sum(map(len, keys))
+        return segment.size + sum(map(len, keys))
 
     def _cached_rows(self, segment: Segment) -> tuple[list[bytes], list[bytes]]:
         rows = self._cache.get(segment.end)
@@ -208,15 +210,15 @@ class Table:
             rows = list(map(_without_prefix, keys)), _unseal_all(keys, values)
             if len(self._cache) >= CACHED_SEGMENTS_MAX:
                 del self._cache[next(iter(self._cache))]
-            if segment.totals.size <= self._limit.size:
+            if segment.size <= self._limit.size:
                 self._cache[segment.end] = rows
         return rows
 
     def _load(self, segment: Segment) -> tuple[list[bytes], list[bytes]]:
         """Read the keys and values of one segment, and verify their count and checksums."""
-        start, end, totals = segment
-        keys, values = self._database.first_rows(start, end, totals.rows + 1)
-        if Totals.of(values) != totals or not all(map(lt, keys, keys[1:])):
+        start, end = segment.start, segment.end
+        keys, values = self._database.first_rows(start, end, segment.rows + 1)
+        if Segment(start, end).plus(values) != segment or not all(map(lt, keys, keys[1:])):
             raise CorruptRecord(_summary_mismatch(start))
         return keys, values
 
@@ -232,7 +234,7 @@ class Table:
         last_end = b""
         for key, value in self._database.between(*summaries):
             body = unseal(key, value)
-            segment = Segment(body[_TOTALS.size :], key[1:], Totals(*_TOTALS.unpack_from(body)))
+            segment = Segment(body[_TOTALS.size :], key[1:], *_TOTALS.unpack_from(body))
             if segment.end < end or last_end not in (b"", segment.start):
                 raise CorruptRecord(_summary_missing(last_end or end))
             yield segment
@@ -241,7 +243,7 @@ class Table:
             return
         if not self._database.is_empty():  # otherwise `create` has not been called yet
             raise CorruptRecord(_summary_missing(last_end or self._prefix))
-        yield Segment(self._prefix, self._end, Totals())
+        yield Segment(self._prefix, self._end)
 
     def _bounds(self, start: bytes, end: bytes) -> KeyRange:
         return self._prefix + start, self._prefix + end if end else self._end
@@ -256,25 +258,24 @@ class Table:
 
         If the record is missing later, the table is known to be damaged rather than empty.
         """
-        self._store_all([Segment(self._prefix, self._end, Totals())])
+        self._store_all([Segment(self._prefix, self._end)])
 
     def put(self, keys: Sequence[bytes], bodies: Sequence[bytes], *, are_new: bool = False) -> None:
         """Insert or replace rows. The keys must be in ascending order.
 
         `are_new` promises that none of the keys exists, which saves looking them up.
         """
+        if not keys:
+            return
         keys = self._stored(keys)
         values = _seal_all(keys, bodies)
         replaced = {} if are_new else self._database.get_many(keys)
         segments, first = [], 0
         while first < len(keys):
-            start, end, totals = self._segment_of(keys[first])
-            last = bisect_left(keys, end, first)
-            totals = totals.plus(Totals.of(values[first:last]))
-            if replaced:
-                old_values = list(filter(None, map(replaced.get, keys[first:last])))
-                totals = totals.plus(Totals.of(old_values), -1)
-            segments.append(Segment(start, end, totals))
+            segment = self._segment_of(keys[first])
+            last = bisect_left(keys, segment.end, first)
+            old_values = list(filter(None, map(replaced.get, keys[first:last])))
+            segments.append(segment.plus(values[first:last]).plus(old_values, -1))
             first = last
         self._database.put_many(keys, values)
         self._store_all(segments)
@@ -288,52 +289,47 @@ class Table:
             return
         keys = self._stored(keys)
         values = _seal_all(keys, bodies)
-        start, end, totals = self._segment_of(keys[0])
-        if end != self._end:
+        last = self._segment_of(keys[0])
+        if last.end != self._end:
             raise CorruptRecord(f"the new LMDB record {keys[0][:80]!r} sorts before stored records")
         self._database.put_many(keys, values)
-        if self._fits(extended := totals.plus(Totals.of(values))):
-            self._store_all([Segment(start, end, extended)])
-        elif totals.rows:
-            self._store_all(
-                [Segment(start, keys[0], totals), *self._cut(keys[0], end, keys, values)]
-            )
+        if self._fits(extended := last.plus(values)):
+            self._store_all([extended])
+        elif last.rows:
+            closed = msgspec.structs.replace(last, end=keys[0])
+            self._store_all([closed, *self._cut(closed.end, last.end, keys, values)])
         else:
-            self._store_all(list(self._cut(start, end, keys, values)))
+            self._store_all(list(self._cut(last.start, last.end, keys, values)))
 
     def delete(self, keys: Sequence[bytes]) -> None:
         """Delete the rows with these keys. Missing and repeated keys are ignored."""
         keys = sorted(self._stored(keys))
         first = 0
         while first < len(keys):  # one segment at a time, because its values may be large
-            start, end, totals = self._segment_of(keys[first])
-            last = bisect_left(keys, end, first)
-            deleted = self._database.delete_many(keys[first:last]) if totals.rows else []
+            segment = self._segment_of(keys[first])
+            last = bisect_left(keys, segment.end, first)
+            deleted = self._database.delete_many(keys[first:last]) if segment.rows else []
             first = last
             if deleted:
-                remaining = totals.plus(Totals.of(deleted), -1)
-                self._store_all([self._merged_if_small(Segment(start, end, remaining))])
+                self._store_all([self._merged_if_small(segment.plus(deleted, -1))])
 
     def _store_all(self, segments: list[Segment]) -> None:
         self._cache.clear()
-        keys, values = [], []
+        parts: list[Segment] = []
         for segment in segments:
-            if min(segment.totals) < 0:
+            if min(segment.rows, segment.size, segment.digest) < 0:
                 raise CorruptRecord(_summary_mismatch(segment.start))
-            for start, end, totals in self._split(segment):
-                keys.append(SUMMARY + end)
-                values.append(seal(keys[-1], _TOTALS.pack(*totals) + start))
-        self._database.put_many(keys, values)
+            if self._fits(segment):
+                parts.append(segment)
+            else:  # `_load` checks the rows, because new summaries must not conceal existing damage
+                parts += self._cut(segment.start, segment.end, *self._load(segment))
+        keys = [SUMMARY + part.end for part in parts]
+        bodies = [_TOTALS.pack(part.rows, part.size, part.digest) + part.start for part in parts]
+        self._database.put_many(keys, _seal_all(keys, bodies))
 
-    def _fits(self, totals: Totals) -> bool:
-        rows, size, _ = totals
-        return rows <= 1 or (rows <= self._limit.rows and size <= self._limit.size)
-
-    def _split(self, segment: Segment) -> Iterable[Segment]:
-        if self._fits(segment.totals):
-            return [segment]
-        # `_load` checks the rows, because new summaries must not conceal existing damage.
-        return self._cut(segment.start, segment.end, *self._load(segment))
+    def _fits(self, segment: Segment) -> bool:
+        limit = self._limit
+        return segment.rows <= 1 or (segment.rows <= limit.rows and segment.size <= limit.size)
 
     def _cut(
         self, start: bytes, end: bytes, keys: list[bytes], values: list[bytes]
@@ -348,20 +344,25 @@ class Table:
         for index, length in enumerate(map(len, values)):
             if index - first == rows_max or (size + length > bytes_max and index > first):
                 boundary = _shortest_boundary(keys[index - 1], keys[index])
-                yield Segment(start, boundary, Totals.of(values[first:index]))
+                yield Segment(start, boundary).plus(values[first:index])
                 start, first, size = boundary, index, 0
             size += length
-        yield Segment(start, end, Totals.of(values[first:]))
+        yield Segment(start, end).plus(values[first:])
 
     def _merged_if_small(self, segment: Segment) -> Segment:
         """Return `segment`, merged with the next one if nearly empty."""
-        start, end, totals = segment
-        is_small = totals.rows <= self._limit.rows // 8 and totals.size <= self._limit.size // 8
-        if not is_small or end == self._end:
+        start, end, rows, size, digest = msgspec.structs.astuple(segment)
+        if rows > self._limit.rows // 8 or size > self._limit.size // 8 or end == self._end:
             return segment
-        following = self._segment_of(end)
+        other = self._segment_of(end)
         self._database.delete_many([SUMMARY + end])
-        return Segment(start, following.end, totals.plus(following.totals))
+        return Segment(
+            start, other.end, rows + other.rows, size + other.size, digest + other.digest
+        )
+
+
+def _checksum_mismatch(key: bytes) -> str:
+    return f"the LMDB record {key[:80]!r} does not match its checksum"
 
 
 def _summary_missing(key: bytes) -> str:

@@ -21,7 +21,7 @@ from operator import itemgetter
 from struct import Struct
 from typing import NamedTuple
 
-import msgpack
+from msgspec import msgpack
 
 from ...messages.history import CorruptRecord, Position, position_of, split_position
 from .database import Database, LongKeys
@@ -31,8 +31,10 @@ from .version import (
     CREATE_REVISION,
     DEPTH,
     KEY,
+    LENGTH,
     POSITION,
     PREVIOUS,
+    SOURCE,
     VALUE,
     VERSION,
     Version,
@@ -52,8 +54,9 @@ _STATUS_KEY = b"a"
 _HEAD = Struct(">QQQIq12sB")
 _HEAD_BYTES = _HEAD.size
 _POSITION = itemgetter(POSITION)
-_ARRAY_HEADER = Struct(">BI")
-_ARRAY_TAG = 0xDD
+_decode_version = msgpack.Decoder(
+    tuple[bytes, int, int, int, bytes | tuple[bytes, int], int, bytes, int, bytes, int, bool]
+).decode
 
 
 class Layout(NamedTuple):
@@ -110,7 +113,7 @@ class Tables:
             raise CorruptRecord(
                 "a keyspace has data, but the record of its size and revision is missing"
             )
-        self.status = Status(*msgpack.unpackb(unseal(_STATUS_KEY, value))) if value else Status()
+        self.status = Status(*msgpack.decode(unseal(_STATUS_KEY, value))) if value else Status()
 
     # Reads
 
@@ -133,15 +136,13 @@ class Tables:
         """
         body = self._versions.get(position, verify_absence=False)
         if body is None:
-            raise CorruptRecord(
-                f"a value written at revision {split_position(position)[0]} is missing"
-            )
-        version: Version = msgpack.unpackb(body, use_list=False)
-        return version
+            revision, _ = split_position(position)
+            raise CorruptRecord(f"a value written at revision {revision} is missing")
+        return _decode_version(body)
 
     def versions(self, positions: Sequence[Position]) -> list[Version]:
         """Return the version that was written at each of these history positions."""
-        return _decode_versions(self._versions.get_many(positions))
+        return list(map(_decode_version, self._versions.get_many(positions)))
 
     def versions_from(self, position: Position) -> tuple[list[Version], Position]:
         """Read the next batch of the MVCC history on disk, starting at `position`.
@@ -150,14 +151,15 @@ class Tables:
         at the end of the history.
         """
         _, bodies, (_, end) = self._versions.read(position, b"")
-        return _decode_versions(bodies), end and end.ljust(len(position_of(0, 0)), b"\0")
+        return list(map(_decode_version, bodies)), end and end.ljust(len(position_of(0, 0)), b"\0")
 
     def count_versions_from(self, position: Position, limit: int) -> int:
         """Count the key versions on disk that were written at or after `position` in the history.
 
         Counting stops soon after the count exceeds `limit`.
         """
-        return self._versions.count(position, b"", limit)[0]
+        count, _ = self._versions.count(position, b"", limit)
+        return count
 
     def blob(self, position: Position) -> bytes:
         """Return the large value that is stored separately for the version at `position`."""
@@ -222,7 +224,7 @@ class Tables:
         last = memtable.versions[-1][POSITION] if memtable.versions else self.status.last
         status = Status(last, reached, live_bytes, self.status.live_keys + memtable.key_growth)
         if status != self.status:
-            self._database.put_many([_STATUS_KEY], [seal(_STATUS_KEY, msgpack.packb(status))])
+            self._database.put_many([_STATUS_KEY], [seal(_STATUS_KEY, msgpack.encode(status))])
             self.status, self._is_new = status, False
 
     def _compact(self, horizon: Position, limit: int) -> Generator[None, None, Position]:
@@ -272,8 +274,8 @@ class Tables:
 
     def _write_versions(self, versions: list[Version]) -> Iterator[None]:
         # All appends to one buffer share the blob of the last one, which is compacted last.
-        owners = {id(v[VALUE][0]): v[POSITION] for v in versions if type(v[VALUE]) is tuple}
-        inline_bytes, pack = self._layout.inline_bytes, msgpack.Packer().pack
+        owners = {id(v[VALUE][SOURCE]): v[POSITION] for v in versions if type(v[VALUE]) is tuple}
+        inline_bytes, pack = self._layout.inline_bytes, msgpack.Encoder().encode
         for batch in _batches(versions, self._layout.batch):
             blobs: dict[Position, bytes] = {}
             size = 0
@@ -282,10 +284,12 @@ class Tables:
                 if type(value) is bytes and len(value) <= inline_bytes:
                     continue
                 position, length = version[POSITION], value_length(version)
-                owner = position if type(value) is bytes else owners[id(value[0])]
+                owner = position if type(value) is bytes else owners[id(value[SOURCE])]
                 batch[index] = (*version[:VALUE], (owner, length), *version[VALUE + 1 :])
                 if owner == position:
-                    blobs[position] = value if type(value) is bytes else bytes(value[0][:length])
+                    blobs[position] = (
+                        value if type(value) is bytes else bytes(value[SOURCE][:length])
+                    )
                     size += length
                 if size >= BATCH_BYTES:
                     self._blobs.append(list(blobs), list(blobs.values()))
@@ -311,7 +315,7 @@ class Tables:
         self.live.delete([version[KEY] for version in deleted])
         deleted = [version for version in deleted if version[POSITION] not in garbage]
         self.deleted.put([version[KEY] for version in deleted], _encode_heads(deleted, 0))
-        last_revision = split_position(self.status.last)[0] if self.status.last else 0
+        last_revision, _ = split_position(self.status.last or position_of(0, 0))
         self.deleted.delete([v[KEY] for v in live if v[CREATE_REVISION] > last_revision])
 
 
@@ -333,16 +337,12 @@ def decode_heads(keys: list[bytes], bodies: list[bytes]) -> list[Version]:
     ]
 
 
-def _decode_versions(bodies: list[bytes]) -> list[Version]:
-    """Decode msgpack-encoded versions. For speed, they are joined and decoded as one array."""
-    array = b"".join([_ARRAY_HEADER.pack(_ARRAY_TAG, len(bodies)), *bodies])
-    return list(msgpack.unpackb(array, use_list=False))
-
-
 def _encode_heads(versions: list[Version], value_bytes_max: int) -> list[bytes]:
     pack = _HEAD.pack
     return [
-        pack(created, modified, number, len(v) if type(v) is bytes else v[1], expiry, at, depth)
+        pack(
+            created, modified, number, len(v) if type(v) is bytes else v[LENGTH], expiry, at, depth
+        )
         + (v if type(v) is bytes and len(v) <= value_bytes_max else b"")
         for _, created, modified, number, v, expiry, at, depth, _, _, _ in versions
     ]

@@ -8,13 +8,13 @@ The constants in this module are the indexes of the fields. The first six fields
 `DEPTH`.
 """
 
-from typing import Any
+from typing import Any, Final
 
 Version = tuple[Any, ...]
 
 KEY, CREATE_REVISION, MOD_REVISION, VERSION = 0, 1, 2, 3
 
-VALUE = 4
+VALUE: Final = 4
 """The index of the value field in a version tuple. The field holds one of:
 
 - bytes: The value.
@@ -22,6 +22,9 @@ VALUE = 4
 - (position, length): The start of the blob that the version at that position stores on disk.
 - int: The length of a value that was not loaded. Only a head has this.
 """
+
+SOURCE, LENGTH = 0, 1
+"""The indexes within a value field that is a pair."""
 
 EXPIRY, POSITION = 5, 6
 
@@ -57,5 +60,5 @@ def value_length(version: Version) -> int:
     value = version[VALUE]
     if type(value) is bytes:
         return len(value)
-    length: int = value if type(value) is int else value[1]
+    length: int = value if type(value) is int else value[LENGTH]
     return length
