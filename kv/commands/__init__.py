@@ -44,6 +44,9 @@ from .watch import Changes
 FEATURE_LEVEL = 1
 """The highest feature level this version supports. New commands or semantics raise it."""
 
+OPCODE = 0
+"""The index of the opcode in an operation. `decode` names the other fields."""
+
 
 class Kind(Enum):
     """Whether a command is a write, a read, or a watch (a read that may wait for a change)."""
@@ -157,7 +160,7 @@ def decode(operation: Operation) -> Command:
     Raises:
         UnsupportedFeatureLevel: Only a newer version knows the opcode.
     """
-    opcode = operation[0]
+    opcode = operation[OPCODE]
     if opcode == TRANSACTION:
         _, compares, then, otherwise = operation
         branches = tuple(map(decode, then)), tuple(map(decode, otherwise))
@@ -170,7 +173,7 @@ def decode(operation: Operation) -> Command:
 
 def is_write(operation: Operation) -> bool:
     """Return whether the operation is a write, which must be replicated through the Raft log."""
-    return COMMANDS[operation[0]].kind is Kind.WRITE
+    return COMMANDS[operation[OPCODE]].kind is Kind.WRITE
 
 
 def revision_of(read: Operation) -> int:
@@ -179,7 +182,7 @@ def revision_of(read: Operation) -> int:
     This is normally the read's `revision`. A read with a nonzero `offset` also sees the first
     `offset` changes of `revision + 1`, so it needs that revision.
     """
-    if read[0] not in _HISTORICAL_OPCODES:
+    if read[OPCODE] not in _HISTORICAL_OPCODES:
         return 0
     command: Any = decode(read)
     return command.revision + bool(command.offset) if command.revision else 0
@@ -190,8 +193,8 @@ def specs_in(operation: Operation) -> Iterator[Spec]:
 
     For a transaction, yield the spec of each command in both branches instead.
     """
-    if operation[0] != TRANSACTION:
-        yield COMMANDS[operation[0]]
+    if operation[OPCODE] != TRANSACTION:
+        yield COMMANDS[operation[OPCODE]]
         return
     _, _, then, otherwise = operation
     for nested in (*then, *otherwise):
@@ -203,18 +206,18 @@ def cost_of(operation: Operation) -> Cost:
 
     The operation must have been validated. A read with an unknown opcode counts as LIGHT.
     """
-    if operation[0] != TRANSACTION:
-        spec = COMMANDS.get(operation[0])
+    if operation[OPCODE] != TRANSACTION:
+        spec = COMMANDS.get(operation[OPCODE])
         return spec.cost if spec else Cost.LIGHT
     _, compares, then, otherwise = operation
-    specs = [COMMANDS[nested[0]] for nested in (*then, *otherwise)]
-    if len(compares) + len(specs) > LIGHT_TXN_SIZE_MAX:
+    if len(compares) + len(then) + len(otherwise) > LIGHT_TXN_SIZE_MAX:
         return Cost.HEAVY
     for target, _, start, end, _, _ in compares:
         if target == UNCHANGED or end != start + b"\0":
             return Cost.HEAVY
     cost = Cost.LIGHT
-    for spec in specs:
+    for nested in (*then, *otherwise):
+        spec = COMMANDS[nested[OPCODE]]
         if not spec.single_key:
             return Cost.HEAVY
         if spec.kind is Kind.READ:

@@ -13,7 +13,7 @@ from types import GeneratorType
 from typing import TYPE_CHECKING, Any, NamedTuple, NewType, Protocol, TypeVar
 
 from ...messages.errors import ErrorCode
-from ...messages.history import Chunk, EventChunk, KeyRange, Record, rows_bytes
+from ...messages.history import KEY, Chunk, EventChunk, KeyRange, Record, rows_bytes
 from ...messages.meta import Alarm, BackupRecord, Space
 from ...messages.regions import RegionCatalog, ShardedSpace
 
@@ -391,18 +391,22 @@ def approximate_size(value: Any) -> int:  # noqa: ANN401 - any operation or resu
         return len(value)
     if not isinstance(value, tuple):
         return 8
-    if len(value) > _ROW_FIELDS and _is_row(value[0]):  # a page, in which some rows may be None
-        return 16 + 48 * len(value) + rows_bytes(list(filter(None, value)))
-    size = 16
-    for part in value:  # recursing into every field would dominate the cost of a scan
-        if type(part) is bytes:
-            size += len(part)
-        elif type(part) is int or not isinstance(part, tuple):  # the first test is faster
-            size += 8
-        else:
-            size += approximate_size(part) if part else 16
+    size, arrays = 0, [value]
+    while arrays:
+        array = arrays.pop()
+        size += 16
+        if len(array) > _ROW_FIELDS and _is_row(array[0]):  # a page, in which some rows may be None
+            size += 48 * len(array) + rows_bytes(list(filter(None, array)))
+            continue
+        for part in array:
+            if type(part) is bytes:
+                size += len(part)
+            elif type(part) is int or not isinstance(part, tuple):  # the first test is faster
+                size += 8
+            else:
+                arrays.append(part)
     return size
 
 
 def _is_row(value: object) -> bool:
-    return type(value) is tuple and len(value) == _ROW_FIELDS and type(value[0]) is bytes
+    return type(value) is tuple and len(value) == _ROW_FIELDS and type(value[KEY]) is bytes

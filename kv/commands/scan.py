@@ -4,7 +4,15 @@ from collections.abc import Callable, Iterable
 from operator import itemgetter
 from typing import Literal, NamedTuple
 
-from ...messages.history import KeyRange, Row, rows_bytes
+from ...messages.history import (
+    CREATE_REVISION,
+    KEY,
+    MOD_REVISION,
+    VALUE,
+    KeyRange,
+    Row,
+    rows_bytes,
+)
 from .command import STEP_BYTES, Bound, KeyReader, Sliced, SpaceName, View
 
 PAGE_KEYS = 1_000
@@ -84,7 +92,7 @@ class Scan(NamedTuple):
     def first_in_order(self, rows: list[Row]) -> list[Row]:
         """Return the first `limit` rows in the requested order, breaking ties by key."""
         columns = [index for index, bit in enumerate(SORT_OPTIONS.values()) if self.options & bit]
-        rows.sort(key=itemgetter(*columns, 0), reverse=bool(self.options & REVERSE))
+        rows.sort(key=itemgetter(*columns, KEY), reverse=bool(self.options & REVERSE))
         return rows[: self.limit]
 
     def _page(self, view: View, keys: KeyReader) -> Sliced[_Page]:
@@ -108,11 +116,11 @@ class Scan(NamedTuple):
                 page, size, rows = page + rows, size + chunk_size, []
             for row in rows:
                 if len(page) == limit or size >= PAGE_BYTES:
-                    return row[0], page, size
+                    return row[KEY], page, size
                 view.steps += 1
                 if matches is None or matches(row):
                     page.append(row)
-                    size += len(row[0]) + len(row[4])
+                    size += len(row[KEY]) + len(row[VALUE])
             yield work
         return b"", page, size
 
@@ -152,7 +160,7 @@ class Scan(NamedTuple):
                 view.steps += 1
                 if matches is None or matches(row):
                     selected.append(row)
-                    size += len(row[0]) + len(row[4])
+                    size += len(row[KEY]) + len(row[VALUE])
                 if len(selected) > self.limit + PAGE_KEYS or size > SORTED_BYTES_MAX:
                     selected = self.first_in_order(selected)
                     size = rows_bytes(selected)
@@ -165,12 +173,13 @@ class Scan(NamedTuple):
 
     def _filter(self) -> Callable[[Row], bool] | None:
         """Return a row predicate for the revision filters, or None if no filter is set."""
-        filters = min_created, max_created, min_modified, max_modified = self[5:9]
-        if not any(filters):
+        min_created, max_created = self.min_create_revision, self.max_create_revision
+        min_modified, max_modified = self.min_mod_revision, self.max_mod_revision
+        if not (min_created or max_created or min_modified or max_modified):
             return None
         return lambda row: (
-            min_created <= row[1] <= (max_created or row[1])
-            and min_modified <= row[2] <= (max_modified or row[2])
+            min_created <= row[CREATE_REVISION] <= (max_created or row[CREATE_REVISION])
+            and min_modified <= row[MOD_REVISION] <= (max_modified or row[MOD_REVISION])
         )
 
 

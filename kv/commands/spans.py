@@ -1,13 +1,13 @@
 """Finds the keys that an operation touches, for routing in clients and validation in servers."""
 
 from collections.abc import Iterator
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 from ...messages.client import Operation
 from ...messages.errors import ErrorCode
 from ...messages.history import KeyRange
 from ...messages.regions import Shard, Sharding, contains, intersection
-from . import COMMANDS, OPCODES, TRANSACTION
+from . import COMMANDS, OPCODE, OPCODES, TRANSACTION, decode
 from .command import Noop
 from .compact import Compact
 from .delete import DeleteRange
@@ -22,7 +22,6 @@ COMPACT = OPCODES[Compact]
 
 _KEYLESS_OPCODES = OPCODES[Noop], OPCODES[Clock]
 _PUT_WITH_OPTIONS, _DELETE_RANGE = OPCODES[PutWithOptions], OPCODES[DeleteRange]
-_LEASE_FIELD = 1 + PutWithOptions._fields.index("lease")
 
 
 class Span(NamedTuple):
@@ -38,20 +37,22 @@ def spans_of(operation: Operation) -> Iterator[Span]:
 
     For a transaction, yield the range of each compare and of each nested operation.
     """
-    opcode = operation[0]
-    if opcode in SINGLE_KEY_OPCODES:
-        has_lease = opcode == _PUT_WITH_OPTIONS and operation[_LEASE_FIELD] != 0
-        yield Span(operation[-1] or b"", (operation[1], operation[1] + b"\0"), has_lease)
-    elif opcode in RANGE_OPCODES:
-        yield Span(operation[-1] or b"", (operation[1], operation[2]))
-    elif opcode == COMPACT:
-        yield Span(operation[-1] or b"", (b"", b""))
-    elif opcode == TRANSACTION:
+    opcode = operation[OPCODE]
+    if opcode == TRANSACTION:
         _, compares, then, otherwise = operation
         for _, _, start, end, _, space in compares:
             yield Span(space or b"", (start, end))
         for nested in (*then, *otherwise):
             yield from spans_of(nested)
+        return
+    command: Any = decode(operation) if opcode in COMMANDS else None
+    if opcode in SINGLE_KEY_OPCODES:
+        has_lease = opcode == _PUT_WITH_OPTIONS and command.lease != 0
+        yield Span(command.space or b"", (command.key, command.key + b"\0"), has_lease)
+    elif opcode in RANGE_OPCODES:
+        yield Span(command.space or b"", (command.start, command.end))
+    elif opcode == COMPACT:
+        yield Span(command.space or b"", (b"", b""))
     elif opcode not in _KEYLESS_OPCODES:
         yield Span(None, (b"", b""))
 
@@ -63,11 +64,12 @@ def sharding_error(operation: Operation, space: bytes, sharding: Sharding) -> Er
     Being in the same region is not enough, because a later split could separate them.
     """
     shard: KeyRange | None = None
-    needs_one_shard = operation[0] in (TRANSACTION, COMPACT)
+    needs_one_shard = operation[OPCODE] in (TRANSACTION, COMPACT)
     for span in spans_of(operation):
         if span.has_lease:
             return ErrorCode.LEASE_UNSUPPORTED
-        shard = shard or sharding.shard_range(span.keys[0])
+        start, _ = span.keys
+        shard = shard or sharding.shard_range(start)
         if span.space != space or (needs_one_shard and not contains(shard, span.keys)):
             return ErrorCode.CROSS_SHARD
     return None
@@ -81,13 +83,16 @@ def region_error(operation: Operation, shard: Shard) -> ErrorCode | None:
     own part.
     """
     space, start, end, sharding, _ = shard
-    if operation[0] in SINGLE_KEY_OPCODES and operation[0] != _PUT_WITH_OPTIONS:  # the common case
-        key = operation[1]
-        is_inside = operation[-1] == space and start <= key and (not end or key < end)
+    opcode = operation[OPCODE]
+    if opcode in SINGLE_KEY_OPCODES and opcode != _PUT_WITH_OPTIONS:  # the common case
+        _, key, *_, its_space = operation
+        is_inside = its_space == space and start <= key and (not end or key < end)
         return None if is_inside else ErrorCode.WRONG_REGION
-    is_inside = all(contains((start, end), span.keys) for span in spans_of(operation))
-    if operation[0] == _DELETE_RANGE and intersection((start, end), operation[1:3]):
-        is_inside = True
+    is_inside = all(
+        contains((start, end), keys)
+        or (opcode == _DELETE_RANGE and intersection((start, end), keys))
+        for _, keys, _ in spans_of(operation)
+    )
     return sharding_error(operation, space, sharding) or (
         None if is_inside else ErrorCode.WRONG_REGION
     )

@@ -4,6 +4,7 @@ from collections.abc import Callable
 from operator import eq, gt, itemgetter, lt, ne
 from typing import Any, NamedTuple
 
+from ...messages import history
 from ...messages.errors import ErrorCode
 from ...messages.history import KeyRange, Record, Row, split_position
 from .command import STEP_BYTES, Command, Keys, Rejected, Sliced, Txn, approximate_size, execute
@@ -32,11 +33,11 @@ RELATIONS: tuple[Callable[[Any, Any], bool], ...] = (eq, ne, lt, gt)
 """The comparison operators. `Compare.relation` is an index into this tuple."""
 
 _OPERANDS: dict[int, Callable[[Row], Any]] = {
-    CREATE_REVISION: itemgetter(1),
-    MOD_REVISION: itemgetter(2),
-    VERSION: itemgetter(3),
-    VALUE: itemgetter(4),
-    LEASE: lambda row: max(0, row[5]),
+    CREATE_REVISION: itemgetter(history.CREATE_REVISION),
+    MOD_REVISION: itemgetter(history.MOD_REVISION),
+    VERSION: itemgetter(history.VERSION),
+    VALUE: itemgetter(history.VALUE),
+    LEASE: lambda row: max(0, row[history.EXPIRY]),
 }
 _MISSING = (b"", 0, 0, 0, b"", 0)
 _RETURN_REVISION = (Put, PutWithOptions, Append)
@@ -93,7 +94,7 @@ class Compare(NamedTuple):
         while rest is not None:
             rows, rest, work = keys.scan(rest, values=self.target == VALUE)
             for row in rows:
-                txn.steps += 1 + len(row[4]) // STEP_BYTES
+                txn.steps += 1 + len(row[history.VALUE]) // STEP_BYTES
                 if not relation(operand_of(row), self.operand):
                     return False
                 is_empty = False

@@ -1,12 +1,14 @@
 """Checks operations before a client sends them and before a server executes or logs them."""
 
 from functools import lru_cache
-from typing import Any, NamedTuple
+from typing import Annotated, Any, NamedTuple
+
+from msgspec import Meta, Struct, ValidationError, convert, defstruct
 
 from ...messages.client import KEY_BYTES_LIMIT, VALUE_BYTES_LIMIT, Operation
 from ...messages.client_codec import REQUEST_HEADER_BYTES, request_bytes_max
 from ...messages.codec import INTEGER_MAX, CodecError
-from . import COMMANDS, LARGE_RESULTS_MAX, OPCODES, PUT, TRANSACTION, Cost, Kind, cost_of
+from . import COMMANDS, LARGE_RESULTS_MAX, OPCODE, OPCODES, TRANSACTION, Cost, Kind, cost_of
 from .command import (
     NAME_BYTES_MAX,
     Bound,
@@ -18,10 +20,8 @@ from .command import (
     Value,
     approximate_size,
 )
-from .get import Get, Lookup
 from .leases import LeaseIds
 from .members import RemoveMember, SetLearner, SetMember, SetOutage
-from .put import Put
 from .transaction import RELATIONS, UNCHANGED, VALUE, Compare
 
 LIST_LENGTH_MAX = 1_024
@@ -30,9 +30,11 @@ LIST_LENGTH_MAX = 1_024
 NESTING_MAX = 16
 """How deeply transactions may be nested."""
 
-_GETS = OPCODES[Get], OPCODES[Lookup]
 _MEMBER_CHANGES = {OPCODES[each] for each in (SetMember, SetLearner, RemoveMember, SetOutage)}
-_GET_LENGTH, _PUT_LENGTH = 1 + len(Get._fields), 1 + len(Put._fields)
+_COSTLY = {TRANSACTION} | {code for code, spec in COMMANDS.items() if spec.cost is not Cost.LIGHT}
+_WRITES = {opcode for opcode, spec in COMMANDS.items() if spec.kind is Kind.WRITE}
+_NESTABLE = {opcode for opcode, spec in COMMANDS.items() if spec.kind is not Kind.WATCH}
+_NO_TEXT = (bytes,)  # otherwise msgspec accepts base64 text in place of bytes
 
 
 class SizeLimits(NamedTuple):
@@ -55,43 +57,32 @@ class UnknownOperation(CodecError):  # noqa: N818 - mirrors ErrorCode.UNSUPPORTE
         self.index = index
 
 
-class _Rule(NamedTuple):
-    """The validation rule for one field: the required type, and the allowed values or lengths."""
+@lru_cache(maxsize=1_024)
+def _schema(opcode: int, limits: SizeLimits | None) -> type[Struct]:
+    """Return the type that an operation must convert to. Without `limits`, any size is valid."""
 
-    exact_type: type
-    minimum: int
-    maximum: int
-    is_optional: bool = False
+    def sized(kind: object, maximum: int, minimum: int = 0) -> Any:  # noqa: ANN401 - a type
+        return Annotated[kind, Meta(min_length=minimum, max_length=maximum if limits else None)]
 
-
-_Rules = dict[int, tuple[_Rule, ...]]
-"""The rules for the fields of each opcode."""
-
-
-@lru_cache
-def _field_rules(limits: SizeLimits, *, reads: bool) -> tuple[_Rules, _Rules]:
-    """Return the rules for the operations of a request, and for those inside a transaction."""
-    rules: dict[Any, _Rule] = {
-        Key: _Rule(bytes, 1, limits.key_bytes_max),
-        Value: _Rule(bytes, 0, limits.value_bytes_max),
-        Bound: _Rule(bytes, 0, limits.key_bytes_max + 1),
-        Name: _Rule(bytes, 0, NAME_BYTES_MAX),
-        SpaceName: _Rule(bytes, 0, NAME_BYTES_MAX, is_optional=True),
-        int: _Rule(int, 0, INTEGER_MAX),
-        Signed: _Rule(int, -INTEGER_MAX, INTEGER_MAX),
-        LeaseIds: _Rule(tuple, 0, LIST_LENGTH_MAX),
-        tuple[Compare, ...]: _Rule(tuple, 0, LIST_LENGTH_MAX),
-        tuple[Command, ...]: _Rule(tuple, 0, LIST_LENGTH_MAX),
+    key_bytes_max, value_bytes_max = limits or SizeLimits()
+    integer_max = INTEGER_MAX if limits else None
+    types: dict[object, object] = {
+        Key: sized(bytes, key_bytes_max, minimum=1),
+        Value: sized(bytes, value_bytes_max),
+        Bound: sized(bytes, key_bytes_max + 1),
+        Name: sized(bytes, NAME_BYTES_MAX),
+        SpaceName: sized(bytes, NAME_BYTES_MAX) | None,
+        int: Annotated[int, Meta(ge=0, le=integer_max)],
+        Signed: Annotated[int, Meta(ge=-INTEGER_MAX, le=integer_max)],
+        LeaseIds: sized(LeaseIds, LIST_LENGTH_MAX),
+        tuple[Compare, ...]: sized(tuple, LIST_LENGTH_MAX),
+        tuple[Command, ...]: sized(tuple, LIST_LENGTH_MAX),
     }
-    top_level: _Rules = {}
-    nested: _Rules = {}
-    for opcode, spec in COMMANDS.items():
-        fields = tuple(rules[hint] for hint in spec.command.__annotations__.values())
-        if (spec.kind is not Kind.WRITE) is reads:
-            top_level[opcode] = fields
-        if spec.kind is not Kind.WATCH:
-            nested[opcode] = fields
-    return top_level, nested
+    command = COMMANDS[opcode].command
+    fields: Any = [(name, types[hint]) for name, hint in command.__annotations__.items()]
+    return defstruct(
+        command.__name__, fields, tag=opcode, array_like=True, forbid_unknown_fields=True
+    )
 
 
 class Validator:
@@ -108,87 +99,43 @@ class Validator:
     def __init__(self, limits: SizeLimits, *, reads: bool = False) -> None:
         self.changes_members = False
         self._reads = reads
-        self._key_bytes_max, self._value_bytes_max = limits
+        self._limits = limits
         self._txn_bytes_max = request_bytes_max(limits.value_bytes_max) - REQUEST_HEADER_BYTES
-        self._top_level, self._nested = _field_rules(limits, reads=reads)
+        self._allowed = COMMANDS.keys() - _WRITES if reads else _WRITES
 
-    def first_too_large(self, operations: tuple[Operation, ...]) -> int | None:
+    def first_too_large(self, operations: tuple[Operation, ...], depth: int = 0) -> int | None:
         """Validate a request, and return the index of its first oversized operation, or None.
 
         An unknown opcode in a read request is not an error here. That read fails when it is
-        executed, so that the other reads in the request can still succeed.
+        executed, so that the other reads in the request can still succeed. `depth` is the number of
+        transactions that enclose the operations.
 
         Raises:
             UnknownOperation: A write has an unknown opcode.
             CodecError: An operation is malformed, or the request combines operations that
                 must be sent separately, such as range scans.
         """
-        self.changes_members = False
-        is_plain = self._is_plain_get if self._reads else self._is_plain_put
-        for operation in operations:  # the general rules take five times as long
-            if not is_plain(operation):
-                return self._check_all(operations)
-        return None
-
-    def _is_plain_get(self, operation: Operation) -> bool:
-        if operation[0] not in _GETS or len(operation) != _GET_LENGTH:
-            return False
-        _, key, revision, offset, space = operation
-        is_current = type(revision) is type(offset) is int and not (revision or offset)
-        is_key = type(key) is bytes and 0 < len(key) <= self._key_bytes_max
-        return is_current and is_key and space is None
-
-    def _is_plain_put(self, operation: Operation) -> bool:
-        if operation[0] != PUT or len(operation) != _PUT_LENGTH:
-            return False
-        _, key, value, space = operation
-        is_key = type(key) is bytes and 0 < len(key) <= self._key_bytes_max
-        is_value = type(value) is bytes and len(value) <= self._value_bytes_max
-        return is_key and is_value and space is None
-
-    def _check_all(self, operations: tuple[Operation, ...]) -> int | None:
+        if not depth:
+            self.changes_members = False
+        allowed, is_costly = _NESTABLE if depth else self._allowed, False
         for index, operation in enumerate(operations):
-            if not self._fits(operation, self._top_level, index, 1):
+            opcode = operation[OPCODE]
+            if opcode not in allowed:
+                self._check_is_unknown_read(opcode, index)
+                continue
+            try:
+                convert(operation, _schema(opcode, self._limits), builtin_types=_NO_TEXT)
+            except ValidationError:
+                _check_shape(operation)
                 return index
-        if len(operations) > 1:
-            costs = list(map(cost_of, operations))
-            if Cost.HEAVY in costs:
-                raise CodecError(
-                    "a range operation or a large transaction must be sent in its own request"
-                )
-            if costs.count(Cost.LARGE_RESULT) > LARGE_RESULTS_MAX:
-                raise CodecError(
-                    f"a request may contain at most {LARGE_RESULTS_MAX} transactions that read keys"
-                )
+            if opcode == TRANSACTION and not self._transaction_fits(operation, index, depth + 1):
+                return index
+            if opcode in _MEMBER_CHANGES:
+                self.changes_members = True
+            is_costly = is_costly or opcode in _COSTLY
+        if is_costly and not depth and len(operations) > 1:
+            _check_costs(operations)
         return None
-
-    def _fits(self, operation: Operation, allowed: _Rules, index: int, depth: int) -> bool:
-        fields: list[Any]
-        opcode, *fields = operation
-        rules = allowed.get(opcode)
-        if rules is None:
-            self._check_is_unknown_read(opcode, index)
-            return True
-        self.changes_members |= opcode in _MEMBER_CHANGES
-        if len(rules) != len(fields):
-            raise CodecError("an operation has the wrong number of fields")
-        for field, (exact_type, minimum, maximum, is_optional) in zip(fields, rules, strict=True):
-            actual_type: type = type(field)
-            if actual_type is not exact_type:
-                if field is None and is_optional:
-                    continue
-                raise CodecError("an operation has a field of the wrong type")
-            size = field if exact_type is int else len(field)
-            if size < minimum:
-                unit = "a value" if exact_type is int else "a length"
-                raise CodecError(
-                    f"a field of opcode {opcode} has {unit} of {size}; the minimum is {minimum}"
-                )
-            if size > maximum:
-                return False
-            if exact_type is tuple and opcode != TRANSACTION and set(map(type, field)) - {int}:
-                raise CodecError("a list of IDs contains something other than integers")
-        return opcode != TRANSACTION or self._transaction_fits(operation, index, depth)
 
     def _check_is_unknown_read(self, opcode: int, index: int) -> None:
         if opcode in COMMANDS:
@@ -205,14 +152,35 @@ class Validator:
             raise CodecError(f"transactions are nested more than {NESTING_MAX} deep")
         if not all(map(_compare_fits, compares)):
             return False
-        for nested in (*then, *otherwise):
-            if type(nested) is not tuple or not nested or type(nested[0]) is not int:
+        branches = (*then, *otherwise)
+        for nested in branches:
+            if type(nested) is not tuple or not nested or type(nested[OPCODE]) is not int:
                 raise CodecError("an operation is not an array that starts with an opcode")
-            if not (
-                self._is_plain_put(nested) or self._fits(nested, self._nested, index, depth + 1)
-            ):
+        try:
+            if self.first_too_large(branches, depth) is not None:
                 return False
+        except UnknownOperation as unknown:
+            unknown.index = index
+            raise
         return depth > 1 or approximate_size(operation) <= self._txn_bytes_max
+
+
+def _check_shape(operation: Operation) -> None:
+    opcode = operation[OPCODE]
+    try:
+        convert(operation, _schema(opcode, None), builtin_types=_NO_TEXT)
+    except ValidationError as error:
+        raise CodecError(f"an operation with opcode {opcode} is malformed: {error}") from None
+
+
+def _check_costs(operations: tuple[Operation, ...]) -> None:
+    costs = list(map(cost_of, operations))
+    if Cost.HEAVY in costs:
+        raise CodecError("a range operation or a large transaction must be sent in its own request")
+    if costs.count(Cost.LARGE_RESULT) > LARGE_RESULTS_MAX:
+        raise CodecError(
+            f"a request may contain at most {LARGE_RESULTS_MAX} transactions that read keys"
+        )
 
 
 def _compare_fits(compare: object) -> bool:

@@ -6,7 +6,13 @@ from operator import itemgetter
 from typing import NamedTuple
 
 from ...messages.codec import INTEGER_MAX
-from ...messages.history import Row, rows_bytes, split_position
+from ...messages.history import (
+    MOD_REVISION,
+    VERSION,
+    Row,
+    rows_bytes,
+    split_position,
+)
 from .command import Bound, SpaceName, View
 
 PAGE_EVENTS, PAGE_BYTES = 1_000, 524_288
@@ -76,7 +82,7 @@ class Changes(NamedTuple):
             revision, offset = split_position(chunk.resume)
             after = revision - 1
         if after > self.after:  # leave the incomplete revision to the next response
-            count = bisect_left(rows, after + 1, key=itemgetter(2))
+            count = bisect_left(rows, after + 1, key=itemgetter(MOD_REVISION))
             return self._filtered(after, rows[:count], previous[:count], 0)
         return self._filtered(after, rows, previous, offset)
 
@@ -84,6 +90,6 @@ class Changes(NamedTuple):
         self, revision: int, rows: list[Row], previous: list[Row | None], offset: int
     ) -> ChangesResult:
         if self.options & (NO_PUTS | NO_DELETES):
-            kept = [not self.options & (NO_PUTS if row[3] else NO_DELETES) for row in rows]
+            kept = [not self.options & (NO_PUTS if row[VERSION] else NO_DELETES) for row in rows]
             return revision, tuple(compress(rows, kept)), tuple(compress(previous, kept)), offset
         return revision, tuple(rows), tuple(previous), offset

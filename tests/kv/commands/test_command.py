@@ -123,6 +123,7 @@ INVALID_WRITES: dict[str, Operation] = {
     "noop with a key": (0, b"k"),
     "text key": (1, "k", b"v", None),
     "text value": (1, b"k", "v", None),
+    "text value that is valid base64": (1, b"k", "dnZ2", None),
     "nil value": (1, b"k", None, None),
     "empty key": (1, b"", b"v", None),
     "integer space": (1, b"k", b"v", 1),
