@@ -6,6 +6,7 @@ authorized while it is applied, so every replica allows or denies it at the same
 
 from bisect import bisect_right
 from collections.abc import Callable, Iterable
+from functools import cache
 from operator import itemgetter
 from typing import Any
 
@@ -60,7 +61,7 @@ class Guard:
         index = bisect_right(ranges, start, key=_START) - 1
         if index < 0:
             return False
-        allowed_end = ranges[index][1]
+        _, allowed_end = ranges[index]
         return not allowed_end or (end != b"" and (end <= allowed_end or start >= end))
 
     def has_access_to(self, space: bytes) -> bool:
@@ -112,10 +113,10 @@ class Guard:
             for permission in self._permissions
             if permission.actions & action and permission.space in (None, space)
         )
-        merged: Ranges = []
-        for start, end in ranges:
-            if merged and (not merged[-1][1] or start <= merged[-1][1]):
-                last_start, last_end = merged[-1]
+        merged = ranges[:1]
+        for start, end in ranges[1:]:
+            last_start, last_end = merged[-1]
+            if not last_end or start <= last_end:
                 merged[-1] = last_start, max(last_end, end) if last_end and end else b""
             else:
                 merged.append((start, end))
@@ -127,31 +128,24 @@ class Authorizer:
 
     Args:
         read: Returns the value of a key in the users keyspace, or None if the key is missing.
+
+    Attributes:
+        is_enabled: Whether clients have to log in.
+        guard: Returns a user's permissions, or None if the user may do everything. A name of None
+            stands for a client that has not logged in.
     """
 
     def __init__(self, read: Callable[[bytes], bytes | None]) -> None:
         self._read = read
-        self._guards: dict[bytes | None, Guard | None] = {}
         self._users: dict[bytes, User] = {}
-
-    @property
-    def is_enabled(self) -> bool:
-        """Whether clients have to log in."""
-        return self.guard(None) is not None
+        self.guard = cache(self._load_guard)
+        self.invalidate()
 
     def invalidate(self) -> None:
         """Drop the cached users and permissions, because the stored ones may have changed."""
-        self._guards.clear()
+        self.guard.cache_clear()
         self._users.clear()
-
-    def guard(self, name: bytes | None) -> Guard | None:
-        """Return a user's permissions, or None if the user may do everything.
-
-        A name of None stands for a client that has not logged in.
-        """
-        if name not in self._guards:
-            self._guards[name] = self._load_guard(name)
-        return self._guards[name]
+        self.is_enabled = self._read(AUTH_ENABLED) is not None
 
     def user(self, name: bytes) -> User | None:
         """Return a user, or None if there is none or its record is malformed."""
@@ -163,7 +157,7 @@ class Authorizer:
         return self._users.get(name)
 
     def _load_guard(self, name: bytes | None) -> Guard | None:
-        if name == OPERATOR or self._read(AUTH_ENABLED) is None:
+        if name == OPERATOR or not self.is_enabled:
             return None
         user = None if name is None else self.user(name)
         permissions: list[Permission] = []

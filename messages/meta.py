@@ -7,6 +7,7 @@ from typing import Any, NamedTuple
 from zlib import crc32
 
 import msgpack
+import msgspec
 
 from .client import VALUE_BYTES_LIMIT
 from .codec import INTEGER_MAX
@@ -161,4 +162,4 @@ def extend_hash(state_hash: int, values: Any) -> int:  # noqa: ANN401 - any plai
     The hash is a CRC-32. Two different hashes stay different when the same values are added to
     both, so a divergence between replicas never disappears by chance.
     """
-    return crc32(pack(values), state_hash)
+    return crc32(msgspec.msgpack.encode(values), state_hash)

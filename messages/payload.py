@@ -8,13 +8,13 @@ The format is independent of the client protocol. It starts with a version numbe
 level, which a node must support to apply the entry.
 """
 
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 import msgpack
+import msgspec
 
 from .client import VALUE_BYTES_LIMIT, Operation
 from .codec import ENTRY_BYTES_MAX, INTEGER_MAX, CodecError
-from .packing import pack
 
 PAYLOAD_BYTES_MAX = 512 * 1024
 """The size limit for the batch of requests in a log entry. A larger request gets its own entry."""
@@ -23,7 +23,11 @@ REQUESTS_MAX = 4_096
 """The most requests in one entry."""
 
 
-class SessionOpen(NamedTuple):
+class _Array(msgspec.Struct, array_like=True, forbid_unknown_fields=True, frozen=True):
+    """Encoded as an array of its fields, after its tag if it has one. Never reuse a tag."""
+
+
+class SessionOpen(_Array, tag=1, frozen=True):
     """A request to open a client session, as stored in a Raft log entry.
 
     The request is refused after the deadline `before_ms`, so that a delayed duplicate cannot reopen
@@ -36,7 +40,7 @@ class SessionOpen(NamedTuple):
     user: bytes | None = None  # whose quota the session counts against
 
 
-class SessionWrite(NamedTuple):
+class SessionWrite(_Array, tag=2, frozen=True):
     """A batch of one client session's writes in a log entry, with the user who sent them.
 
     The other fields are those of `WriteRequest`.
@@ -50,9 +54,6 @@ class SessionWrite(NamedTuple):
 
 
 LogRequest = SessionOpen | SessionWrite
-
-_TYPES: dict[int, Any] = {1: SessionOpen, 2: SessionWrite}  # never reuse a tag
-_TAGS = {request_type: tag for tag, request_type in _TYPES.items()}
 
 
 class Quotas(NamedTuple):
@@ -80,7 +81,7 @@ The flags are VOTES and DAMAGED, as in a `PeerReport`. A peer on a node that is 
 """
 
 
-class Payload(NamedTuple):
+class Payload(_Array, frozen=True):
     """The contents of one Raft log entry: a batch of client requests, and how to apply them.
 
     The entry includes the leader's size limits and quotas, so that every replica applies the same
@@ -102,18 +103,13 @@ class Payload(NamedTuple):
     peer_flags: PeerFlags = ()  # only if the entry changes members
 
 
-_QUOTAS = Payload._fields.index("quotas") - Payload._fields.index("value_bytes_max")
-
-
 class UnsupportedFeatureLevel(Exception):  # noqa: N818 - mirrors ErrorCode.UNSUPPORTED
     """The log or the stored state requires a newer version of Kvorum."""
 
 
 def encode_payload(payload: Payload) -> bytes:
     """Encode the payload of a COMMAND entry."""
-    feature_level, elapsed_ms, compact, requests, *settings = payload
-    tagged = [(_TAGS[type(request)], *request) for request in requests]
-    data = pack((feature_level, elapsed_ms, compact, tagged, *settings))
+    data = msgspec.msgpack.encode(payload)
     assert len(data) <= ENTRY_BYTES_MAX
     return data
 
@@ -124,15 +120,16 @@ def with_voters(data: bytes, voters: Voters) -> bytes:
     The field lists each voter and whether it is healthy. It is filled in after encoding, because
     the leader checks the voters' health just before it appends a membership change.
     """
-    *fields, _, peer_flags = msgpack.unpackb(data, use_list=False)
-    return pack((*fields, voters, peer_flags))
+    return encode_payload(msgspec.structs.replace(decode_payload(data, INTEGER_MAX), voters=voters))
 
 
 def without_requests(data: bytes) -> bytes:
     """Return an encoded payload with the same settings that executes nothing and ends no lease."""
     payload = decode_payload(data, INTEGER_MAX)
     empty = Payload(payload.feature_level, 0, 0, (), payload.value_bytes_max)
-    return encode_payload(empty._replace(lease_grace_ms=INTEGER_MAX, quotas=payload.quotas))
+    return encode_payload(
+        msgspec.structs.replace(empty, lease_grace_ms=INTEGER_MAX, quotas=payload.quotas)
+    )
 
 
 def decode_payload(data: bytes, supported_level: int) -> Payload:
@@ -143,15 +140,13 @@ def decode_payload(data: bytes, supported_level: int) -> Payload:
         CodecError: The payload is malformed.
     """
     try:
-        feature_level, *rest = msgpack.unpackb(data, use_list=False)
+        # msgspec would decode the arrays inside an operation as lists.
+        feature_level, *_ = fields = msgpack.unpackb(data, use_list=False)
         if feature_level > supported_level:
             raise UnsupportedFeatureLevel(
                 f"the log requires feature level {feature_level}, but this version supports only"
                 f" {supported_level}; install the version the other nodes run"
             )
-        elapsed_ms, compact, tagged, *settings = rest
-        requests = tuple([_TYPES[request[0]]._make(request[1:]) for request in tagged])
-        settings[_QUOTAS] = Quotas._make(settings[_QUOTAS])
-        return Payload(feature_level, elapsed_ms, compact, requests, *settings)
-    except (ValueError, TypeError, LookupError) as error:
+        return msgspec.convert(fields, Payload, builtin_types=(bytes,))
+    except (ValueError, TypeError, msgspec.ValidationError) as error:
         raise CodecError("malformed command payload") from error

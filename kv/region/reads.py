@@ -109,7 +109,7 @@ class Reads:
         size = refused = 0
         for operation in request.operations:
             try:
-                if machine.shard and (code := replica.read_error(operation)):
+                if machine.shard and (code := machine.read_error(operation)):
                     raise Rejected(code)  # noqa: TRY301 - like the command's own errors
                 value = decode(operation).apply(view)
                 if type(value) is GeneratorType:  # such a command is alone in its request

@@ -153,7 +153,7 @@ class Renewals:
 
     def _may_renew(self, user: bytes | None, leases: tuple[int, ...]) -> bool:
         states = filter(None, map(self._replica.machine.leases.get, leases))
-        return all(owner in (None, user) for _, _, owner in states)
+        return all(state.owner in (None, user) for state in states)
 
     def _renew(self, leases: tuple[int, ...], expired_ms: int) -> tuple[int, ...]:
         """Accept lease renewals, which the leader will include in its next log entries.
@@ -167,7 +167,7 @@ class Renewals:
             state = table.get(lease)
             if state and (lease in self._promised or table.deadline(state) > expired_ms):
                 self._promised[lease] = self._last_needed
-                result.append(state[0])
+                result.append(state.ttl_ms)
             else:
                 result.append(0)
         return tuple(result)

@@ -4,14 +4,11 @@ from collections import deque
 from collections.abc import Callable, Mapping
 from typing import NamedTuple, Protocol
 
-from ...messages.client import ErrorResponse, Operation
+from ...messages.client import ErrorResponse
 from ...messages.errors import ErrorCode
 from ...messages.hello import node_of
 from ...messages.local import RoleChanged
 from ...messages.peer import SYSTEM_REGION, Snapshot
-from ..commands import decode, revision_of
-from ..commands.spans import region_error
-from ..commands.watch import Changes
 from ..state.keyspace import Keyspaces
 from ..state.machine import StateMachine
 from ..state.txn import ReadView
@@ -241,23 +238,6 @@ class Replica:
         if user is None and guard is not None:  # a lagging node may have admitted the request
             return None
         return ReadView(self.machine, guard, self.now_ms)
-
-    def read_error(self, operation: Operation) -> ErrorCode | None:
-        """Return the error with which a region of a sharded space must refuse a read, if any.
-
-        A sealed region still serves past revisions, but not the current state. This is checked
-        after the read index is applied, so a read cannot miss a write that one of the region's
-        children has already accepted.
-        """
-        machine = self.machine
-        assert machine.shard is not None
-        if code := region_error(operation, machine.shard):
-            return code
-        if not machine.is_sealed:
-            return None
-        command = decode(operation)
-        revision = command.after + 1 if isinstance(command, Changes) else revision_of(operation)
-        return None if 0 < revision <= machine.revision else ErrorCode.REGION_SEALED
 
     def refuse(self, client: bytes, session: int, number: int, code: int) -> None:
         """Send a client an error response, including the leader's address if it is known.

@@ -316,7 +316,7 @@ class Watches:
             self._views[client] = replica.read_view(self._host.user_of(client))
         if (view := self._views[client]) is None:
             raise Rejected(ErrorCode.UNAUTHENTICATED)
-        if replica.machine.shard and (code := replica.read_error(encode(command))):
+        if replica.machine.shard and (code := replica.machine.read_error(encode(command))):
             raise Rejected(code)
         if view.guard is not None:
             view.guard.check(READ, watch.space, start, end)

@@ -8,7 +8,13 @@ same log entries, they hash the next few stored keys, cycling through the whole 
 from bisect import bisect_right
 from collections.abc import Mapping
 
-from ...messages.history import KeyRange, Position, Row
+from ...messages.history import (
+    KEY,
+    VALUE,
+    KeyRange,
+    Position,
+    Row,
+)
 from ...messages.meta import extend_hash
 from ..commands.command import Sliced
 from .keyspace import Keyspace
@@ -119,9 +125,9 @@ class HashChain:
             rows, rest, work = keyspaces[space].scan(*rest)
             for row in rows:
                 scrubbed.append(row)
-                size += len(row[4])
+                size += len(row[VALUE])
                 if len(scrubbed) == SCRUB_KEYS or size >= SCRUB_BYTES:
-                    self.scrub_position, rest = (space, row[0] + b"\0"), None
+                    self.scrub_position, rest = (space, row[KEY] + b"\0"), None
                     break
             yield work
         self.value = extend_hash(self.value, scrubbed)

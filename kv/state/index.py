@@ -13,7 +13,13 @@ and sent in snapshots like any other. It counts its own revisions, which clients
 from collections.abc import Callable
 from struct import Struct
 
-from ...messages.history import LATEST, KeyRange, Position, Row
+from ...messages.history import (
+    KEY,
+    LATEST,
+    KeyRange,
+    Position,
+    Row,
+)
 from ...messages.meta import EXPIRY_KEY
 from ..commands.command import Attachment, Sliced
 from .keyspace import Keyspace
@@ -71,18 +77,20 @@ def attachments(lease: int, start: Attachment = (0, b"")) -> KeyRange:
 
     The range begins at `start`, a (space ID, key) pair.
     """
-    return EXPIRY_KEY.pack(b"a", lease, start[0]) + start[1], _NUMBER.pack(b"a", lease + 1)
+    space_id, key = start
+    return EXPIRY_KEY.pack(b"a", lease, space_id) + key, _NUMBER.pack(b"a", lease + 1)
 
 
 def number_in(row_key: bytes) -> int:
     """Extract the lease ID or the TTL deadline from a row key of the lease and TTL index."""
-    number: int = _NUMBER.unpack_from(row_key)[1]
-    return number
+    _, number = _NUMBER.unpack_from(row_key)
+    return int(number)
 
 
 def attachment_in(row_key: bytes) -> Attachment:
     """Return the (space ID, key) that an index row attaches to a lease or a TTL deadline."""
-    return EXPIRY_KEY.unpack_from(row_key)[2], row_key[EXPIRY_KEY.size :]
+    _, _, space_id = EXPIRY_KEY.unpack_from(row_key)
+    return space_id, row_key[EXPIRY_KEY.size :]
 
 
 def first_keys(
@@ -99,4 +107,4 @@ def first_keys(
         chunk, rest, work = index.scan(*rest, before(), values=False, limit=limit - len(rows))
         rows += chunk
         yield work
-    return [row[0] for row in rows]
+    return [row[KEY] for row in rows]

@@ -15,7 +15,7 @@ from heapq import heappop, heappush, heapreplace
 from itertools import islice
 from typing import Any
 
-import msgpack
+from msgspec import Struct, msgpack
 
 from ...messages.history import KeyRange
 from .index import LEASES, number_in
@@ -33,14 +33,18 @@ ALLOCATED_ID_MAX = 2**62
 If a client chooses an ID below this bound, the allocator skips past that ID to avoid a collision.
 """
 
-Lease = tuple[int, int, bytes | None]
-"""The TTL in ms, the time of the last renewal, and the user who granted the lease, if any."""
+
+class Lease(Struct, array_like=True, frozen=True, gc=False):
+    """The state of one lease."""
+
+    ttl_ms: int
+    renewed_ms: int
+    owner: bytes | None  # the user who granted it
 
 
 def encode_lease(lease: Lease) -> bytes:
     """Serialize a lease for storage in the internal index of leases and TTLs."""
-    value: bytes = msgpack.packb(lease)
-    return value
+    return msgpack.encode(lease)
 
 
 NO_LEASES = ()
@@ -70,9 +74,9 @@ class LeaseTable:
         while rest is not None:
             rows, rest, _ = index.scan(*rest)
             for key, _, _, _, value, _ in rows:
-                lease, (ttl_ms, renewed_ms, owner) = number_in(key), msgpack.unpackb(value)
-                self._leases[lease] = ttl_ms, self._unsaved.get(lease, renewed_ms), owner
-        self.owned = Counter([owner for _, _, owner in self._leases.values()])
+                lease, (ttl_ms, renewed_ms, owner) = number_in(key), msgpack.decode(value)
+                self._leases[lease] = Lease(ttl_ms, self._unsaved.get(lease, renewed_ms), owner)
+        self.owned = Counter([state.owner for state in self._leases.values()])
         self.get = self._leases.get
         self._scheduled = {lease: self.deadline(state) for lease, state in self._leases.items()}
         self._heap = sorted((deadline, lease) for lease, deadline in self._scheduled.items())
@@ -87,8 +91,7 @@ class LeaseTable:
 
     def deadline(self, state: Lease) -> int:
         """Return the time at which a lease expires unless it is renewed."""
-        ttl_ms, renewed_ms, _ = state
-        deadline: int = max(renewed_ms, self._all_renewed_ms) + ttl_ms
+        deadline: int = max(state.renewed_ms, self._all_renewed_ms) + state.ttl_ms
         return deadline
 
     def commit(self, changes: Mapping[int, Lease | None], last_id: int) -> None:
@@ -100,14 +103,14 @@ class LeaseTable:
         for lease, state in changes.items():
             self._unsaved.pop(lease, None)
             if previous := self._leases.get(lease):
-                self.owned[previous[2]] -= 1
+                self.owned[previous.owner] -= 1
             if state is None:
                 self._leases.pop(lease, None)
                 self._scheduled.pop(lease, None)
                 continue
-            self.owned[state[2]] += 1
+            self.owned[state.owner] += 1
             if previous:
-                self._unsaved[lease] = state[1]
+                self._unsaved[lease] = state.renewed_ms
             self._leases[lease] = state
             # A later deadline is rescheduled by `next_expired`, when the earlier one arrives.
             deadline = self.deadline(state)
@@ -120,7 +123,7 @@ class LeaseTable:
     def renew(self, leases: Iterable[int], now_ms: int) -> None:
         """Restart the TTLs of these leases. Those that no longer exist are ignored."""
         states = {lease: state for lease in leases if (state := self.get(lease))}
-        renewed = {lease: (ttl_ms, now_ms, owner) for lease, (ttl_ms, _, owner) in states.items()}
+        renewed = {lease: Lease(old.ttl_ms, now_ms, old.owner) for lease, old in states.items()}
         self.commit(renewed, self.last_id)
 
     def take_unsaved(self, limit: int) -> dict[int, Lease]:

@@ -8,7 +8,9 @@ crashes in the middle of an entry applies it again from the start.
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass
 from types import GeneratorType
-from typing import Any, NamedTuple
+from typing import Any
+
+from msgspec import Struct, field
 
 from ...messages.access import OPERATOR, USERS, WRITE
 from ...messages.client import (
@@ -23,7 +25,7 @@ from ...messages.client import (
 )
 from ...messages.codec import decode_membership
 from ...messages.errors import ErrorCode
-from ...messages.history import CorruptRecord, position_of
+from ...messages.history import CorruptRecord, KeyWrite, position_of
 from ...messages.meta import (
     DEFAULT_SPACE,
     INDEX_DATABASE,
@@ -48,9 +50,11 @@ from ...messages.payload import (
 from ...messages.peer import COMMAND, MEMBERSHIP, NOOP, Entry, Membership, Snapshot
 from ...messages.regions import Shard
 from ..auth import Authorizer
-from ..commands import FEATURE_LEVEL, PUT, TRANSACTION, Cost, cost_of, decode
+from ..commands import FEATURE_LEVEL, OPCODE, PUT, TRANSACTION, Cost, cost_of, decode, revision_of
 from ..commands.command import NAME_BYTES_MAX, Rejected, Sliced, complete, execute
+from ..commands.spans import region_error
 from ..commands.transaction import METADATA_TARGETS, Compare
+from ..commands.watch import Changes
 from . import index
 from .hash import SCRUB_INTERVAL_MS, HashChain
 from .keyspace import Keyspaces
@@ -100,7 +104,7 @@ _KEYS, _USERS, _INDEX = Revisions  # looking up an enum member would slow down a
 _OK = ErrorCode.OK
 
 
-class LeaderSettings(NamedTuple):
+class LeaderSettings(Struct, frozen=True):
     """The leader's configured limits, and which voters it considers healthy.
 
     The leader writes these into the log entry, so that all replicas apply it with the same values.
@@ -145,6 +149,7 @@ class StateMachine:
         settings: The leader's limits, from the entry that is being applied.
         shard: Which part of a sharded space the region holds. It is None in the system region, and
             in a new replica that has yet to receive a snapshot.
+        is_sealed: Whether the region has been split or dropped, so that its state is final.
 
     Raises:
         UnsupportedFeatureLevel: The state was written by a newer version of Kvorum.
@@ -174,13 +179,16 @@ class StateMachine:
         self.deadlines = index.DeadlineBounds()
         self.sessions = Sessions(session_idle_ms)
         self.hashes = HashChain(scrub_interval_ms, self.applied_index)
-        self.auth = Authorizer(self._read_users_space)
         self.operations_executed = 0
         self._hints = LeaderHints()
+        self._queued_puts: list[KeyWrite] = []
+        self._queued_space = DEFAULT_SPACE
         if meta:
             self._restore(decode_meta(meta), session_idle_ms, scrub_interval_ms)
         else:
             self.leases = LeaseTable(keyspaces[INDEX_DATABASE])
+        self.is_sealed = self.shard is not None and self.shard.sealed_index > 0
+        self.auth = Authorizer(self._read_users_space)
 
     def _restore(self, meta: Meta, session_idle_ms: int, scrub_interval_ms: int) -> None:
         if meta.feature_level > self.supported_level:
@@ -253,10 +261,21 @@ class StateMachine:
         """The latest applied Raft membership."""
         return self.applied.membership
 
-    @property
-    def is_sealed(self) -> bool:
-        """Whether the region has been split or dropped, so that its state is final."""
-        return self.shard is not None and self.shard.sealed_index > 0
+    def read_error(self, operation: Operation) -> ErrorCode | None:
+        """Return the error with which a region of a sharded space must refuse a read, if any.
+
+        A sealed region still serves past revisions, but not the current state. This is checked
+        after the read index is applied, so a read cannot miss a write that one of the region's
+        children has already accepted.
+        """
+        assert self.shard is not None
+        if code := region_error(operation, self.shard):
+            return code
+        if not self.is_sealed:
+            return None
+        command = decode(operation)
+        revision = command.after + 1 if isinstance(command, Changes) else revision_of(operation)
+        return None if 0 < revision <= self.revision else ErrorCode.REGION_SEALED
 
     def sealed_response(self, session_id: int, number: int) -> Sealed | ErrorResponse:
         """Return the response to a write that arrived after this region was sealed.
@@ -404,9 +423,11 @@ class StateMachine:
     def _apply_commands(self, encoded: bytes) -> Sliced[list[Response]]:
         revisions_before = self.revision, self.users_revision, self.index_revision
         payload = decode_payload(encoded, self.supported_level)
-        if self.shard is not None and self.shard.sealed_index:
+        if self.is_sealed:
             return [
-                self.sealed_response(*(each[:2] if type(each) is SessionWrite else (0, 0)))
+                self.sealed_response(each.session, each.first_sequence)
+                if isinstance(each, SessionWrite)
+                else self.sealed_response(0, 0)
                 for each in payload.requests
             ]
         self.feature_level = max(self.feature_level, payload.feature_level)
@@ -427,6 +448,7 @@ class StateMachine:
                 responses.append((yield from self._write(request, budget)))
             else:
                 responses.append(self._open(request))
+        self._store_puts()
         # Expire one extra key for each TTL that this entry set, so that expiry keeps up.
         if added := self.deadlines.added - deadlines_before:
             yield from self._expire_keys(added)
@@ -531,6 +553,7 @@ class StateMachine:
         """Make the region read-only after the current log entry, for a split or a drop."""
         assert self.shard is not None
         self.shard = self.shard._replace(sealed_index=self.applied_index + 1)
+        self.is_sealed = True
 
     def request_leader_transfer(self, node: int) -> None:
         """Record that an applied command asked to make `node` the leader.
@@ -541,7 +564,7 @@ class StateMachine:
 
     def _open(self, request: SessionOpen) -> SessionOpened | ErrorResponse:
         quota = 0 if request.user == OPERATOR else self.settings.quotas.sessions_per_user
-        if self.sessions.open(*request, quota):
+        if self.sessions.open(request.session, request.before_ms, request.user, quota):
             return SessionOpened(0, request.session)
         return ErrorResponse(0, 0, ErrorCode.SESSION_EXPIRED, "")
 
@@ -549,13 +572,14 @@ class StateMachine:
         self, request: SessionWrite, budget: "EntryBudget"
     ) -> Sliced[WriteResponse | ErrorResponse]:
         """Execute a client's writes in order, skipping those that were already executed."""
-        session_id, first_sequence, acknowledged_below, operations, user = request
+        session_id, first_sequence = request.session, request.first_sequence
+        operations, user = request.operations, request.user
         if user is None and self.auth.is_enabled:
             return ErrorResponse(session_id, first_sequence, ErrorCode.UNAUTHENTICATED, "")
         session = self.sessions.use(session_id)
         if session is None:
             return ErrorResponse(session_id, first_sequence, ErrorCode.SESSION_EXPIRED, "")
-        self.sessions.acknowledge(session, acknowledged_below)
+        self.sessions.acknowledge(session, request.acknowledged_below)
         expected = session.last_sequence + 1
         if first_sequence > expected:
             return ErrorResponse(session_id, expected, ErrorCode.OUT_OF_ORDER, "")
@@ -581,39 +605,41 @@ class StateMachine:
         user: bytes | None,
         budget: "EntryBudget",
     ) -> Sliced[None]:
-        """Execute a session's writes in order, each in its own transaction.
+        """Execute a session's writes in order, and keep their results to deduplicate retries.
 
         If the work `budget` of the log entry runs out, the remaining writes are not executed.
         """
-        revision_before = self.revision
-        count = self._apply_plain_puts(operations, user) if operations[0][0] == PUT else 0
-        if count == len(operations):
-            self._record(session, count, ())
-            return
-        values: list[Any] = [None] * count
-        revisions = list(range(revision_before + 1, self.revision + 1))
+        first_revision = self.revision + 1
+        count = self._queue_puts(operations, user)
+        results: list[Result] = []
+        is_plain = True  # each write took the next revision, and returned nothing
+        if count < len(operations):
+            results = [Result(first_revision + each, _OK, None) for each in range(count)]
         for operation in operations[count:]:
-            put = self._conditional_put(operation, user) if operation[0] == TRANSACTION else None
-            if put is not None and self._apply_plain_puts((put,), user):
-                value, steps = (True, (self.revision,)), CONDITIONAL_PUT_STEPS
+            self._store_puts()
+            if operation[OPCODE] == TRANSACTION and self._queue_conditional_put(operation, user):
+                code, value, steps = _OK, (True, (self.revision,)), CONDITIONAL_PUT_STEPS
             else:
-                value, steps = yield from self._execute_in_txn(operation, user)
-            values.append(value)
-            revisions.append(self.revision)
+                code, value, steps = yield from self._execute_in_txn(operation, user)
+                if steps:
+                    yield min(steps, SESSION_STEPS_MAX)
+            results.append(tuple.__new__(Result, (self.revision, code, value)))
+            is_plain = is_plain and value is None and self.revision == first_revision + count
+            count += 1
             if steps:
                 budget.spend(session.id, steps)
-                yield min(steps, SESSION_STEPS_MAX)
                 if budget.is_exhausted(session.id, operation):
                     break
-        count = len(values)
-        is_plain = self.revision == revision_before + count and values.count(None) == count
-        self._record(session, count, () if is_plain else tuple(map(_result, revisions, values)))
+        self.operations_executed += count
+        fields = session.last_sequence + count, self.revision, () if is_plain else tuple(results)
+        self.sessions.record(session, tuple.__new__(BatchResult, fields))
 
-    def _execute_in_txn(self, operation: Operation, user: bytes | None) -> Sliced[tuple[Any, int]]:
+    def _execute_in_txn(
+        self, operation: Operation, user: bytes | None
+    ) -> Sliced[tuple[ErrorCode, Any, int]]:
         """Execute one write in a transaction of its own, which is rolled back if it is rejected.
 
-        Return the write's result or its `Rejected` error, and the work done, roughly in keys
-        visited.
+        Return the code and the value of its `Result`, and the work done, roughly in keys visited.
         """
         txn = WriteTxn(self, self.auth.guard(user), self.sessions.clock_ms, user)
         try:
@@ -624,64 +650,66 @@ class StateMachine:
                 txn.check_space_quota(space_bytes_max)
         except Rejected as rejected:
             yield from txn.rollback()
-            return rejected, txn.steps
+            return rejected.code, rejected.limit, txn.steps
         txn.commit()
         if value is None and _USERS in txn.written.values():
             value = self.users_revision
-        return value, txn.steps
+        return _OK, value, txn.steps
 
-    def _conditional_put(self, transaction: Operation, user: bytes | None) -> Operation | None:
-        """Return the put that a transaction amounts to, or None if it needs the general path.
+    def _queue_conditional_put(self, transaction: Operation, user: bytes | None) -> bool:
+        """Queue the put that a transaction amounts to. Return False if it needs a `WriteTxn`.
 
         A transaction amounts to a put if its only compare is of one key's metadata and holds, and
         its `then` branch is that put. Kubernetes writes this way.
         """
         _, compares, then, _ = transaction
-        if len(compares) != 1 or len(then) != 1 or then[0][0] != PUT:
-            return None
-        if self.auth.guard(user) is not None:  # the user needs permission for both branches
-            return None
-        target, _, key, end, _, name = compare = tuple.__new__(Compare, compares[0])
+        # A user with limited permissions needs them for both branches.
+        if len(compares) != 1 or len(then) != 1 or self.auth.guard(user) is not None:
+            return False
+        (fields,) = compares
+        target, _, key, end, _, name = fields
         space = self.catalog.spaces.get(name or b"")
         if space is None or target not in METADATA_TARGETS or end != key + b"\0":
-            return None
+            return False
         record = self.keyspaces[space.database].record(key, value=False)
-        return then[0] if compare.holds_for(record) else None
+        return (
+            tuple.__new__(Compare, fields).holds_for(record) and self._queue_puts(then, user) == 1
+        )
 
-    def _record(self, session: Session, count: int, results: tuple[Result, ...]) -> None:
-        """Cache the results of `count` writes in their session, to deduplicate retries.
+    def _queue_puts(self, operations: tuple[Operation, ...], user: bytes | None) -> int:
+        """Give a revision to each leading put that cannot be rejected, and return their number.
 
-        Empty `results` mean that each write succeeded and advanced the revision by one.
+        Such puts need no transaction, and those of all sessions are stored together. `_store_puts`
+        must run before anything reads the keys, and therefore before the entry pauses.
         """
-        self.operations_executed += count
-        batch = tuple.__new__(BatchResult, (session.last_sequence + count, self.revision, results))
-        self.sessions.record(session, batch)
-
-    def _apply_plain_puts(self, operations: tuple[Operation, ...], user: bytes | None) -> int:
-        """Apply the leading puts in `operations` on a fast path, and return their number.
-
-        The fast path skips the transaction, which would cost as much as the put itself. It stops at
-        the first operation that is not a put, uses another space, or might be rejected.
-        """
-        name, guard = operations[0][-1], self.auth.guard(user)
-        space = self.catalog.spaces.get(name or b"")
-        may_be_full = self.catalog.alarms or self.settings.quotas.bytes_per_space
-        if space is None or name == USERS or may_be_full:
+        if self.catalog.alarms or self.settings.quotas.bytes_per_space:
             return 0
-        put, value_bytes_max = self.keyspaces[space.database].put, space.value_bytes_max
+        spaces, guard = self.catalog.spaces, self.auth.guard(user)
         for count, operation in enumerate(operations):
-            if operation[0] != PUT:
+            if operation[OPCODE] != PUT:
                 return count
-            _, key, value, its_space = operation
-            is_allowed = guard is None or guard.allows_key(WRITE, space.name, key)
-            if its_space != name or len(value) > value_bytes_max or not is_allowed:
+            _, key, value, name = operation
+            space = spaces.get(name or b"")
+            if space is None or name == USERS or len(value) > space.value_bytes_max:
                 return count
-            if old_expiry := put(self.revision + 1, key, value):
-                txn = WriteTxn(self, None, self.sessions.clock_ms)
-                txn.write_index(expiry_key(old_expiry, space.id, key), None)
-                txn.commit()
+            if guard is not None and not guard.allows_key(WRITE, space.name, key):
+                return count
+            if space is not self._queued_space:
+                self._store_puts()
+                self._queued_space = space
             self.revision += 1
+            self._queued_puts.append((self.revision, key, value, 0))
         return len(operations)
+
+    def _store_puts(self) -> None:
+        """Write the queued puts, and detach their keys from any lease or TTL."""
+        if not self._queued_puts:
+            return
+        space, puts, self._queued_puts = self._queued_space, self._queued_puts, []
+        for key, old_expiry in self.keyspaces[space.database].put_all(puts).items():
+            txn = WriteTxn(self, None, self.sessions.clock_ms)
+            txn.write_index(expiry_key(old_expiry, space.id, key), None)
+            txn.commit()
 
     def _update_hash(
         self, revisions_before: tuple[int, int, int], elapsed_ms: int, steps: int
@@ -697,9 +725,8 @@ class StateMachine:
             since = position_of(index_before + 1, 0)
             changes += yield from hashes.add_changes(self.keyspaces[INDEX_DATABASE], since)
         counters = (self.feature_level, self.revision, self.compacted, sessions.clock_ms, steps)
-        hashes.add_counters(
-            (*counters, len(self.catalog.alarms), len(sessions), sessions.result_bytes)
-        )
+        sizes = len(self.catalog.alarms), len(sessions), sessions.result_bytes
+        hashes.add_counters(counters + sizes)
         if self.catalog.regions.version:
             hashes.add_counters((self.catalog.regions.version,))
         if hashes.is_scrub_due(sessions.clock_ms, elapsed_ms, changes):
@@ -713,17 +740,16 @@ class StateMachine:
         return self.keyspaces[space.database].get(key, before) if space else None
 
 
-class EntryBudget:
+class EntryBudget(Struct):
     """Limits the work that applying one log entry may do, in total and for each session.
 
     A limit on the entry's size is not enough, because a request of a few bytes can read thousands
     of keys. Simple puts are not counted, since their work is bounded by their size.
     """
 
-    def __init__(self) -> None:
-        self.total = 0
-        self._beyond_limit = 0
-        self._by_session: dict[int, int] = {}
+    total: int = 0
+    _beyond_limit: int = 0
+    _by_session: dict[int, int] = field(default_factory=dict)
 
     def spend(self, session_id: int, steps: int) -> None:
         if self.total >= ENTRY_STEPS_MAX:
@@ -743,9 +769,3 @@ class EntryBudget:
         return self.total >= ENTRY_STEPS_MAX and (
             self._beyond_limit >= ENTRY_STEPS_MAX or cost_of(operation) is Cost.HEAVY
         )
-
-
-def _result(revision: int, value: Any) -> Result:  # noqa: ANN401 - any command's result
-    if type(value) is Rejected:
-        return Result(revision, value.code, value.limit)
-    return tuple.__new__(Result, (revision, _OK, value))

@@ -13,6 +13,8 @@ from typing import TYPE_CHECKING
 from ...messages.access import OPERATOR, READ, USERS, WRITE
 from ...messages.errors import ErrorCode
 from ...messages.history import (
+    EXPIRY,
+    KEY,
     LATEST,
     OFFSET_MAX,
     Chunk,
@@ -73,8 +75,6 @@ class ReadView:
         now_ms: The time against which the remaining time of leases is reported.
     """
 
-    _last_used: "tuple[bytes | None, SpaceReader] | None" = None
-
     def __init__(self, machine: "StateMachine", guard: Guard | None, now_ms: int) -> None:
         self.machine = machine
         self.guard = guard
@@ -83,6 +83,7 @@ class ReadView:
         self.revision = machine.revision
         self.users_revision = machine.users_revision
         self.steps = 0
+        self._readers: dict[bytes | None, SpaceReader] = {}
 
     @property
     def spaces(self) -> Mapping[bytes, Space]:
@@ -117,21 +118,24 @@ class ReadView:
         self.steps = 0
 
     def keys(self, space: bytes | None) -> "SpaceReader":
-        if self._last_used is None or self._last_used[0] != space:
-            self._last_used = space, SpaceReader(self, self._space(space))
-        return self._last_used[1]
+        if space not in self._readers:
+            self._readers[space] = SpaceReader(self, self._space(space))
+        return self._readers[space]
 
     def lease(self, lease: int) -> Lease | None:
         """Return a lease's state, or None if it does not exist."""
         return self.machine.leases.get(lease)
 
     def lease_ids(self, after: int, limit: int) -> Sliced[list[int]]:
-        keys = yield from self.index_keys((index.lease_key(after + 1), index.LEASES[1]), limit)
+        _, end = index.LEASES
+        keys = yield from self.index_keys((index.lease_key(after + 1), end), limit)
         return list(map(index.number_in, keys))
 
     def lease_times(self, lease: int) -> tuple[int, int] | None:
         state = self.lease(lease)
-        return state and (state[0], max(0, self.machine.leases.deadline(state) - self.now_ms))
+        if state is None:
+            return None
+        return state.ttl_ms, max(0, self.machine.leases.deadline(state) - self.now_ms)
 
     def lease_keys(self, lease: int, start: Attachment, limit: int) -> Sliced[list[Attachment]]:
         keys = yield from self.index_keys(index.attachments(lease, start), limit)
@@ -146,7 +150,7 @@ class ReadView:
         attached to it. True is not final: the other keys are checked when the lease is revoked.
         """
         state = self.lease(lease)
-        if state is None or state[2] == user:
+        if state is None or state.owner == user:
             return True
         first = complete(self.index_keys(index.attachments(lease), 1))
         try:
@@ -203,7 +207,7 @@ class WriteTxn(ReadView):
             have their own counter.
     """
 
-    # Most writes are plain puts, so the rarely used attributes have class-level defaults.
+    # Most writes change only one key, so the rarely used attributes have class-level defaults.
     dropped_databases: tuple[int, ...] = ()
     appended: tuple[tuple[Keyspace, bytes], ...] = ()
     _deferred: tuple[Callable[[], None], ...] = ()
@@ -468,9 +472,9 @@ class SpaceWriter(SpaceReader):
         rows, rest, work = self._keyspace.delete_chunk(self.revision + 1, *keys)
         if rows:
             self._on_written()
-        expiring = [row for row in rows if row[5]]
+        expiring = [row for row in rows if row[EXPIRY]]
         for row in expiring:
-            self._reindex(row[0], row[5], 0)
+            self._reindex(row[KEY], row[EXPIRY], 0)
         return Chunk(rows, rest, work + 4 * len(expiring))
 
     def _on_written(self) -> None:
@@ -534,7 +538,7 @@ class LeaseWriter:
         lease = lease or unused
         if lease < ALLOCATED_ID_MAX or lease == unused:
             self._last_id = max(self._last_id, lease)
-        state = self.changes[lease] = max(1, ttl_ms), txn.now_ms, txn.user
+        state = self.changes[lease] = Lease(max(1, ttl_ms), txn.now_ms, txn.user)
         txn.write_index(index.lease_key(lease), encode_lease(state))
         return lease
 
@@ -542,11 +546,10 @@ class LeaseWriter:
         state = self._txn.lease(lease)
         if state is None:
             return 0
-        ttl_ms, _, owner = state
-        if owner is not None and not self._controls(state):
+        if state.owner is not None and not self._controls(state):
             raise Rejected(ErrorCode.PERMISSION_DENIED)
-        self.changes[lease] = ttl_ms, self._txn.now_ms, owner
-        return ttl_ms
+        self.changes[lease] = Lease(state.ttl_ms, self._txn.now_ms, state.owner)
+        return state.ttl_ms
 
     def revoke(self, lease: int) -> Sliced[bool]:
         txn = self._txn
@@ -558,7 +561,7 @@ class LeaseWriter:
         rest: KeyRange | None = index.attachments(lease)
         while rest is not None:
             rows, rest, work = keyspace.scan(*rest, values=False)
-            attachments = [index.attachment_in(row[0]) for row in rows]
+            attachments = [index.attachment_in(row[KEY]) for row in rows]
             if not self._controls(state):
                 txn.check_attachments(WRITE, attachments)
             for space_id, key in attachments:
@@ -567,10 +570,10 @@ class LeaseWriter:
                 else:  # the space was dropped, and only the index row is left
                     txn.write_index(expiry_key(lease, space_id, key), None)
             yield work + 8 * len(rows)
-        if not count and state[2] is not None and not self._controls(state):
+        if not count and state.owner is not None and not self._controls(state):
             raise Rejected(ErrorCode.PERMISSION_DENIED)
         txn.steps += count
-        self._gained -= state[2] == txn.user
+        self._gained -= state.owner == txn.user
         self.changes[lease] = None
         txn.write_index(index.lease_key(lease), None)
         return True
@@ -596,7 +599,7 @@ class LeaseWriter:
 
     def _controls(self, state: Lease) -> bool:
         """Return whether the user owns a lease or is an administrator."""
-        return self._txn.guard is None or state[2] == self._txn.user
+        return self._txn.guard is None or state.owner == self._txn.user
 
 
 class AdminWriter:
@@ -674,7 +677,7 @@ class AdminWriter:
 
     @contextmanager
     def edit_members(self) -> Iterator[MemberEditor]:
-        *_, voters, peer_flags = self._machine.settings
+        voters, peer_flags = self._machine.settings.voters, self._machine.settings.peer_flags
         editor = MemberEditor(
             self._txn.catalog, self._machine.membership, voters, peer_flags, self._txn.now_ms
         )

@@ -185,7 +185,7 @@ class ReferenceMachine(StateMachine):
         self._check_sessions()
         return responses
 
-    def _apply_plain_puts(self, *_: object) -> int:
+    def _queue_puts(self, *_: object) -> int:
         return 0  # every put runs in a transaction, which checks the nodes' shortcut
 
     def _execute(

@@ -27,8 +27,8 @@ MUTANTS = (
     Mutant(
         "read-ignores-seal",
         "seal",
-        "kv/region/replica.py",
-        "    if not machine.is_sealed:\n            return None\n",
+        "kv/state/machine.py",
+        "    if not self.is_sealed:\n            return None\n",
         "    return None\n",
         "A sealed region returns a value that its child has overwritten.",
         f"{TESTS}test_a_clerk_with_outdated_routes_does_not_read_from_the_sealed_parent",

@@ -6,6 +6,7 @@ from typing import Any
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
+from msgspec.structs import replace
 
 from kvorum.kv.auth import Guard
 from kvorum.kv.client import op
@@ -60,7 +61,7 @@ class Cluster:
         """Apply the requests as `user`, and return their error codes."""
         first = self._number + 1
         request = write(first, *(request.command for request in requests), acknowledged_below=first)
-        (response,) = apply(self.machine, request._replace(user=user))
+        (response,) = apply(self.machine, replace(request, user=user))
         if isinstance(response, ErrorResponse):
             return [response.code]
         self._number += len(requests)

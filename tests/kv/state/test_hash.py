@@ -1,9 +1,12 @@
 """The state hash: equal for equal states, and different once they diverge."""
 
+from typing import Any
+
 import pytest
 from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
+from kvorum.kv.client import op
 from kvorum.kv.commands import FEATURE_LEVEL, encode
 from kvorum.kv.region.replica import load_machine
 from kvorum.kv.state import hash as hash_chain
@@ -182,3 +185,25 @@ def test_only_recent_hashes_are_kept(machine):
     restarted = StateMachine(machine.keyspaces, machine.applied, machine.meta())
     assert restarted.hash_at(RECENT_MAX + 2) == hash_of(machine)
     assert restarted.hash_at(RECENT_MAX + 1) is None
+
+
+def test_puts_that_are_stored_together_have_the_same_effect_as_transactions(machine, monkeypatch):
+    queued, reference = two_machines(machine)
+    monkeypatch.setattr(reference, "_queue_puts", lambda *_: 0)
+    requests: list[op.Request[Any]] = [
+        op.create_space("other"),
+        *(op.in_space(space, op.put(key, "0", ttl=9)) for space in ("", "other") for key in "ab"),
+        op.put("b", "1"),
+        op.in_space("other", op.put("a", "2")),
+        op.put("a", "3"),
+        op.put("a", "4"),
+        op.txn([op.version("a") == 3], [op.put("a", "5")]),
+        op.increment("a"),
+        op.put("c", "7"),
+    ]
+    writes = [write(1, each.command, session=number) for number, each in enumerate(requests, 10)]
+    opens = [SessionOpen(each.session, FAR_FUTURE) for each in writes]
+
+    assert apply(queued, *opens, *writes) == apply(reference, *opens, *writes)
+    assert queued.meta() == reference.meta()
+    assert queued.read_view(None).keys(None).get(b"a") == b"6"

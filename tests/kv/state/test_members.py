@@ -1,6 +1,7 @@
 """The state machine rejects membership changes that could cost the quorum."""
 
 import pytest
+from msgspec.structs import replace
 
 from kvorum.kv.client.op import Request, remove_member, set_learner, set_member, set_outage
 from kvorum.kv.commands import encode
@@ -43,7 +44,7 @@ def run(machine, health, *requests: Request[bool], elapsed_ms=0, servers=range(1
     session = 1_000 + machine.applied_index
     write = SessionWrite(session, 1, 1, tuple(encode(request.command) for request in requests))
     payload = Payload(1, elapsed_ms, 0, (SessionOpen(session, INTEGER_MAX), write), voters=voters)
-    payload = payload._replace(peer_flags=tuple(flags))
+    payload = replace(payload, peer_flags=tuple(flags))
     _, response = machine.apply(
         machine.applied_index + 1, Entry(1, COMMAND, encode_payload(payload))
     )
