@@ -91,9 +91,9 @@ class Scenario:
     def propose(self, command):
         """Propose a command as the controller does, and wait until it has been applied."""
         system = self.leader(SYSTEM_REGION).server.system
-        self.healing.wait("idle controller", lambda: not system.has_internal_operations)
+        self.healing.wait("idle controller", lambda: not system.writes.has_internal_operations)
         system.propose_internal([encode(command)])
-        self.healing.wait("the command's entry", lambda: not system.has_internal_operations)
+        self.healing.wait("the command's entry", lambda: not system.writes.has_internal_operations)
 
     def leader(self, region):
         nodes = self.cluster.servers.values()
@@ -154,7 +154,7 @@ def test_a_node_survives_damage_that_it_finds_while_reporting_on_a_split(monkeyp
     replicas = server.placement.peers
     monkeypatch.setattr(replicas, "_setup", replicas._setup._replace(damage_errors=(OSError,)))
     monkeypatch.setattr(replicas.meters[FIRST_REGION], "report", report)
-    server.turn(server._now_ms + 1_000)
+    server.turn(server.timers.now_ms + 1_000)
 
     assert FIRST_REGION not in server.regions
 
@@ -515,10 +515,10 @@ def assert_detected(pattern):
 
 def test_detects_a_stalled_region_that_blocks_the_others(monkeypatch):
     def waits_for_every_leader(policy):
-        return not all(region.role.leader_id for region in policy._unflushed.values())
+        return not all(region.replica.role.leader_id for region in policy._unflushed.values())
 
-    scenario = Scenario(monkeypatch)
     monkeypatch.setattr(FlushPolicy, "is_behind", waits_for_every_leader)
+    scenario = Scenario(monkeypatch)
 
     with pytest.raises(AssertionError, match="liveness: no response to new calls"):
         serve_while_stalled(scenario, 2)
@@ -557,7 +557,7 @@ def test_detects_a_log_batch_that_loses_one_regions_entries(monkeypatch):
 
 
 def test_detects_a_scan_that_stops_at_the_end_of_a_region(monkeypatch):
-    monkeypatch.setattr(op, "_beyond", lambda *_, **__: None)
+    monkeypatch.setattr(op.requests, "range_beyond", lambda *_, **__: None)
 
     assert_detected("stale read")
 
