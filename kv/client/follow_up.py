@@ -15,7 +15,7 @@ from msgspec import Struct
 
 from ...messages.client import Operation
 from ...messages.history import Row
-from ..commands import OPCODES, TRANSACTION, decode
+from ..commands import OPCODE, OPCODES, TRANSACTION, decode
 from ..commands.command import Bound, Command
 from ..commands.leases import TimeToLive
 from ..commands.scan import (
@@ -61,7 +61,7 @@ def is_complete(operation: Operation, result: Any) -> bool:  # noqa: ANN401 - an
 
     A result that is too large for one response is returned only in part.
     """
-    opcode = operation[0]
+    opcode = operation[OPCODE]
     if opcode == TRANSACTION:
         succeeded, results, *deferred = result
         _, _, then, otherwise = operation

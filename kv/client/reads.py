@@ -11,7 +11,7 @@ from ...messages.client import RENEW, STALE, Operation, ReadRequest, ReadRespons
 from ...messages.client_codec import OPERATIONS_MAX
 from ...messages.errors import ErrorCode
 from ...messages.peer import SYSTEM_REGION
-from ..commands import COMMANDS, OPCODES, Cost, revision_of
+from ..commands import COMMANDS, OPCODE, OPCODES, SUBJECT, Cost, revision_of
 from ..commands.leases import Renew
 from ..commands.scan import Count, Scan
 from .outcomes import NEVER, Completion, Failed, Outcome, Token, new_ok, rejected
@@ -232,12 +232,12 @@ def _next_batch(calls: list[ReadCall]) -> list[ReadCall]:
     size = 0
     for index, call in enumerate(calls):
         operation = call.operation
-        if operation[0] in _HEAVY_OPCODES or size >= REQUEST_KEY_BYTES:
+        if operation[OPCODE] in _HEAVY_OPCODES or size >= REQUEST_KEY_BYTES:
             return calls[: index or 1]
-        if operation[0] in _SINGLE_KEY_OPCODES:
-            size += len(operation[1])
-        elif operation[0] == _RENEW:
-            size += LEASE_BYTES * len(operation[1])
+        if operation[OPCODE] in _SINGLE_KEY_OPCODES:
+            size += len(operation[SUBJECT])
+        elif operation[OPCODE] == _RENEW:
+            size += LEASE_BYTES * len(operation[SUBJECT])
     return calls
 
 
@@ -247,6 +247,6 @@ def _array_outcome(operation: Operation, value: tuple[Any, ...], revision: int) 
         return rejected(code, fields[0])
     # The store may have advanced during a long read. A watch that started from the response's
     # revision would miss those changes, so report the revision that was read.
-    if operation[0] in _RANGE_OPCODES and not revision_of(operation):
+    if operation[OPCODE] in _RANGE_OPCODES and not revision_of(operation):
         revision = fields[0]
     return new_ok((fields, revision))

@@ -7,6 +7,7 @@ from typing import Any
 from ...messages.client import (
     LINEARIZABLE,
     RENEW,
+    WAIT,
     Busy,
     ClientReply,
     ErrorResponse,
@@ -22,7 +23,7 @@ from ...messages.client_codec import request_bytes_max
 from ...messages.codec import CodecError
 from ...messages.errors import ErrorCode
 from ...messages.peer import SYSTEM_REGION
-from ..commands import encode, is_write
+from ..commands import OPCODE, SPACE, encode, is_write
 from ..commands.validate import SizeLimits, Validator
 from .admin import NodeCalls, NodeRequest
 from .follow_up import PARTIAL_OPCODES, FollowedCall, follow_up, is_complete
@@ -151,7 +152,7 @@ class Router:
         """
         if failure := _validate(self._write_validator, operation):
             self._completed.append((token, failure))
-        elif operation[-1] is not None and not region and (space := named_space(operation)):
+        elif operation[SPACE] is not None and not region and (space := named_space(operation)):
             self.shards.submit(RoutedCall(token, operation, None, deadline, idle_timeout_s, space))
         else:
             self.send_write(token, operation, deadline, region, idle_timeout_s)
@@ -166,7 +167,7 @@ class Router:
     ) -> None:
         """Submit a validated write to one region."""
         session = self._active.get(region) or self.session(region)
-        if operation[0] in PARTIAL_OPCODES:
+        if operation[OPCODE] in PARTIAL_OPCODES:
             token = FollowedCall(token, operation, LINEARIZABLE, deadline, idle_timeout_s, region)
         if not session.writes.submit(token, operation, deadline, idle_timeout_s):
             self.complete(token, Failed(ErrorCode.QUEUE_FULL))
@@ -178,7 +179,7 @@ class Router:
         if failure := _validate(validator, operation):
             self._completed.append((call.token, failure))
             call.token = None
-        elif operation[-1] is not None and not region and (space := named_space(operation)):
+        elif operation[SPACE] is not None and not region and (space := named_space(operation)):
             timeouts = call.deadline, call.idle_timeout_s
             call.token = RoutedCall(
                 call.token, operation, consistency, *timeouts, space, call.stream
@@ -190,7 +191,7 @@ class Router:
     def send_read(self, consistency: int, call: ReadCall, region: int) -> None:
         """Submit a validated read to one region."""
         session = self._active.get(region) or self.session(region)
-        if call.operation[0] in PARTIAL_OPCODES:
+        if call.operation[OPCODE] in PARTIAL_OPCODES and type(call.token) is not FollowedCall:
             call.token = FollowedCall(
                 call.token,
                 call.operation,
@@ -200,7 +201,10 @@ class Router:
                 region,
                 call,
             )
-        if not session.read(consistency, call):
+        is_watch = consistency == WAIT
+        if not (
+            session.watches.submit(call) if is_watch else session.reads.submit(consistency, call)
+        ):
             self.complete(call.token, Failed(ErrorCode.QUEUE_FULL))
             call.token = None
 
@@ -210,14 +214,14 @@ class Router:
             self.shards.cancel(call.token)
             call.token = None
         elif call.token is not None:
-            self.session(region).cancel(call)
+            self.session(region).watches.cancel(call)
 
     def resume(self, call: ReadCall) -> None:
         """Give a watch credit for the events that were consumed; see `Stream.needs_resume`."""
         if type(call.token) is not RoutedCall:
-            self.session().resume(call)
+            self.session().watches.resume(call)
         elif call.token.read is not None:
-            self.session(call.token.region).resume(call.token.read)
+            self.session(call.token.region).watches.resume(call.token.read)
 
     def complete(self, token: Token, outcome: Outcome) -> None:
         """Record a call's outcome, for `take_completed` to return."""
@@ -373,8 +377,7 @@ class Router:
         if read.idle_timeout_s:
             read.deadline = self._now + read.idle_timeout_s
         self._has_unsent_follow_ups = True
-        if not self.session(call.region).read(call.consistency, read):
-            self.complete(call, Failed(ErrorCode.QUEUE_FULL))
+        self.send_read(call.consistency, read, call.region)
         return None
 
     def take_unresponsive(self) -> set[str]:

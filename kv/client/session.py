@@ -10,9 +10,7 @@ from random import Random
 from typing import Any, ClassVar, NamedTuple
 
 from ...messages.client import (
-    STALE,
     VERSION,
-    WAIT,
     Busy,
     ClientReply,
     ClientRequest,
@@ -34,7 +32,7 @@ from ...messages.errors import ErrorCode
 from .flow_control import FlowControl
 from .login import Authenticator
 from .outcomes import NEVER, Completion
-from .reads import ReadCall, ReadQueue
+from .reads import ReadQueue
 from .selector import AVOID_UNREACHABLE_S, CHECK_S, Action, ServerSelector
 from .subscriptions import RETRIED, Subscriptions
 from .writer import CALLS_MAX, Writer
@@ -125,7 +123,9 @@ class RegionSession:
     The methods that can end calls return their outcomes.
 
     Attributes:
-        writes: Accepts new writes.
+        writes: The queue for new writes.
+        reads: The queue for new reads.
+        watches: The open watches.
         revision: The highest revision seen in any response.
         stale_responses: The number of read responses that were discarded because their revision
             went backwards. It stays 0 unless a server has a bug.
@@ -149,8 +149,8 @@ class RegionSession:
         self._handshake = Handshake()
         self._writer = Writer(region, random, now)
         self.writes = self._writer.queue
-        self._reads = ReadQueue(CALLS_MAX, region)
-        self._watches = Subscriptions(CALLS_MAX, region, shared.watch_check_s)
+        self.reads = ReadQueue(CALLS_MAX, region)
+        self.watches = Subscriptions(CALLS_MAX, region, shared.watch_check_s)
         self._read_flow_control = FlowControl(random)
         self._outbox: list[Outgoing] = []  # for a previous server, to be sent in the next turn
         self._members_at = now + MEMBERS_S if len(self.endpoints) > 1 else now
@@ -169,7 +169,7 @@ class RegionSession:
     @property
     def has_work(self) -> bool:
         """Whether any call is pending."""
-        return self.writes.pending > 0 or self._reads.pending > 0 or self._watches.pending > 0
+        return self.writes.pending > 0 or self.reads.pending > 0 or self.watches.pending > 0
 
     @property
     def endpoint(self) -> str:
@@ -181,21 +181,6 @@ class RegionSession:
         """All known servers."""
         return tuple(self._selector.endpoints)
 
-    def read(self, consistency: int, call: ReadCall) -> bool:
-        """Queue a read or a watch. Return False if too many are pending."""
-        if self._is_at_follower and consistency != STALE:
-            self._is_at_follower = False
-            self._handshake.repeat()  # the Welcome will name the leader
-        if consistency == WAIT:
-            return self._watches.submit(call)
-        return self._reads.submit(consistency, call)
-
-    def cancel(self, call: ReadCall) -> None:
-        self._watches.cancel(call)
-
-    def resume(self, call: ReadCall) -> None:
-        self._watches.resume(call)
-
     def fail_oversized_writes(self, size: int) -> list[Completion]:
         """Fail the pending writes that would not fit into a request of `size` bytes."""
         return self.writes.abandon_larger_than(size - REQUEST_HEADER_BYTES)
@@ -203,9 +188,7 @@ class RegionSession:
     def fail_all(self, code: ErrorCode) -> list[Completion]:
         """Complete every pending call with this error."""
         return (
-            self.writes.abandon_all(code)
-            + self._reads.fail_all(code)
-            + self._watches.fail_all(code)
+            self.writes.abandon_all(code) + self.reads.fail_all(code) + self.watches.fail_all(code)
         )
 
     def on_region_sealed(self, *, keep_reads: bool) -> list[Completion]:
@@ -214,9 +197,9 @@ class RegionSession:
         The writes of an open session keep waiting, because only a peer knows if they were executed.
         """
         self._fail_writes_without_session()
-        self._completed += self._watches.fail_all(ErrorCode.REGION_SEALED)
+        self._completed += self.watches.fail_all(ErrorCode.REGION_SEALED)
         if not keep_reads:
-            self._completed += self._reads.fail_all(ErrorCode.REGION_SEALED)
+            self._completed += self.reads.fail_all(ErrorCode.REGION_SEALED)
         return self._take_completed()
 
     def on_reply(self, endpoint: str, reply: ClientReply, now: float) -> list[Completion]:
@@ -244,8 +227,8 @@ class RegionSession:
     def turn(self, now: float) -> tuple[list[Outgoing], list[Completion]]:
         """Return the messages to send, and the calls that have timed out."""
         self._now = now
-        watches = self._watches
-        if now >= self.writes.due or now >= self._reads.due or now >= watches.due:
+        watches = self.watches
+        if now >= self.writes.due or now >= self.reads.due or now >= watches.due:
             self._expire(now)
         messages, self._outbox = self._outbox, []
         if watches.closes:
@@ -258,7 +241,7 @@ class RegionSession:
 
     def due(self, now: float) -> float:
         """Return the time of the next timeout or retry, when the caller must call `turn()`."""
-        writes, reads, watches = self.writes, self._reads, self._watches
+        writes, reads, watches = self.writes, self.reads, self.watches
         ack_at = NEVER if writes.pending else self._writer.acknowledge_at
         if not self.has_work:
             return now if watches.closes else ack_at
@@ -272,6 +255,10 @@ class RegionSession:
                 due = resume_at
         return due
 
+    @property
+    def _needs_leader(self) -> bool:
+        return bool(self.writes.pending or self.watches.pending or not self.reads.all_stale)
+
     def _take_completed(self) -> list[Completion]:
         completed, self._completed = self._completed, []
         return completed + self._writer.take_completed() if self._writer.completed else completed
@@ -279,17 +266,19 @@ class RegionSession:
     def _expire(self, now: float) -> None:
         if now >= self.writes.due:
             self._completed += self.writes.expire(now, self._writer.flow_control.code)
-        for queue in (self._reads, self._watches):
+        for queue in (self.reads, self.watches):
             self._completed += queue.expire(now, self._read_flow_control.code)
 
     def _closes(self) -> list[Outgoing]:
-        return [(self.endpoint, each) for each in self._watches.take_closes()]
+        return [(self.endpoint, each) for each in self.watches.take_closes()]
 
     def _requests(self) -> list[Outgoing]:
         messages: list[Outgoing] = []
         selector, handshake, now = self._selector, self._handshake, self._now
-        awaits_result = self._reads.in_flight or self.writes.in_flight
-        awaits_result = awaits_result or (handshake.is_sent and self._writer.is_opening)
+        awaits_result = self.reads.in_flight or self.writes.in_flight
+        awaits_result = awaits_result or (
+            self.writes.pending and handshake.is_sent and self._writer.is_opening
+        )
         if awaits_result or handshake.is_unanswered or handshake.is_logging_in:
             action = selector.check_timeouts(now, self.writes.bytes_in_flight)
             if action is not Action.WAIT:
@@ -300,12 +289,13 @@ class RegionSession:
             selector.reset_timers(now)
 
         requests: list[ClientRequest] = []
-        if not handshake.is_sent:
+        if not handshake.is_sent or (self._is_at_follower and self._needs_leader):
+            self._is_at_follower = False  # the Welcome will name the leader
             requests += self._start_handshake()
         if not handshake.is_logging_in:
             if self.writes.pending:
                 requests += self._writer.requests(selector.endpoint, self._next_id, now)
-            has_reads = self._reads.pending or self._watches.pending
+            has_reads = self.reads.pending or self.watches.pending
             if has_reads and now >= self._read_flow_control.not_before:
                 requests += self._read_requests()
             if now >= self._members_at:
@@ -326,15 +316,15 @@ class RegionSession:
 
     def _read_requests(self) -> list[ClientRequest]:
         requests: list[ClientRequest] = []
-        if self._reads.pending:
-            requests += self._reads.requests(self._request_id + 1, self._read_flow_control.window)
+        if self.reads.pending:
+            requests += self.reads.requests(self._request_id + 1, self._read_flow_control.window)
             self._request_id += len(requests)
-        if self._watches.pending:
-            requests += self._watches.requests(self._next_id, self._now)
-            if self._now >= self._watches.check_at:
+        if self.watches.pending:
+            requests += self.watches.requests(self._next_id, self._now)
+            if self._now >= self.watches.check_at:
                 self._handshake.on_sent(with_login=False)  # the Welcome reveals a new leader
                 hello = Hello(self._next_id(), VERSION, self._region)
-                requests += hello, self._watches.check(self._next_id(), self._now)
+                requests += hello, self.watches.check(self._next_id(), self._now)
         return requests
 
     def _on_timeout(self, action: Action) -> list[Outgoing]:
@@ -364,8 +354,7 @@ class RegionSession:
         is_current = endpoint == self.endpoint and reply.request_id >= self._first_id
         if reply.leader in ("", self.endpoint):
             return
-        needs_leader = self.writes.pending or self._watches.pending or not self._reads.all_stale
-        if (is_current and needs_leader) or self._selector.is_overdue(self._now):
+        if (is_current and self._needs_leader) or self._selector.is_overdue(self._now):
             self._switch("not the leader", reply.leader)
         elif is_current:
             self._is_at_follower = True
@@ -391,14 +380,14 @@ class RegionSession:
     def _on_read_response(self, endpoint: str, reply: ReadResponse) -> None:
         if reply.revision >= self.revision:
             self.revision = reply.revision
-        elif self._reads.is_stale(reply, self.revision) and _SEALED not in reply.values:
+        elif self.reads.is_stale(reply, self.revision) and _SEALED not in reply.values:
             # Accepting it would let this client see time go backwards.
             self.stale_responses += 1
-            self._reads.resend(reply.request_id)
+            self.reads.resend(reply.request_id)
             if endpoint == self.endpoint:
                 self._switch("stale response")
             return
-        completed = self._reads.on_response(reply)
+        completed = self.reads.on_response(reply)
         self._completed += completed
         if completed:
             self._on_result(endpoint, self._read_flow_control)
@@ -409,7 +398,7 @@ class RegionSession:
         if endpoint != self.endpoint:
             return
         self.revision = max(self.revision, reply.revision)
-        self._completed += self._watches.on_events(reply, self._now)
+        self._completed += self.watches.on_events(reply, self._now)
         for update in reply.updates:
             if update.code and update.code in RETRIED:
                 self._on_error(endpoint, ErrorResponse(0, update.watch, update.code, ""))
@@ -421,7 +410,7 @@ class RegionSession:
         if endpoint != self.endpoint:
             return
         self._selector.on_result(self._now)  # resending would only add to the server's work
-        self._reads.extend(self._now, reply.request_id)
+        self.reads.extend(self._now, reply.request_id)
         if not reply.request_id:
             self.writes.extend(self._now)
 
@@ -445,7 +434,7 @@ class RegionSession:
         if is_write:
             is_latest = self._writer.on_error(endpoint, reply, is_current=is_current)
         else:
-            is_latest = self._reads.resend(reply.number) or self._watches.reopen(reply.number)
+            is_latest = self.reads.resend(reply.number) or self.watches.reopen(reply.number)
         is_acknowledgement = is_write and not self.has_work
         if not is_current or not (is_latest or is_acknowledgement):
             return
@@ -492,8 +481,8 @@ class RegionSession:
         if reply.code == ErrorCode.REGION_NOT_FOUND and not reply.leader:
             self._shared.check_route(self._region, self._now)
         if reply.code == ErrorCode.REGION_GONE:
-            self._completed += self._reads.fail_all(ErrorCode.REGION_GONE)
-            self._completed += self._watches.fail_all(ErrorCode.REGION_GONE)
+            self._completed += self.reads.fail_all(ErrorCode.REGION_GONE)
+            self._completed += self.watches.fail_all(ErrorCode.REGION_GONE)
             self._writer.on_region_gone(endpoint, reply)
         elif reply.code == ErrorCode.REGION_SEALED:  # it refuses to open a session
             self._fail_writes_without_session()
@@ -534,7 +523,7 @@ class RegionSession:
             self._shared.observer.on_retry(self.endpoint, cause)
             if self._region and self._selector.record_switch(self._now):
                 self._shared.check_route(self._region, self._now)
-        self._watches.reopen_all()
+        self.watches.reopen_all()
         self._outbox += self._closes()  # they count against the old server's limits
         if leader is None:
             self._selector.try_next(self._now)
@@ -548,7 +537,7 @@ class RegionSession:
 
     def _resend_all(self) -> None:
         self._writer.resend_all()
-        self._reads.resend_all()
+        self.reads.resend_all()
 
     _HANDLERS: ClassVar[dict[type, Callable[["RegionSession", str, Any], None]]] = {
         Welcome: _on_welcome,

@@ -29,7 +29,7 @@ from ...messages.regions import (
     decode_space,
     intersection,
 )
-from ..commands import TRANSACTION, decode, encode
+from ..commands import OPCODE, SPACE, TRANSACTION, decode, encode
 from ..commands.command import Name
 from ..commands.delete import DeleteRange
 from ..commands.regions import ListRegions
@@ -60,7 +60,7 @@ _REROUTED = {ErrorCode.SHARDED, ErrorCode.REGION_SEALED, ErrorCode.REGION_GONE}
 _MISROUTED = {ErrorCode.WRONG_REGION, ErrorCode.CROSS_SHARD}
 _TRANSIENT = {ErrorCode.UNAVAILABLE, ErrorCode.OVERLOADED, ErrorCode.QUEUE_FULL}
 _KEYED_OPCODES = RANGE_OPCODES | SINGLE_KEY_OPCODES
-_SPACE = itemgetter(-1)
+_SPACE = itemgetter(SPACE)
 _REVISION_SORTS = SORT_OPTIONS["create_revision"] | SORT_OPTIONS["mod_revision"]
 
 
@@ -69,10 +69,10 @@ def named_space(operation: Operation) -> bytes | None:
 
     The operation must already be validated.
     """
-    if operation[0] in _KEYED_OPCODES or operation[0] == COMPACT:
-        space: bytes | None = operation[-1]
+    if operation[OPCODE] in _KEYED_OPCODES or operation[OPCODE] == COMPACT:
+        space: bytes | None = operation[SPACE]
         return space
-    if operation[0] == TRANSACTION:
+    if operation[OPCODE] == TRANSACTION:
         _, compares, then, otherwise = operation
         spaces = [*map(_SPACE, compares), *map(named_space, (*then, *otherwise))]
         return next(filter(None, spaces), None)
@@ -271,7 +271,7 @@ class ShardRouter:
             self._send(call, routes.all[0])
         elif code := sharding_error(operation, call.space, sharding):
             self._refuse(call, routes, code)
-        elif operation[0] in RANGE_OPCODES and not sharding.is_one_shard(_keys_of(operation)):
+        elif operation[OPCODE] in RANGE_OPCODES and not sharding.is_one_shard(_keys_of(operation)):
             self._dispatch_range(call, routes)
         else:
             key, _ = _keys_of(operation)

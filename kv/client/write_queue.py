@@ -17,7 +17,15 @@ from ...messages.client import BatchResult, Operation, Result, WriteRequest
 from ...messages.client_codec import OPERATIONS_MAX
 from ...messages.errors import ErrorCode
 from ...messages.peer import SYSTEM_REGION
-from ..commands import COMMANDS, LARGE_RESULTS_MAX, TRANSACTION, Cost, cost_of, encode
+from ..commands import (
+    COMMANDS,
+    LARGE_RESULTS_MAX,
+    OPCODE,
+    TRANSACTION,
+    Cost,
+    cost_of,
+    encode,
+)
 from ..commands.command import Noop, approximate_size
 from .outcomes import NEVER, Completion, Failed, Outcome, Token, Unknown, new_ok, rejected
 
@@ -125,7 +133,7 @@ class WriteQueue:
         bounds = self._bounds
         if len(self._calls) >= bounds.calls_max or self._bytes + size > bounds.bytes_max:
             return False
-        cost = _FIXED_COSTS.get(operation[0]) or cost_of(operation)
+        cost = _FIXED_COSTS.get(operation[OPCODE]) or cost_of(operation)
         self._calls.append(QueuedWrite(token, operation, deadline, idle_timeout_s, size, cost))
         self._bytes += size
         self.pending += 1

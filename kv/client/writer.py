@@ -92,9 +92,7 @@ class Writer:
     def is_opening(self) -> bool:
         """Whether writes wait for a session, or for the Welcome before it."""
         # OpenSession must carry a deadline, which the client learns from the Welcome.
-        needs_welcome = (
-            self.queue.pending and not self.queue.session and self._open_before_ms is None
-        )
+        needs_welcome = not self.queue.session and self._open_before_ms is None
         return bool(self._open_request_id or needs_welcome)
 
     def take_completed(self) -> list[Completion]:

@@ -44,8 +44,12 @@ from .watch import Changes
 FEATURE_LEVEL = 1
 """The highest feature level this version supports. New commands or semantics raise it."""
 
-OPCODE = 0
-"""The index of the opcode in an operation. `decode` names the other fields."""
+OPCODE, SUBJECT, SPACE = 0, 1, -1
+"""The indexes of the fields that route an operation. `decode` names all of them.
+
+The subject is a single-key command's key, or the leases of a renewal. A command that takes a space
+has it last.
+"""
 
 
 class Kind(Enum):

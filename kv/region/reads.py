@@ -8,7 +8,7 @@ from ...messages.access import USERS
 from ...messages.client import LEASE, RENEW, STALE, ReadRequest, ReadResponse
 from ...messages.errors import ErrorCode
 from ...messages.payload import UnsupportedFeatureLevel
-from ..commands import decode, revision_of
+from ..commands import SPACE, decode, revision_of
 from ..commands.command import Rejected, Sliced, approximate_size
 from ..state.machine import StateMachine
 from .host import LARGE_BYTES, Host
@@ -95,7 +95,7 @@ class Reads:
             return job.lane is Lane.RENEWAL
         revision = self._replica.machine.revision
         return all(
-            0 < revision_of(operation) <= revision and operation[-1] != USERS
+            0 < revision_of(operation) <= revision and operation[SPACE] != USERS
             for operation in job.subject.operations
         )
 

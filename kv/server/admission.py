@@ -20,7 +20,7 @@ from ...messages.errors import ErrorCode
 from ...messages.payload import SessionOpen, SessionWrite
 from ...messages.peer import SYSTEM_REGION
 from ...messages.regions import RegionState
-from ..commands import COMMANDS, OPCODES, decode, specs_in
+from ..commands import COMMANDS, OPCODE, OPCODES, decode, specs_in
 from ..commands.leases import Renew, Revoke
 from ..commands.spans import region_error
 from ..commands.validate import SizeLimits, UnknownOperation, Validator
@@ -239,7 +239,7 @@ class Admission:
         elif request.consistency == RENEW:
             if request.region != SYSTEM_REGION:
                 raise CodecError("leases can be renewed only in the system region")
-            if any(operation[0] != OPCODES[Renew] for operation in operations):
+            if any(operation[OPCODE] != OPCODES[Renew] for operation in operations):
                 raise CodecError("a renewal request may contain only Renew operations")
             return self._write_validator
         return self._read_validator

@@ -4,6 +4,7 @@ import math
 from collections.abc import Callable
 from datetime import timedelta
 from enum import Enum
+from functools import cache
 from typing import TYPE_CHECKING, Any, Generic, Literal, NamedTuple
 
 from ....messages.client import LEASE as LEASE_READ
@@ -115,6 +116,7 @@ def to_milliseconds(ttl: Duration) -> int:
     return math.ceil(seconds * 1000)
 
 
+@cache
 def consistency_code(consistency: str) -> int:
     """Return the wire code of a consistency level."""
     if consistency not in CONSISTENCY_LEVELS:
