@@ -84,11 +84,12 @@ class LoadPlan(NamedTuple):
     round_puts: int = 0  # puts per watch round
     public_key: str | None = None  # set if the cluster requires encryption
     login: str | None = None  # path to a user's key file
+    idle_watches: int = 0
 
 
 def main() -> int:
     """Run the load and print its result; the exit code is 1 if no operation succeeded."""
-    arguments = _arguments()
+    arguments = parse_arguments()
     try:
         with nullcontext() if arguments.endpoints else Cluster(3) as cluster:
             if cluster:
@@ -103,7 +104,8 @@ def main() -> int:
     return 0 if result["ops"] else 1
 
 
-def _arguments() -> argparse.Namespace:
+def parse_arguments() -> argparse.Namespace:
+    """Parse the command line, and fill in the defaults that depend on other options."""
     parser = argparse.ArgumentParser(prog="python -m kvorum.bench.load", description=__doc__)
     help_text = "`mixed` alternates puts and gets; `watch` and `prefixes` require --seconds"
     parser.add_argument("--op", choices=OPS, default="put", help=help_text)
@@ -115,6 +117,8 @@ def _arguments() -> argparse.Namespace:
     length = parser.add_mutually_exclusive_group()
     length.add_argument("--total", type=int, default=0, help="number of operations")
     length.add_argument("--seconds", type=float, default=0.0, help="default: 10")
+    help_text = "watches to keep open on distinct prefixes that are never written"
+    parser.add_argument("--idle-watches", type=int, default=0, help=help_text)
     parser.add_argument("--value-bytes", type=int, default=256)
     parser.add_argument("--keys", type=int, default=100_000, help="number of distinct keys")
     parser.add_argument(
@@ -140,7 +144,7 @@ def _arguments() -> argparse.Namespace:
 
 
 def _run(arguments: argparse.Namespace) -> LoadResult:
-    plans = [_plan(arguments, index) for index in range(arguments.processes)]
+    plans = [plan_for(arguments, index) for index in range(arguments.processes)]
     columns = (BarColumn(), TextColumn("{task.fields[ops]:,} done"), TimeRemainingColumn())
     with Progress(*columns, auto_refresh=False, disable=not sys.stderr.isatty()) as progress:
         goal = arguments.total or arguments.seconds
@@ -163,7 +167,7 @@ def _run(arguments: argparse.Namespace) -> LoadResult:
     return {name: getattr(arguments, name) for name in names} | summarize(measurement)
 
 
-def _plan(arguments: argparse.Namespace, index: int) -> LoadPlan:
+def plan_for(arguments: argparse.Namespace, index: int) -> LoadPlan:
     """Return the share of the clients, connections and keys for load generator process `index`."""
 
     def share(total: int) -> int:
@@ -183,6 +187,7 @@ def _plan(arguments: argparse.Namespace, index: int) -> LoadPlan:
         endpoints=arguments.endpoints,
         public_key=arguments.public_key,
         login=arguments.login,
+        idle_watches=share(arguments.idle_watches),
         round_puts=share(ROUND_PREFIXES if arguments.op == "prefixes" else shared_puts),
     )
 
@@ -246,8 +251,7 @@ def run_load(
 async def _load(
     plan: LoadPlan, on_progress: OnProgress, on_start: Callable[[], object]
 ) -> Measurement:
-    keys = [b"key/%09d" % number for number in plan.keys]
-    Random(0).shuffle(keys)
+    keys = shuffled_keys(plan)
     cluster = resolve_target(plan.endpoints, plan.login, plan.public_key)
     clerks = [AsyncClerk(cluster, timeout=plan.timeout_s) for _ in range(plan.conns)]
     calls = [_operation(plan, clerk) for clerk in clerks]
@@ -258,34 +262,63 @@ async def _load(
         await asyncio.gather(*(call(keys[0]) for call in calls for _ in range(2)))
         if plan.op in WATCH_OPS:
             await watches.warm_up()
+        await asyncio.gather(*map(_watch_idly, cycle(clerks), range(plan.idle_watches)))
     except KvorumError as error:
         sys.exit(f"kvorum.bench.load: {', '.join(plan.endpoints)}: {error}")
+    work = watches.run() if plan.op in WATCH_OPS else run_clients(plan, calls, keys, recorder)
+    measurement = await measure(plan, recorder, work, on_progress, on_start)
+    for clerk in clerks:
+        clerk.close()
+    return measurement
+
+
+def shuffled_keys(plan: LoadPlan) -> list[bytes]:
+    """Return every key once, in the same order in each run."""
+    keys = [b"key/%09d" % number for number in plan.keys]
+    Random(0).shuffle(keys)
+    return keys
+
+
+async def run_clients(
+    plan: LoadPlan, calls: Sequence[Call], keys: list[bytes], recorder: Recorder
+) -> None:
+    """Run the plan's clients to the end. `calls` has the operation of each connection."""
+    remaining = _until_deadline(recorder, islice(cycle(keys), plan.total or None))
+    clients = islice(cycle(calls), plan.clients)
+    await asyncio.gather(*(_client(call, remaining, recorder) for call in clients))
+
+
+async def measure(
+    plan: LoadPlan,
+    recorder: Recorder,
+    work: Awaitable[None],
+    on_progress: OnProgress = lambda _: None,
+    on_start: Callable[[], object] = lambda: None,
+) -> Measurement:
+    """Start the clock, await `work`, and return what it has recorded."""
     gc.collect()
     gc.freeze()  # keeps the garbage collector from scanning the keys
     asyncio.get_running_loop().add_signal_handler(signal.SIGINT, recorder.end)
     on_start()
     recorder.start(time.perf_counter(), plan.seconds or math.inf)
     cpu_before = time.process_time()
-    remaining = _until_deadline(recorder, islice(cycle(keys), plan.total or None))
     progress = asyncio.create_task(_report_progress(recorder, on_progress))
-    if plan.op in WATCH_OPS:
-        await watches.run()
-    else:
-        await asyncio.gather(
-            *(
-                _client(calls[client % plan.conns], remaining, recorder)
-                for client in range(plan.clients)
-            )
-        )
+    await work
     progress.cancel()
     recorder.finish(time.perf_counter())
     cpu_s = time.process_time() - cpu_before
-    for clerk in clerks:
-        clerk.close()
     minutes = [*recorder.minutes, recorder.minute]
     return Measurement(
         recorder.started, recorder.ended, recorder.longest_pause_s, recorder.failed, minutes, cpu_s
     )
+
+
+async def _watch_idly(clerk: AsyncClerk, number: int) -> None:
+    """Open a watch that lasts as long as the clerk, and wait until the server has it."""
+    watch = clerk.watch(b"idle/%d/%d/" % (os.getpid(), number), after=clerk.revision - 1)
+    watch.request_progress(clerk.revision)
+    await anext(watch)
+    watch.each(lambda _: None)
 
 
 def _operation(plan: LoadPlan, clerk: AsyncClerk) -> Call:

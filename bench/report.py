@@ -55,8 +55,15 @@ GOALS = (
     Goal("put-64", "p99_ms", "put p99, 64 clients", 1, 0.5),
     Goal("put-1", "p50_ms", "put p50, 1 client", 1.6, 1),
     Goal("get-1", "p50_ms", "linearizable get p50, 1 client", 1.4, 1),
+    Goal("python-put-64", "per_s", "Python: puts/s, 64 tasks", 1, 3),
+    Goal("python-get-64", "per_s", "Python: gets/s, 64 tasks", 1, 4),
+    Goal("python-put-1", "p50_ms", "Python: put p50, 1 task", 1.6, 1),
+    Goal("python-get-1", "p50_ms", "Python: get p50, 1 task", 1.4, 1),
+    Goal("put-64-watched", "per_s", "puts/s beside 10,000 idle watches", 1.3, 3),
+    Goal("watch-1", "per_s", "events/s, 1 watcher", 1.2, 3),
     Goal("watch-100", "per_s", "events/s, 100 watchers", 1.2, 3),
-    Goal("prefixes-1000", "per_s", "events/s, 1,000 prefixes", 1, 2),
+    Goal("watch-10000", "per_s", "events/s, 10,000 watchers", 1.2, 3),
+    Goal("prefixes-1000", "per_s", "events/s, 1,000 prefixes", 1.2, 2),
     Goal("keepalive-1000", "per_s", "keep-alives/s", 1.2, 3),
     Goal("txn-1000", "per_s", "transactions/s, 1,000 clients", 1, 4),
     Goal("keys", "memory_mb", "memory per node, many keys", 1, 0.5),
@@ -68,6 +75,7 @@ GOALS = (
             ("put-1000", "puts/s, 1,000 clients", 1.5, 3),
             ("put-64", "puts/s, 64 clients", 1, 1.5),
             ("get-1000", "linearizable gets/s, 1,000 clients", 2, 4),
+            ("watch-1", "events/s, 1 watcher", 1, 2),
             ("watch-100", "events/s, 100 watchers", 1, 2),
             ("watch-10000", "events/s, 10,000 watchers", 1, 2),
             ("prefixes-1000", "events/s, 1,000 prefixes", 1, 2),
@@ -89,6 +97,7 @@ METRICS = {
     "disk_mb": ("total disk, MB", "{:,.0f}"),
     "restart_ms": ("downtime after killing all nodes, ms", "{:,.0f}"),
     "gap_ms": ("downtime after leader kill, ms", "{:,.0f}"),
+    "idle_percent": ("CPU of three idle nodes, % of a core", "{:,.1f}"),
 }
 """Maps each reported metric to its title and number format."""
 
@@ -152,14 +161,18 @@ def goals_table(results: Results) -> str:
     return markdown(rows) if len(rows) > 1 else "Goals cannot be checked without etcd results."
 
 
-def transaction_costs(results: Results) -> list[str]:
-    """Describe, for each system, how much more a conditional put costs than a plain one."""
+def relative_costs(results: Results) -> list[str]:
+    """Describe, for each system, how much a condition or idle watches slow down a put."""
     lines = []
-    for system, rounds in results.get("txn-1000", {}).items():
-        txn, put = medians(rounds), medians(results.get("put-1000", {}).get(system, []))
-        if txn.get("per_s") and put:
-            cost = put["per_s"] / txn["per_s"]
-            lines.append(f"- {system}: a transaction takes {cost:.2f} times as long as a put")
+    for row, plain_row, subject in (
+        ("txn-1000", "put-1000", "a transaction"),
+        ("put-64-watched", "put-64", "a put beside 10,000 idle watches"),
+    ):
+        for system, rounds in results.get(row, {}).items():
+            actual, plain = medians(rounds), medians(results.get(plain_row, {}).get(system, []))
+            if actual.get("per_s") and plain:
+                cost = plain["per_s"] / actual["per_s"]
+                lines.append(f"- {system}: {subject} takes {cost:.2f} times as long as a plain put")
     return lines
 
 

@@ -3,8 +3,8 @@
     python -m kvorum.bench.versus [--quick] [--rows put-1000,get-1,gap] [--save]
 
 All systems run at once, but only one is under load at a time. Each round runs every workload (one
-table row) on every system, and the tables show the medians over the rounds. The `keys` and `gap`
-workloads kill nodes, so they start a fresh cluster each time.
+table row) on every system, and the tables show the medians over the rounds. The `keys`, `gap` and
+`idle` workloads start a fresh cluster each time.
 """
 
 import argparse
@@ -18,7 +18,7 @@ from pathlib import Path
 
 from .machine import describe_machine
 from .measurements import LoadResult
-from .report import GOALS, Results, goals_table, medians, results_table, transaction_costs
+from .report import GOALS, Results, goals_table, medians, relative_costs, results_table
 from .systems.base import Load, System, SystemFailed
 from .systems.etcd import Etcd
 from .systems.gateway import EtcdGateway
@@ -26,7 +26,7 @@ from .systems.kvorum import CHECKOUT, Kvorum, SecuredKvorum, git_commit
 from .systems.pysync import PySyncObj
 from .systems.redis import Redis
 from .workloads import (
-    FAULT_ROWS,
+    FRESH_ROWS,
     FULL,
     LOADS,
     QUICK,
@@ -38,9 +38,9 @@ from .workloads import (
 )
 
 OTHER_SYSTEMS = (Etcd, EtcdGateway, Redis, PySyncObj)
-WITHOUT_FAULT_ROWS = (EtcdGateway.name, Redis.name, PySyncObj.name)
+WITHOUT_FRESH_ROWS = (EtcdGateway.name, Redis.name, PySyncObj.name)
 OUTPUT_DIRECTORY = CHECKOUT / "docs/benchmarks"
-ROWS = [*LOADS, *FAULT_ROWS]
+ROWS = [*LOADS, *FRESH_ROWS]
 
 Systems = dict[str, Callable[[], System]]
 
@@ -56,12 +56,12 @@ def main() -> int:
     systems = _systems(arguments)
     results: Results = {}
     if arguments.goals:
-        arguments.rows = [row for row in arguments.rows if _has_goal(row, "etcd")]
+        arguments.rows = [row for row in arguments.rows if row == "idle" or _has_goal(row, "etcd")]
     try:
         for rows in _by_value_size([row for row in arguments.rows if row in LOADS]):
             _run_loads(rows, systems, size, results, only_goals=arguments.goals)
-        _run_fault_rows(
-            [row for row in arguments.rows if row in FAULT_ROWS], systems, size, results
+        _run_fresh_rows(
+            [row for row in arguments.rows if row in FRESH_ROWS], systems, size, results
         )
     except KeyboardInterrupt:
         print("stopped; partial results:")
@@ -69,7 +69,7 @@ def main() -> int:
         print(f"{error}; partial results:")
     notes = _notes(size)
     tables = [results_table(results), goals_table(results)] if results else ["No results."]
-    if costs := transaction_costs(results):
+    if costs := relative_costs(results):
         tables.append("\n".join(costs))
     report = "\n\n".join(["\n".join(f"- {note}" for note in notes), *tables])
     print(f"\n{report}")
@@ -96,7 +96,7 @@ def _arguments() -> argparse.Namespace:
     parser = argparse.ArgumentParser(prog="python -m kvorum.bench.versus", description=__doc__)
     parser.add_argument("--quick", action="store_true", help="one short round, fewer keys")
     parser.add_argument("--rows", type=_rows, default=ROWS, help=f"any of: {','.join(ROWS)}")
-    parser.add_argument("--goals", action="store_true", help="run only loads that have a goal")
+    parser.add_argument("--goals", action="store_true", help="only loads with a goal, and `idle`")
     parser.add_argument("--only", action="append", help="run only this system; can be repeated")
     parser.add_argument(
         "--tree",
@@ -112,7 +112,7 @@ def _arguments() -> argparse.Namespace:
     parser.add_argument("--seconds", type=float, help="duration of each load")
     parser.add_argument("--keys", type=int, help="number of keys in each load")
     parser.add_argument("--many-keys", type=int, help="number of keys in the `keys` row")
-    parser.add_argument("--watch-s", type=float, help="seconds to keep measuring after a kill")
+    parser.add_argument("--watch-s", type=float, help="seconds to measure after a kill, or idle")
     parser.add_argument("--save", action="store_true", help="write results to docs/benchmarks/")
     return parser.parse_args()
 
@@ -150,8 +150,10 @@ def _systems(arguments: argparse.Namespace) -> Systems:
 
 def _by_value_size(rows: list[str]) -> list[list[str]]:
     """Group workload names by the size of the values that each workload uses."""
-    sizes = sorted({LOADS[row][2] for row in rows}, key=lambda size: (size != VALUE_BYTES, size))
-    return [[row for row in rows if LOADS[row][2] == size] for size in sizes]
+    sizes = sorted(
+        {LOADS[row].value_bytes for row in rows}, key=lambda size: (size != VALUE_BYTES, size)
+    )
+    return [[row for row in rows if LOADS[row].value_bytes == size] for size in sizes]
 
 
 def _has_goal(row: str, system: str) -> bool:
@@ -168,8 +170,9 @@ def _run_loads(
         for name in running:
             _print_result(0, "fill", name, _run_alone(name, running, fill_load(size.keys)))
         for number, row, name in _schedule(rows, list(running), size.rounds):
-            if LOADS[row][0] in running[name].ops and (not only_goals or _has_goal(row, name)):
-                result = _run_alone(name, running, row_load(row, size))
+            load = row_load(row, size)
+            if running[name].supports(load) and (not only_goals or _has_goal(row, name)):
+                result = _run_alone(name, running, load)
                 _record(results, number, row, name, result)
 
 
@@ -181,11 +184,11 @@ def _run_alone(name: str, running: Mapping[str, System], load: Load) -> LoadResu
     return running[name].run(load)
 
 
-def _run_fault_rows(rows: list[str], systems: Systems, size: Size, results: Results) -> None:
-    names = [name for name in systems if name not in WITHOUT_FAULT_ROWS]
+def _run_fresh_rows(rows: list[str], systems: Systems, size: Size, results: Results) -> None:
+    names = [name for name in systems if name not in WITHOUT_FRESH_ROWS]
     for number, row, name in _schedule(rows, names, size.rounds):
         with systems[name]() as system:
-            result = FAULT_ROWS[row](system, size)
+            result = FRESH_ROWS[row](system, size)
         _record(results, number, row, name, result)
 
 
@@ -204,7 +207,7 @@ def _record(results: Results, number: int, row: str, name: str, result: LoadResu
 
 def _print_result(number: int, row: str, name: str, result: LoadResult) -> None:
     figures = ", ".join(f"{figure} {value:,.2f}" for figure, value in medians([result]).items())
-    print(f"round {number}: {row:<12} {name:<10} {figures}", flush=True)
+    print(f"round {number}: {row:<14} {name:<10} {figures}", flush=True)
 
 
 def _notes(size: Size) -> list[str]:

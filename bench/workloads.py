@@ -30,28 +30,38 @@ class Size(NamedTuple):
     seconds: float  # for each load; see WRITE_FACTOR
     keys: int  # in the steady loads
     many_keys: int  # in the `keys` row
-    watch_s: float  # how long writes are measured after nodes were killed
+    watch_s: float  # how long writes are measured after nodes were killed, and idle nodes
 
 
 FULL = Size(rounds=3, seconds=6.0, keys=100_000, many_keys=500_000, watch_s=12.0)
 QUICK = Size(rounds=1, seconds=2.0, keys=10_000, many_keys=20_000, watch_s=4.0)
 
+
+class Row(NamedTuple):
+    """A steady workload. The fields are those of `Load`."""
+
+    op: str
+    clients: int
+    value_bytes: int = VALUE_BYTES
+    idle_watches: int = 0
+    is_python: bool = False
+
+
 LOADS = {
+    **{f"{op}-{clients}": Row(op, clients) for op in ("put", "get") for clients in CLIENTS},
     **{
-        f"{op}-{clients}": (op, clients, VALUE_BYTES)
+        f"python-{op}-{tasks}": Row(op, tasks, is_python=True)
         for op in ("put", "get")
-        for clients in CLIENTS
+        for tasks in (1, 64)
     },
-    **{
-        f"put-64-{name}": ("put", 64, value_bytes)
-        for name, value_bytes in OTHER_VALUE_SIZES.items()
-    },
-    **{f"watch-{clients}": ("watch", clients, VALUE_BYTES) for clients in (1, 100, 10_000)},
-    "prefixes-1000": ("prefixes", 1_000, VALUE_BYTES),
-    "txn-1000": ("txn", 1_000, VALUE_BYTES),
-    "keepalive-1000": ("keepalive", 1_000, VALUE_BYTES),
+    **{f"put-64-{name}": Row("put", 64, size) for name, size in OTHER_VALUE_SIZES.items()},
+    "put-64-watched": Row("put", 64, idle_watches=10_000),
+    **{f"watch-{clients}": Row("watch", clients) for clients in (1, 100, 10_000)},
+    "prefixes-1000": Row("prefixes", 1_000),
+    "txn-1000": Row("txn", 1_000),
+    "keepalive-1000": Row("keepalive", 1_000),
 }
-"""Maps each steady workload's name to its operation, number of clients and value size.
+"""The steady workloads, by name.
 
 The keys are written before the workload runs. In the watch workloads, one operation is one event
 delivered to one client.
@@ -60,10 +70,10 @@ delivered to one client.
 
 def row_load(row: str, size: Size) -> Load:
     """Return the load generator's parameters for a named workload (a row of the results table)."""
-    op, clients, value_bytes = LOADS[row]
-    conns = min(clients, CONNS_MAX)
-    seconds = size.seconds * (WRITE_FACTOR if op in ("put", "txn") else 1)
-    return Load(op, clients, conns, value_bytes, size.keys, seconds=seconds)
+    workload = LOADS[row]
+    conns = 1 if workload.is_python else min(workload.clients, CONNS_MAX)
+    seconds = size.seconds * (WRITE_FACTOR if workload.op in ("put", "txn") else 1)
+    return Load(**workload._asdict(), conns=conns, keys=size.keys, seconds=seconds)
 
 
 def fill_load(keys: int) -> Load:
@@ -84,11 +94,20 @@ def leader_gap(system: System, size: Size) -> LoadResult:
     return {"gap_ms": _pause_ms(system, size, GAP_TIMEOUT_S, _kill_leader)}
 
 
-FAULT_ROWS: Mapping[str, Callable[[System, Size], LoadResult]] = {
+def idle_cpu(system: System, size: Size) -> LoadResult:
+    """Measure the CPU use of all nodes together while they have no clients."""
+    system.wait_until_idle()
+    cpu_s, started = system.cpu_s(), time.monotonic()
+    time.sleep(size.watch_s)
+    return {"idle_percent": 100 * (system.cpu_s() - cpu_s) / (time.monotonic() - started)}
+
+
+FRESH_ROWS: Mapping[str, Callable[[System, Size], LoadResult]] = {
     "keys": many_keys,
     "gap": leader_gap,
+    "idle": idle_cpu,
 }
-"""The workloads that kill nodes, and so need a fresh cluster for each measurement."""
+"""The workloads that need a fresh cluster for each measurement."""
 
 
 def _pause_ms(

@@ -47,6 +47,8 @@ class Load(NamedTuple):
     seconds: float = 0.0
     timeout_s: float = 30.0
     consistency: str = "linearizable"
+    idle_watches: int = 0
+    is_python: bool = False  # the clients are the tasks of one Python process
 
     def arguments(
         self, endpoints: Iterable[str], consistency_flag: str = "--consistency"
@@ -60,6 +62,8 @@ class Load(NamedTuple):
             *("--timeout", self.timeout_s, consistency_flag, self.consistency),
             *("--endpoints", ",".join(endpoints)),
         ]
+        if self.idle_watches:
+            options += ["--idle-watches", self.idle_watches]
         return [str(option) for option in options]
 
 
@@ -114,6 +118,11 @@ class System(ABC):
     def environment(self) -> Mapping[str, str]:
         """The environment of the nodes and the load generator."""
         return ENVIRONMENT
+
+    def supports(self, load: Load) -> bool:
+        """Return whether this system has a load generator for a workload."""
+        needs_all_ops = load.idle_watches or load.is_python
+        return self.ops == ALL_OPS if needs_all_ops else load.op in self.ops
 
     def data_directory(self, node: NodeAddress) -> Path:
         """Return a node's data directory."""

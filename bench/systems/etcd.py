@@ -1,9 +1,10 @@
-"""Runs Debian's etcd in its default configuration, with a load generator written in Go."""
+"""Runs Debian's etcd with encrypted peer traffic, like Kvorum's, and a load generator in Go."""
 
 import json
 import os
 import shutil
 import subprocess
+import sys
 from http.client import HTTPConnection, HTTPException
 from pathlib import Path
 
@@ -14,6 +15,7 @@ SOURCE = Path(__file__).parent / "etcdload"
 LIBRARIES = Path("/usr/share/gocode")
 CLIENT = LIBRARIES / "src/go.etcd.io/etcd/clientv3"
 INSTALL = "etcd is not installed; run: apt-get install etcd-server golang-etcd-server-dev golang-go"
+AETCD_LOAD = [sys.executable, "-m", "kvorum.bench.systems.aetcd_load"]
 QUOTA_BYTES = 8 * 1024**3
 
 
@@ -42,27 +44,29 @@ class Etcd(System):
 
     def command(self, node: NodeAddress) -> Command:
         """Return the command that bootstraps or restarts a member."""
-        members = (f"{each.name}=http://{each.peer}" for each in self.nodes)
+        members = (f"{each.name}=https://{each.peer}" for each in self.nodes)
         options = {
             "name": node.name,
             "data-dir": self.data_directory(node),
             "listen-client-urls": f"http://{node.client}",
             "advertise-client-urls": f"http://{node.client}",
-            "listen-peer-urls": f"http://{node.peer}",
-            "initial-advertise-peer-urls": f"http://{node.peer}",
+            "listen-peer-urls": f"https://{node.peer}",
+            "initial-advertise-peer-urls": f"https://{node.peer}",
             "initial-cluster": ",".join(members),
+            "peer-auto-tls": "true",
             "quota-backend-bytes": QUOTA_BYTES,  # the default of 2 GiB would end a long run
             "log-level": "error",
         }
         return ["etcd", *(f"--{name}={value}" for name, value in options.items())]
 
     def load_command(self, load: Load, *, nodes_fail: bool = False) -> Command:
-        """Return the command line for etcdload, the load generator that uses etcd's Go client.
+        """Return the command line for etcdload, which uses etcd's Go client, or for `aetcd`.
 
         If the benchmark will kill nodes (`nodes_fail`), connections are spread over all nodes.
         """
         leader = [node for node in self.nodes if not nodes_fail and node.name == self.leader()]
-        return [str(self._load), *load.arguments(node.client for node in leader or self.nodes)]
+        program = AETCD_LOAD if load.is_python else [str(self._load)]
+        return [*program, *load.arguments(node.client for node in leader or self.nodes)]
 
     def client_urls(self) -> list[str]:
         """Return the URLs at which the members serve the etcd API."""

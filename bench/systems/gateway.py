@@ -34,6 +34,10 @@ class EtcdGateway(Kvorum):
         """Return the text that identifies this system in the benchmark report."""
         return "gateway: Kvorum through etcd's Go client"
 
+    def supports(self, load: Load) -> bool:
+        """Return whether a workload is one for etcd's Go client."""
+        return not load.is_python
+
     def command(self, node: NodeAddress) -> Command:
         """Return the command for a node with an etcd gateway."""
         return [*super().command(node), "--etcd", str(self.nodes[0].client_port + PORT_OFFSET)]

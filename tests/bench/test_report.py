@@ -2,7 +2,7 @@
 
 from kvorum.bench.measurements import LoadResult
 from kvorum.bench.report import GOALS, goals_table, results_table
-from kvorum.bench.workloads import FAULT_ROWS, LOADS
+from kvorum.bench.workloads import FRESH_ROWS, LOADS
 
 
 def load_result(
@@ -19,7 +19,7 @@ def cells(table: str) -> list[list[str]]:
 
 
 def test_every_goal_refers_to_an_existing_row():
-    assert {goal.row for goal in GOALS} <= {*LOADS, *FAULT_ROWS}
+    assert {goal.row for goal in GOALS} <= {*LOADS, *FRESH_ROWS}
 
 
 def test_results_show_medians_and_ratios():

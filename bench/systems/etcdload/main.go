@@ -37,6 +37,7 @@ var (
 	keyCount    = flag.Int("keys", 100000, "number of distinct keys")
 	consistency = flag.String("consistency", "linearizable", "linearizable or stale")
 	timeout     = flag.Float64("timeout", 30, "seconds per operation")
+	idleWatches = flag.Int("idle-watches", 0, "watches on distinct prefixes that are never written")
 	announce    = flag.Bool("announce", false, "print a line when the clock starts")
 	endpoints   = flag.String("endpoints", "127.0.0.1:2379", "host:port,...; assigned to connections round-robin")
 )
@@ -61,6 +62,7 @@ func main() {
 	value := strings.Repeat("v", *valueBytes)
 	keys := shuffledKeys(*keyCount)
 	connections := connect(keys[0], value)
+	watchIdly(connections)
 
 	workers := make([]*client, *clients)
 	var taken, lastSuccess, longestPause, interrupted int64

@@ -30,6 +30,14 @@ func prefixOf(client int) string {
 	return watched
 }
 
+// watchIdly opens the watches of -idle-watches. Watch returns once the server has created one.
+func watchIdly(connections []*clientv3.Client) {
+	for number := 0; number < *idleWatches; number++ {
+		prefix := fmt.Sprintf("idle/%d/", number)
+		connections[number%len(connections)].Watch(context.Background(), prefix, clientv3.WithPrefix())
+	}
+}
+
 // watch measures the delivery of events to all clients, timed from the start of each put.
 func watch(connections []*clientv3.Client, value string) {
 	ctx := context.Background()
