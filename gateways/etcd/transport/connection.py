@@ -5,10 +5,10 @@ Responses produced in the same event loop iteration are batched into one socket 
 
 import asyncio
 from asyncio import Future, TimerHandle, Transport
+from collections import OrderedDict
 from collections.abc import Callable, Coroutine, Iterator, Mapping
 from contextlib import aclosing, contextmanager
 from functools import partial
-from time import perf_counter
 from typing import Any, Self, cast
 
 from google.protobuf.message import Message
@@ -27,7 +27,7 @@ from ..calls import (
 from ..composite import Composite, Response, is_large
 from ..deferred import Deferred, defer
 from ..wakeup import Wakeup
-from .fairness import BYTES_PER_CALL, PENALTY_S, Share
+from .fairness import BYTES_PER_CALL, PENALTY_S, MalformedCount, Scheduler
 from .grpc import (
     CONTENT_TYPE,
     NOT_GRPC_HEADERS,
@@ -51,8 +51,8 @@ STALLED_S = 60.0
 WRITE_BYTES = 262_144
 """The maximum size of one socket write."""
 
-PACED_READ_BYTES = 4_096
-"""A connection that is throttled for fairness processes its input in slices of this size."""
+SLICE_BYTES = 8_192
+"""How much input a connection processes at once. The rest waits for its turn in the scheduler."""
 
 DEADLINE_RESOLUTION_S = 0.01
 """The minimum interval between scans for expired calls."""
@@ -70,8 +70,8 @@ class OpenCall:
     Attributes:
         unread: The request bytes not yet decoded, nor acknowledged to HTTP/2 flow control.
         requests: Consumes the requests of a streaming call.
-        weight: How much of the connection's concurrency limit a unary call uses. A larger request
-            weighs more. It is 0 until the request has arrived.
+        size: The size of a unary call's request, or 0 until it has arrived.
+        weight: How much of the connection's concurrency limit the call uses.
         work: The future or task that must be cancelled to stop the call.
     """
 
@@ -81,6 +81,7 @@ class OpenCall:
         "headers_sent",
         "method",
         "requests",
+        "size",
         "stream",
         "unread",
         "weight",
@@ -91,7 +92,7 @@ class OpenCall:
         self.stream, self.method, self.context = stream, method, context
         self.unread = bytearray()
         self.requests: RequestStream | PipelineDriver | None = None
-        self.weight = 0
+        self.size = self.weight = 0
         self.work: Future[Any] | None = None
         self.deadline = NEVER
         self.headers_sent = False
@@ -133,7 +134,7 @@ class GrpcConnection(asyncio.Protocol):
     Args:
         methods: The methods to serve, by path.
         tracker: Enforces the port's limits.
-        share: Throttles this connection while it is much busier than another on the same port.
+        scheduler: Shares the gateway between the port's connections.
         message_bytes_max: Returns the current size limit for one request message.
     """
 
@@ -141,21 +142,24 @@ class GrpcConnection(asyncio.Protocol):
         self,
         methods: Mapping[str, Method],
         tracker: ConnectionTracker,
-        share: Share,
+        scheduler: Scheduler,
         message_bytes_max: Callable[[], int],
     ) -> None:
-        self._methods, self._tracker, self._share = methods, tracker, share
+        self._methods, self._tracker, self._scheduler = methods, tracker, scheduler
         self._message_bytes_max = message_bytes_max
         self._loop = asyncio.get_running_loop()
         self._http2 = Http2Connection()
         self._calls: dict[int, OpenCall] = {}
-        self._ready: list[tuple[OpenCall, Message]] = []  # unary calls that are about to start
+        self._waiting = OrderedDict[OpenCall, Message]()  # unary calls that have not started
+        self._waiting_bytes = self._running_weight = 0
         self._paused: dict[int, Future[None]] = {}  # handlers paused by backpressure
         self._is_flush_scheduled = self._is_socket_full = False
         self._timer: TimerHandle | None = None  # one timer serves all call deadlines
         self._timer_at = NEVER
-        self._unread = b""  # input that was received before reading was paused
-        self._rest: TimerHandle | None = None  # set while reading is paused
+        self._unread = bytearray()  # reading is paused while there is any
+        self._malformed = MalformedCount()
+        self._is_reading_paused = False
+        self._penalty_ends_at = 0.0
         self._is_expelled = False
         self._last_active = self._loop.time()
 
@@ -173,17 +177,9 @@ class GrpcConnection(asyncio.Protocol):
 
     def data_received(self, data: bytes) -> None:
         """Process HTTP/2 frames, which start calls, carry their requests or cancel them."""
-        data, offset = self._unread + data, 0
-        size = PACED_READ_BYTES if self._share.is_paced else len(data)
-        while offset < len(data) and self._rest is None:
-            started = perf_counter()
-            self._process(data[offset : offset + size])
-            offset += size
-            if (rest_s := self._share.charge(perf_counter() - started)) and self._rest is None:
-                self._pause_reading(rest_s)
-        self._unread = data[offset:]
-        self._start_ready_calls()
-        self._flush_soon()
+        self._unread += data
+        if not self._is_reading_paused:
+            self._process_slice()
 
     def pause_writing(self) -> None:
         """Stop writing while the socket buffer is full."""
@@ -242,16 +238,16 @@ class GrpcConnection(asyncio.Protocol):
         call.unread += data
         if call.requests is not None:
             call.requests.on_data(is_last=is_last)
-        elif not call.weight:
-            weight = 1 + len(call.unread) // BYTES_PER_CALL
+        elif not call.size:
+            size = len(call.unread)
             try:
                 request = self._pop_request(call)
             except CallFailed as error:
                 self._fail(stream, error)
                 return
             if request is not None:
-                call.weight = weight
-                self._ready.append((call, request))
+                call.size = size
+                self._submit(call, request)
             elif is_last:
                 self._fail(stream, MISSING_REQUEST)
 
@@ -263,11 +259,30 @@ class GrpcConnection(asyncio.Protocol):
             if work is not None:
                 work.cancel()
 
+    def _process_slice(self) -> None:
+        """Process some of the input, and read no more until the rest has had its turn."""
+        if self._transport.is_closing() or self._is_expelled:
+            self._pause_reading(is_paused=True)
+            return
+        if (penalty_s := self._penalty_ends_at - self._loop.time()) > 0:
+            self._loop.call_later(penalty_s, self._process_slice)
+        else:
+            self._process(bytes(self._unread[:SLICE_BYTES]))
+            del self._unread[:SLICE_BYTES]
+            if self._unread:
+                self._scheduler.add(self, self._process_slice)
+        self._pause_reading(is_paused=bool(self._unread))
+
     def _process(self, data: bytes) -> None:
         try:
             self._http2.receive(data, self)
         except Http2Error:
             self._penalize(expel=True)
+        except Exception as error:  # noqa: BLE001 - a bug must not stop the port's scheduler
+            self._loop.call_exception_handler({"message": "gRPC input failed", "exception": error})
+            self.abort()
+        self._start_waiting_calls()
+        self._flush_soon()
 
     def _penalize(self, *, expel: bool) -> None:
         """Stop reading from a misbehaving client for `PENALTY_S`.
@@ -275,26 +290,19 @@ class GrpcConnection(asyncio.Protocol):
         With `expel`, the connection is closed after the pause. Closing it immediately would let the
         client reconnect without delay.
         """
-        if not self._is_expelled:
-            self._is_expelled = expel
-            self._pause_reading(PENALTY_S)
-            if expel:
-                self._tracker.count_drop(MALFORMED)
+        self._penalty_ends_at = self._loop.time() + PENALTY_S
+        if expel and not self._is_expelled:
+            self._is_expelled = True
+            self._tracker.count_drop(MALFORMED)
+            self._loop.call_later(PENALTY_S, self.abort)
 
-    def _pause_reading(self, seconds: float) -> None:
-        if self._rest is not None:
-            self._rest.cancel()
-        elif not self._transport.is_closing():
-            self._transport.pause_reading()
-        self._rest = self._loop.call_later(seconds, self._resume_reading)
-
-    def _resume_reading(self) -> None:
-        if self._is_expelled:
-            self.abort()
-        elif not self._transport.is_closing():
-            self._rest = None
-            self._transport.resume_reading()
-            self.data_received(b"")
+    def _pause_reading(self, *, is_paused: bool) -> None:
+        if is_paused != self._is_reading_paused and not self._transport.is_closing():
+            self._is_reading_paused = is_paused
+            if is_paused:
+                self._transport.pause_reading()
+            else:
+                self._transport.resume_reading()
 
     def _pop_request(self, call: OpenCall) -> Message | None:
         if not call.unread:
@@ -306,50 +314,36 @@ class GrpcConnection(asyncio.Protocol):
             self._flush_soon()
         return request
 
-    def _start_ready_calls(self) -> None:
-        ready, self._ready, is_active = self._ready, [], False
-        for call, request in ready:
-            assert isinstance(call.method, UnaryMethod)
-            if call.stream not in self._calls:  # it was reset right after it was sent
-                continue
-            if call.method.may_block:
-                self._start(call, request, 0)
-            elif self._share.try_acquire(call.weight):
-                is_active = True
-                self._start(call, request, call.weight)
-            else:
-                # Reading continues meanwhile, so that cancellations and lease renewals get through.
-                call.work = self._loop.create_task(self._start_in_turn(call, request))
-        if is_active:
-            self._share.record_activity()
+    def _submit(self, call: OpenCall, request: Message) -> None:
+        assert isinstance(call.method, UnaryMethod)
+        if call.method.may_block:
+            self._start(call, request)
+        else:  # reading continues meanwhile, so that cancellations and lease renewals get through
+            self._waiting[call] = request
+            self._waiting_bytes += call.size
 
-    async def _start_in_turn(self, call: OpenCall, request: Message) -> None:
-        await self._share.acquire(call.weight)
-        self._start(call, request, call.weight)
+    def _start_waiting_calls(self) -> None:
+        running_max = self._scheduler.on_call(self) if self._waiting else 0
+        while self._waiting and self._running_weight < running_max:
+            call, request = self._waiting.popitem(last=False)
+            self._waiting_bytes -= call.size
+            call.weight = 1 + call.size // BYTES_PER_CALL
+            self._start(call, request)
 
-    def _start(self, call: OpenCall, request: Message, acquired: int) -> None:
-        """Run a unary call that holds `acquired` slots of the connection's concurrency limit."""
+    def _start(self, call: OpenCall, request: Message) -> None:
         assert isinstance(call.method, UnaryMethod)
         try:
             deferred = defer(call.method.handler(request, call.context))
         except Exception as error:  # noqa: BLE001 - a bug in one call must not affect others
-            self._share.release(acquired)
             self._fail(call.stream, error)
             return
         call.work = deferred.future
-        call.work.add_done_callback(
-            partial(self._finish, call, deferred, acquired, self._loop.time())
-        )
+        call.work.add_done_callback(partial(self._finish, call, deferred))
+        self._running_weight += call.weight
 
-    def _finish(
-        self,
-        call: OpenCall,
-        deferred: Deferred[Response],
-        acquired: int,
-        started_at: float,
-        work: Future[Any],
-    ) -> None:
-        self._share.release_after(acquired, self._loop.time() - started_at)
+    def _finish(self, call: OpenCall, deferred: Deferred[Response], work: Future[Any]) -> None:
+        self._running_weight -= call.weight
+        self._start_waiting_calls()
         stream = call.stream
         if work.cancelled():
             return
@@ -448,7 +442,7 @@ class GrpcConnection(asyncio.Protocol):
             )
             error = CallFailed(StatusCode.INTERNAL, f"internal gateway error: {error!r}")
         elif isinstance(error, MalformedRequest):
-            self._penalize(expel=self._share.record_malformed())
+            self._penalize(expel=self._malformed.add())
         trailers = failure_trailers(error)
         call = self._calls.get(stream)
         if call is not None and call.headers_sent:
@@ -493,6 +487,8 @@ class GrpcConnection(asyncio.Protocol):
         if call.unread:
             self._http2.acknowledge(stream, len(call.unread))
             call.unread.clear()
+        if self._waiting.pop(call, None) is not None:
+            self._waiting_bytes -= call.size
         call.work = call.requests = None  # they refer back to the call
         self._paused.pop(stream, None)
         if not self._calls:
@@ -521,7 +517,7 @@ class GrpcConnection(asyncio.Protocol):
             self._transport.close()
             return
         unsent_bytes = self._http2.buffered_bytes + self._transport.get_write_buffer_size()
-        self._tracker.set_buffered(self, unsent_bytes + self._share.waiting_bytes)
+        self._tracker.set_buffered(self, unsent_bytes + self._waiting_bytes)
         for stream in [*self._paused]:
             if self._http2.unsent_bytes(stream) <= UNSENT_BYTES_MAX:
                 self._paused.pop(stream).set_result(None)

@@ -14,7 +14,7 @@ from ...connections import MALFORMED, ConnectionTracker, connection_limit
 from ...http import HttpRequest, HttpResponse, HttpServer
 from ..calls import Api
 from .connection import GrpcConnection
-from .fairness import PENALTY_S, Scheduler, Share
+from .fairness import PENALTY_S, MalformedCount, Scheduler
 from .http2 import PREFACE
 from .json_api import JsonApi, MalformedRequestResponse
 from .metrics import GatewayMetrics
@@ -89,25 +89,27 @@ class Port:
         for connection in self.connections:
             connection.abort()
 
-    async def _handle_http(self, share: Share, request: HttpRequest) -> HttpResponse:
+    async def _handle_http(self, malformed: MalformedCount, request: HttpRequest) -> HttpResponse:
         if request.path == "/metrics":
             return GatewayMetrics(self.connections, await self._api.node_metrics()).respond(request)
         if request.method == "POST":  # health checks are no reason to limit other connections
-            share.record_activity()
+            self._scheduler.on_call(self._json_api)
         response = await self._json_api.handle(request)
         if isinstance(response, MalformedRequestResponse):
             await asyncio.sleep(PENALTY_S)  # the connection's next request waits for this response
-            if share.record_malformed():
+            if malformed.add():
                 self.connections.count_drop(MALFORMED)
                 return response._replace(headers=(("Connection", "close"),))
         return response
 
     def _protocol_for(self, first_bytes: bytes) -> asyncio.Protocol:
-        share = Share(self._scheduler)
         if first_bytes.startswith(PREFACE):
-            return GrpcConnection(self._methods, self.connections, share, self._message_bytes_max)
+            return GrpcConnection(
+                self._methods, self.connections, self._scheduler, self._message_bytes_max
+            )
         body_bytes_max = JSON_EXPANSION * self._message_bytes_max()
-        server = HttpServer(partial(self._handle_http, share), body_bytes_max, self.connections)
+        handle = partial(self._handle_http, MalformedCount())
+        server = HttpServer(handle, body_bytes_max, self.connections)
         return StreamReaderProtocol(StreamReader(), server.serve)
 
     def _message_bytes_max(self) -> int:

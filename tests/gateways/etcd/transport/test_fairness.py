@@ -1,7 +1,6 @@
-"""One busy or misbehaving connection is limited, and equally busy ones are not."""
+"""One busy or misbehaving connection is limited."""
 
 import asyncio
-import math
 from collections.abc import Callable
 from contextlib import suppress
 
@@ -10,7 +9,7 @@ from google.protobuf.wrappers_pb2 import BytesValue
 
 from kvorum.gateways.connections import MALFORMED
 from kvorum.gateways.etcd.transport import connection, fairness, port
-from kvorum.gateways.etcd.transport.fairness import MALFORMED_MAX, RUNNING_MIN, Scheduler, Share
+from kvorum.gateways.etcd.transport.fairness import MALFORMED_MAX, RUNNING_MAX
 from kvorum.gateways.etcd.transport.grpc import framed
 from kvorum.gateways.etcd.transport.port import Port
 from tests.gateways.etcd.transport.test_port import (
@@ -26,7 +25,6 @@ WAIT = BytesValue(value=b"wait")
 
 @pytest.fixture(autouse=True)
 def short_delays(monkeypatch):
-    monkeypatch.setattr(fairness, "WINDOW_S", 0.02)
     monkeypatch.setattr(connection, "PENALTY_S", 0.001)
     monkeypatch.setattr(port, "PENALTY_S", 0.001)
 
@@ -37,71 +35,51 @@ async def call_until(client: GrpcClient, condition: Callable[[], object]) -> Non
             await client.result(client.start_call("Call", BytesValue()))
 
 
-def test_a_flood_waits_only_while_a_modest_connection_is_active(monkeypatch):
-    monkeypatch.setattr(fairness, "WINDOW_S", 0.25)
+def test_a_flood_waits_only_while_another_connection_is_active(monkeypatch):
+    monkeypatch.setattr(fairness, "ALONE_S", TIMEOUT_S)
 
-    async def scenario(service: Service, server: Port, modest: GrpcClient) -> None:
-        await call_until(modest, lambda: server._scheduler.lightest)
+    async def scenario(service: Service, _: Port, modest: GrpcClient) -> None:
         async with connected(modest.address) as greedy:
-            for _ in range(99):
+            await greedy.result(greedy.start_call("Call", BytesValue()))  # learns the stream limit
+            for _number in range(2 * RUNNING_MAX):
                 greedy.start_call("Call", WAIT)
-            last = greedy.start_call("Call", BytesValue())
-            await call_until(modest, lambda: service.waiting >= RUNNING_MIN)
+            await call_until(modest, lambda: service.waiting >= RUNNING_MAX)
             await greedy.result(greedy.start_call("Lock", BytesValue()))
-            assert service.waiting == RUNNING_MIN
+            assert service.waiting == RUNNING_MAX
 
-            await greedy.result(last)
-            assert service.waiting == 99
+            monkeypatch.setattr(fairness, "ALONE_S", 0)
+            await greedy.result(greedy.start_call("Call", BytesValue()))
+            assert service.waiting == 2 * RUNNING_MAX
 
     run_scenario(scenario)
 
 
-@pytest.mark.parametrize("calls", [[1_000], [200, 250, 300, 250]])
-def test_connections_that_are_alone_or_equally_busy_are_not_limited(calls: list[int]):
-    async def scenario() -> None:
-        scheduler = Scheduler()
-        shares = {Share(scheduler): count for count in calls}
-        for share, count in shares.items():
-            await share.acquire(count)
-            share.charge(count / 1_000)
-        scheduler._end_window()
-        assert scheduler.running_max > max(calls)
-        assert not scheduler.paced
-
-    asyncio.run(scenario())
-
-
-@pytest.mark.parametrize("has_turn", [False, True])
-def test_a_call_that_is_cancelled_while_it_waits_frees_its_slot(has_turn: bool):
-    async def scenario() -> None:
-        scheduler = Scheduler()
-        scheduler.running_max, share = 1, Share(scheduler)
-        await share.acquire(1)
-        waiting = asyncio.create_task(share.acquire(1))
-        await asyncio.sleep(0)
-        steps: list[Callable[[], object]] = [waiting.cancel, lambda: share.release(1)]
-        for step in reversed(steps) if has_turn else steps:
-            step()
-        await asyncio.wait([waiting])
-        assert (share._open, share._running) == (0, 0)
-
-    asyncio.run(scenario())
-
-
-def test_a_paced_connection_rests_and_loses_no_input(monkeypatch):
-    monkeypatch.setattr(fairness, "READING_S_MIN", 0)
-    monkeypatch.setattr(fairness, "IMBALANCE_MAX", 0)
-    monkeypatch.setattr(fairness, "QUANTUM_S", 0)
-    monkeypatch.setattr(fairness, "RUNNING_MIN", math.inf)
-    message = BytesValue(value=bytes(range(256)) * 1_000)
+def test_a_waiting_request_counts_as_buffered_memory_until_it_is_cancelled(monkeypatch):
+    monkeypatch.setattr(fairness, "ALONE_S", TIMEOUT_S)
+    monkeypatch.setattr(fairness, "RUNNING_MAX", 0)
 
     async def scenario(_: Service, server: Port, client: GrpcClient) -> None:
-        await call_until(client, lambda: server._scheduler.paced)
-        assert await client.result(client.start_call("Call", message)) == (
-            framed(message),
-            b"0",
-            b"",
-        )
+        sizes: list[int] = []
+        monkeypatch.setattr(server.connections, "set_buffered", lambda _, size: sizes.append(size))
+        stream = client.start_call("Call", BytesValue(value=bytes(10_000)))
+        for _number in range(2):
+            await client.result(client.start_call("Lock", BytesValue()))
+        assert sizes[-1] >= 10_000
+
+        client.http2.reset_stream(stream)
+        await client.result(client.start_call("Lock", BytesValue()))
+        assert sizes[-1] == 0
+
+    run_scenario(scenario)
+
+
+def test_input_that_takes_many_turns_arrives_whole(monkeypatch):
+    monkeypatch.setattr(fairness, "TURN_S", 1e-9)
+    message = BytesValue(value=bytes(range(256)) * 1_000)
+
+    async def scenario(_: Service, __: Port, client: GrpcClient) -> None:
+        result = await client.result(client.start_call("Call", message))
+        assert result == (framed(message), b"0", b"")
 
     run_scenario(scenario)
 
@@ -146,19 +124,3 @@ def test_a_connection_that_keeps_sending_invalid_json_is_closed():
         assert server.connections.dropped == {MALFORMED: 1}
 
     run_scenario(scenario)
-
-
-def test_waiting_requests_count_as_buffered_memory():
-    async def scenario() -> None:
-        scheduler = Scheduler()
-        scheduler.running_max, share = 1, Share(scheduler)
-        await share.acquire(5)
-        waiting = asyncio.create_task(share.acquire(3))
-        await asyncio.sleep(0)
-        assert share.waiting_bytes == 2 * fairness.BYTES_PER_CALL
-
-        share.release(5)
-        await waiting
-        assert share.waiting_bytes == 0
-
-    asyncio.run(scenario())
