@@ -104,7 +104,6 @@ def gateway(
     report(f"serving the etcd API at {url}", url=url)
     cluster = cluster_at(target.endpoints, url, target.encryption)._replace(
         txn_ops_max=txn_ops_max or config.etcd.txn_ops_max,
-        watches_per_user=config.quotas.watches_per_user,
     )
     drops = _drop_reporter(config, "etcd-gateway")
     serve(listener, cluster, target, tls, None, drops)
@@ -129,7 +128,6 @@ def sidecar(selector: Selector, name: str, listener_fd: int, stop_fd: int) -> No
         config.node(name).node_id,
         config.data_directory,
         config.etcd.txn_ops_max,
-        config.quotas.watches_per_user,
     )
     tls = _tls(config.etcd.cert, config.etcd.key, config.etcd.client_ca)
     listener, stopping = socket.socket(fileno=listener_fd), socket.socket(fileno=stop_fd)

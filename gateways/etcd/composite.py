@@ -139,7 +139,7 @@ def encode_items(tag: bytes, items: Iterable[Item], *, keys_only: bool = False) 
     `tag` is the field's encoded protobuf tag. With `keys_only`, the values are left out.
     """
     if keys_only:
-        items = [Item(item.key, b"", *item[2:]) for item in items]
+        items = [item._replace(value=b"") for item in items]
     return b"".join([b"%b%b%b" % (tag, VARINTS[len(kv)], kv) for kv in map(encode_item, items)])
 
 
@@ -161,26 +161,10 @@ def encode_item(item: tuple[bytes, bytes, int, int, int, int, int]) -> bytes:
     # fmt: on
 
 
-@lru_cache(maxsize=4_096)
-def _put_event_header(kv_bytes: int) -> bytes:
-    """Return the protobuf tags and lengths that wrap a KeyValue of `kv_bytes` as a PUT event."""
-    size = VARINTS[kv_bytes]
-    return b"\x5a%b\x12%b" % (VARINTS[1 + len(size) + kv_bytes], size)
-
-
 def encode_events(events: Iterable[Event]) -> list[bytes]:
     """Serialize each event as an entry of the `events` field of a WatchResponse."""
     n, entries = VARINTS, []
     for key, value, revision, version, previous, created, lease, _ in events:
-        if value and previous is None and not lease:  # the usual case takes half as long this way
-            # fmt: off
-            kv = b"".join((
-                b"\x0a", n[len(key)], key, b"\x10", n[created], b"\x18", n[revision],
-                b"\x20", n[version], b"\x2a", n[len(value)], value,
-            ))
-            # fmt: on
-            entries.append(_put_event_header(len(kv)) + kv)
-            continue
         if value is None:
             kind = b"\x08\x01"  # DELETE
             kv = b"\x0a%b%b\x18%b" % (n[len(key)], key, n[revision])

@@ -38,9 +38,6 @@ class ServedCluster(NamedTuple):
     txn_ops_max: int = TXN_OPS_MAX
     """The most compares, or operations per branch, in a transaction."""
 
-    watches_per_user: int = 0
-    """The most watches of one user on the gateway, or 0 for no quota."""
-
 
 def exit_on_stop_signals() -> None:
     """Make SIGTERM and SIGINT exit the process with status 0 while the gateway is starting."""
@@ -121,7 +118,6 @@ async def _serve(
             cluster.own,
             directory=cluster.directory,
             txn_ops_max=cluster.txn_ops_max,
-            watches_per_user=cluster.watches_per_user,
         ) as api,
     ):
         if stopped.is_set():

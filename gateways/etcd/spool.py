@@ -9,6 +9,7 @@ import os
 import weakref
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
+from hashlib import sha256
 from pathlib import Path
 from tempfile import TemporaryFile
 
@@ -29,7 +30,7 @@ FULL_POLL_S = 0.05
 class MemoryChunk:
     """A part of a buffered response that is kept in memory."""
 
-    __slots__ = ("_data", "_spool")
+    __slots__ = ("__weakref__", "_data", "_spool")
 
     def __init__(self, spool: "Spool", data: bytes) -> None:
         self._spool, self._data = spool, data
@@ -57,7 +58,7 @@ class SpoolFile:
 class FileChunk:
     """A part of a buffered response that is kept in a temporary file."""
 
-    __slots__ = ("_file", "_offset", "_size")
+    __slots__ = ("__weakref__", "_file", "_offset", "_size")
 
     def __init__(self, file: SpoolFile, data: bytes) -> None:
         self._file, self._offset, self._size = file, file.size, len(data)
@@ -90,12 +91,18 @@ class Spool:
         self.directory = directory
         self.memory_bytes = 0
         self._files = weakref.WeakSet[SpoolFile]()
+        self._by_digest = weakref.WeakValueDictionary[bytes, Chunk]()
         self._writers = asyncio.Semaphore(WRITERS_MAX)
 
     @property
     def file_bytes(self) -> int:
         """The total size of the temporary files."""
         return sum(file.size for file in self._files)
+
+    @property
+    def is_full(self) -> bool:
+        """Whether the temporary files have reached their limit."""
+        return len(self._files) >= FILES_MAX
 
     @asynccontextmanager
     async def admission(self, *, is_continuation: bool = False) -> AsyncIterator[None]:
@@ -107,7 +114,7 @@ class Spool:
         """
         while True:
             async with self._writers:
-                if is_continuation or len(self._files) < FILES_MAX:
+                if is_continuation or not self.is_full:
                     yield
                     return
             await asyncio.sleep(FULL_POLL_S)  # without a slot, which a continuation may need
@@ -129,6 +136,12 @@ class Spool:
             return FileChunk(file, data)
         except OSError as error:
             raise spool_failure(error) from None
+
+    def store_once(self, data: bytes) -> Chunk:
+        """Like `store`, but share the chunk with other callers that store the same data."""
+        digest = sha256(data).digest()
+        chunk = self._by_digest[digest] = self._by_digest.get(digest) or self.store(data)
+        return chunk
 
 
 def spool_failure(error: OSError) -> CallFailed:

@@ -18,6 +18,7 @@ class Batch(Struct):
     changes: list[Change]
     size: int  # the credit that they use
     events: list[Any] | None = None  # the same changes, once a watch has converted them
+    encoded: list[Any] | None = None  # the same changes, once a gateway has serialized them
 
 
 class Stream:

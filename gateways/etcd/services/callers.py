@@ -108,12 +108,13 @@ class Callers:
         return self._operator.value_bytes_max
 
     @contextmanager
-    def watch_clerk(self, login: str) -> Iterator[AsyncClerk]:
-        """Yield a Kvorum client, logged in with `login`, on which to run one watch.
+    def watch_clerk(self) -> Iterator[AsyncClerk]:
+        """Yield a Kvorum client, logged in as the calling user, on which to run one watch.
 
         The client stays open during the `with` body. Several watches of one user may share a
         client.
         """
+        login = _login.get()
         counts = self._watch_clerks.setdefault(login, Counter())
         available = (clerk for clerk, count in counts.items() if count < WATCHES_PER_CLERK_MAX)
         clerk = next(available, None) or self._connect(login)

@@ -52,7 +52,6 @@ async def serving(
     *,
     directory: Path | None = None,
     txn_ops_max: int = TXN_OPS_MAX,
-    watches_per_user: int = 0,
     progress_s: float = PROGRESS_S,
 ) -> AsyncIterator[Api]:
     """Start the etcd services, yield the `Api` that exposes them, and stop them on exit.
@@ -64,12 +63,11 @@ async def serving(
         own: The ID of this gateway's node, or None if it is standalone.
         directory: Where to create temporary files for large responses, or None for the default.
         txn_ops_max: The maximum length of a transaction's compare list and of each branch.
-        watches_per_user: The most watches of one user on this gateway, or 0 for no quota.
         progress_s: The interval of progress notifications for idle watches.
     """
     view, callers = ClusterView(nodes, client_url, own, clerk.target.encryption), Callers(clerk)
     spool, health = Spool(directory), HealthService(clerk, view)
-    watches = WatchService(callers, view, spool, progress_s, watches_per_user)
+    watches = WatchService(callers, view, spool, progress_s)
     kv, leases = KeyValueService(callers, view, spool, txn_ops_max), LeaseService(callers, view)
     candidates = Candidates(kv, leases, watches)
     handlers: Handlers = {

@@ -66,7 +66,6 @@ def run(
     scenario: Callable[[Gateway], Awaitable[None]],
     progress_s: float = 60,
     config: Path | None = None,
-    watches_per_user: int = 0,
 ) -> None:
     """Run a scenario against a gateway for a new cluster."""
 
@@ -80,7 +79,6 @@ def run(
                 [node],
                 lambda _: "",
                 progress_s=progress_s,
-                watches_per_user=watches_per_user,
             ) as api,
             asyncio.timeout(TIMEOUT_S),
         ):

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from kvorum import AsyncClerk, Unavailable, op
-from kvorum.client import AsyncWatch
+from kvorum.client.raw_watch import RawWatch
 from kvorum.gateways.etcd.calls import CallFailed, StatusCode
 from kvorum.gateways.etcd.composite import encode_events
 from kvorum.gateways.etcd.protobuf.etcdserverpb_pb2 import (
@@ -17,11 +17,10 @@ from kvorum.gateways.etcd.protobuf.etcdserverpb_pb2 import (
     WatchProgressRequest,
     WatchRequest,
 )
-from kvorum.gateways.etcd.services import callers, covering, feeds
+from kvorum.gateways.etcd.services import callers, watcher
 from kvorum.gateways.etcd.services import watch as watch_service
 from kvorum.gateways.etcd.services.watch import ALL_WATCHES
 from kvorum.gateways.etcd.spool import Spool
-from kvorum.kv.client.op import make_events
 from kvorum.messages.client import LINEARIZABLE
 from tests.gateways.etcd.in_process import Gateway, run
 
@@ -93,12 +92,12 @@ def test_backlog_comes_in_one_response_or_in_fragments():
 def test_large_revision_is_delivered_whole_but_converted_page_by_page(monkeypatch):
     converted: list[int] = []
 
-    def record(rows, previous):
-        converted.append(len(rows))
-        return make_events(rows, previous)
+    def record(events):
+        converted.append(len(events))
+        return encode_events(events)
 
-    monkeypatch.setattr(op, "make_events", record)
-    monkeypatch.setattr(feeds, "FRAGMENT_BYTES_MAX", 20_000)
+    monkeypatch.setattr(watcher, "encode_events", record)
+    monkeypatch.setattr(watcher, "FRAGMENT_BYTES_MAX", 20_000)
     keys = [b"%05d" % number for number in range(2_500)]
 
     async def scenario(gateway: Gateway) -> None:
@@ -133,7 +132,7 @@ def test_idle_stream_releases_its_last_response(monkeypatch):
     monkeypatch.setattr(Spool, "store", record)
 
     async def scenario(gateway: Gateway) -> None:
-        await gateway.clerk.put("a", "x" * feeds.SPOOLED_BYTES_MIN)
+        await gateway.clerk.put("a", "x" * watcher.SPOOLED_BYTES_MIN)
         async with gateway.stream(WatchRequest) as (send, responses):
             send(create(start_revision=1))
             while not (await anext(responses)).events:
@@ -206,7 +205,7 @@ def test_watchers_of_one_range_share_one_encoding_once_they_have_caught_up(monke
         encoded.extend(event.key for event in events)
         return encode_events(events)
 
-    monkeypatch.setattr(feeds, "encode_events", record)
+    monkeypatch.setattr(watcher, "encode_events", record)
 
     async def scenario(gateway: Gateway) -> None:
         await gateway.clerk.batch([op.put(key, "") for key in "abc"])
@@ -224,7 +223,9 @@ def test_watchers_of_one_range_share_one_encoding_once_they_have_caught_up(monke
     run(scenario)
 
 
-def test_stalled_stream_delays_no_other_and_misses_nothing():
+def test_stalled_stream_delays_no_other_and_misses_nothing(monkeypatch):
+    monkeypatch.setattr(watch_service, "UNSENT_BYTES_MAX", 0)
+
     async def scenario(gateway: Gateway) -> None:
         async with (
             gateway.stream(WatchRequest) as (send_slow, slow),
@@ -236,15 +237,16 @@ def test_stalled_stream_delays_no_other_and_misses_nothing():
             for revision in range(2, 12):
                 await gateway.clerk.put("a", "")
                 assert (await anext(fast)).events[0].kv.mod_revision == revision
-            batches = [(await anext(slow)).events for _ in range(3)]
+            batches = [(await anext(slow)).events for _ in range(2)]
         revisions = [[event.kv.mod_revision for event in events] for events in batches]
-        assert revisions == [[2], [3], list(range(4, 12))]
+        assert revisions == [[2], list(range(3, 12))]
 
     run(scenario)
 
 
-def test_every_watcher_gets_each_event_once_wherever_it_starts():
+def test_every_watcher_gets_each_event_once_wherever_it_starts(monkeypatch):
     """Watchers join at random revisions, including future ones, while keys are being written."""
+    monkeypatch.setattr(watch_service, "UNSENT_BYTES_MAX", 5_000)
     last, choice = 300, random.Random(1)
 
     async def watch(gateway: Gateway, joins_at: int, start: int) -> None:
@@ -272,137 +274,23 @@ def test_every_watcher_gets_each_event_once_wherever_it_starts():
     run(scenario)
 
 
-@pytest.mark.parametrize("credit", [1e9, 3])
-def test_covering_watch_delivers_each_event_once_to_its_ranges(monkeypatch, credit: float):
-    """With little credit, the feeds keep switching between the covering watch and their own."""
-    monkeypatch.setattr(feeds, "COVERED_FEEDS_MIN", 1)
-    monkeypatch.setattr(covering, "CREDIT_MAX", credit)
-    monkeypatch.setattr(covering, "EVENTS_PER_POLL", 1)
-    monkeypatch.setattr(covering, "RETRY_S", 0)
-    monkeypatch.setattr(watch_service, "UNSENT_BATCHES_MAX", 5)
-    covered, on_events, choice = set(), feeds.Feed.on_events, random.Random(1)
-    disjoint = [(b"%c" % letter, b"%c" % (letter + 1)) for letter in b"cegi"]
-    ranges = [*disjoint, (b"b", b"f"), (b"g", b"z"), (b"e", b"f")]
-
-    def record(feed, events, revision):
-        covered.add(feed.subscription.start)
-        on_events(feed, events, revision)
-
-    monkeypatch.setattr(feeds.Feed, "on_events", record)
+def test_large_revision_fails_the_stream_while_the_spool_is_full(monkeypatch):
+    monkeypatch.setattr(Spool, "is_full", True)
 
     async def scenario(gateway: Gateway) -> None:
-        written: list[tuple[bytes, int]] = []
-        received: list[list[int]] = [[] for _ in ranges]
-        async with gateway.stream(WatchRequest) as (send, responses):
-            for start, end in ranges:
-                send(create(start, end, start_revision=1))
-            for _ in range(20):
-                for _ in range(3):
-                    keys = [b"%c" % letter for letter in choice.choices(b"abcdefghij", k=4)]
-                    revisions = await gateway.clerk.batch([op.put(key, "") for key in keys])
-                    written += zip(keys, revisions, strict=True)
-                send(PROGRESS)
-                while (response := await anext(responses)).watch_id != ALL_WATCHES:
-                    received[response.watch_id] += [e.kv.mod_revision for e in response.events]
-                assert received == [
-                    [revision for key, revision in written if start <= key < end]
-                    for start, end in ranges
-                ]
-        assert len(covered) > 1
+        last = (await gateway.clerk.batch([op.put(f"k{n}", "") for n in range(2_500)]))[-1]
+        await gateway.clerk.delete_prefix("k")
+        with pytest.raises(CallFailed) as failure:
+            await exchange(gateway, create(start_revision=last + 1))
+        assert failure.value.code == StatusCode.UNAVAILABLE
 
     run(scenario)
 
 
-def test_feeds_resume_their_own_watches_if_the_covering_range_is_forbidden(monkeypatch):
-    monkeypatch.setattr(feeds, "COVERED_FEEDS_MIN", 1)
-    resumed, resume = [], feeds.Feed.resume
-
-    def record(feed, after):
-        resumed.append(feed)
-        resume(feed, after)
-
-    monkeypatch.setattr(feeds.Feed, "resume", record)
-
-    async def scenario(gateway: Gateway) -> None:
-        admin = gateway.clerk.admin
-        await admin.grant_permission("admins", "admin")
-        await admin.add_user("root", roles=["admins"])
-        for prefix in "ac":
-            await admin.grant_permission("readers", "read", prefix=prefix)
-        await admin.add_user("ann", roles=["readers"])
-        await admin.enable_auth()
-        async with gateway.stream(WatchRequest, "ann") as (send, responses):
-            for key in (b"a", b"c"):
-                send(create(key, b""))
-                await anext(responses)
-            for key in (b"a", b"c") * 3:
-                await gateway.clerk.put(key, "")
-                assert [event.kv.key for event in (await anext(responses)).events] == [key]
-        assert len(resumed) == 2
-
-    run(scenario)
-
-
-def test_progress_is_reported_if_the_covering_watch_fails_before_it_does_so(monkeypatch):
-    """The feeds resume on a new Kvorum client, which has not seen any revision yet."""
-    monkeypatch.setattr(feeds, "COVERED_FEEDS_MIN", 1)
-
-    def fail(*_: object):
-        raise Unavailable("the covering watch has failed")
-
-    async def scenario(gateway: Gateway) -> None:
-        admin = gateway.clerk.admin
-        await admin.grant_permission("admins", "admin")
-        await admin.add_user("root", roles=["admins"])
-        await admin.enable_auth()
-        async with gateway.stream(WatchRequest, "root") as (send, responses):
-            for key in (b"a", b"c"):
-                send(create(key, b""))
-                await anext(responses)
-            for key in (b"a", b"c", b"c"):
-                await gateway.clerk.put(key, "")
-                await anext(responses)
-            revision = gateway.clerk.revision
-            monkeypatch.setattr(covering.CoveringWatch, "_distribute", fail)
-            send(PROGRESS)
-            progress = await anext(responses)
-        assert (progress.watch_id, progress.header.revision) == (ALL_WATCHES, revision)
-
-    run(scenario)
-
-
-def test_range_that_has_become_quiet_survives_the_compaction_of_a_busy_one(monkeypatch):
-    monkeypatch.setattr(feeds, "COVERED_FEEDS_MIN", 1)
-    monkeypatch.setattr(covering, "QUIET_S", 0.1)
-    has_resumed, resume = asyncio.Event(), feeds.Feed.resume
-
-    def record(feed, after):
-        resume(feed, after)
-        if feed.subscription.start == b"quiet":
-            has_resumed.set()
-
-    monkeypatch.setattr(feeds.Feed, "resume", record)
-
-    async def scenario(gateway: Gateway) -> None:
-        clerk = gateway.clerk
-        async with gateway.stream(WatchRequest) as (send, responses):
-            for watch_id, key in enumerate((b"quiet", b"busy"), 1):
-                send(create(key, b"", watch_id=watch_id))
-                await anext(responses)
-                await clerk.put(key, "")
-                await anext(responses)
-            await has_resumed.wait()
-            revision = await clerk.put("unwatched", "")
-            send(PROGRESS)  # once it is answered, the long polls have reached the node
-            await anext(responses)
-
-            await clerk.batch([*[op.put("busy", "")] * 3, op.compact(revision + 3)])
-            await clerk.put("quiet", "")
-            while (response := await anext(responses)).watch_id != 1:
-                pass
-        assert [event.kv.key for event in response.events] == [b"quiet"]
-
-    run(scenario)
+def test_equal_events_are_spooled_once():
+    shared = Spool()
+    chunks = [shared.store_once(data) for data in (b"one", b"two", b"one")]
+    assert ([chunk[:] for chunk in chunks], shared.memory_bytes) == ([b"one", b"two", b"one"], 6)
 
 
 def test_id_can_be_reused_only_after_a_cancel():
@@ -454,10 +342,10 @@ def test_watches_beyond_one_connections_limit_use_another_clerk(monkeypatch):
 def test_unavailable_cluster_fails_the_stream_instead_of_cancelling_watches(monkeypatch):
     """Clients resume the watches of a failed stream, but never a cancelled watch."""
 
-    async def unavailable(_):
-        raise Unavailable("no leader")
+    def unavailable(watch, _):
+        watch._ended.set_exception(Unavailable("no leader"))
 
-    monkeypatch.setattr(AsyncWatch, "poll_batch", unavailable)
+    monkeypatch.setattr(RawWatch, "request_progress", unavailable)
 
     async def scenario(gateway: Gateway) -> None:
         await gateway.clerk.put("a", "1")
@@ -483,17 +371,6 @@ def test_watch_over_the_nodes_quota_is_cancelled_without_failing_its_stream(tmp_
             assert (await anext(responses)).watch_id == 1 - cancelled.watch_id
 
     run(scenario, config=config)
-
-
-def test_watches_that_share_a_feed_each_count_toward_the_quota():
-    cancel = WatchRequest(cancel_request=WatchCancelRequest(watch_id=0))
-
-    async def scenario(gateway: Gateway) -> None:
-        responses = await exchange(gateway, create(), create(), create(), cancel, create())
-        assert [each.canceled for each in responses if each.created] == [False, False, True, False]
-        assert "quotas.watches_per_user" in responses[2].cancel_reason
-
-    run(scenario, watches_per_user=2)
 
 
 @pytest.mark.parametrize("user", ["", "ann"])
