@@ -6,8 +6,6 @@ from datetime import UTC, datetime
 from typing import Any, BinaryIO
 
 from ..client import (
-    INTEGER_MAX,
-    USERS,
     Clerk,
     Compacted,
     FutureRevision,
@@ -19,6 +17,8 @@ from ..client import (
     Unavailable,
     op,
 )
+from ..messages.access import USERS
+from ..messages.codec import INTEGER_MAX
 from .file import (
     DEFAULT_SPACE,
     BackupBlock,

@@ -18,7 +18,8 @@ from zlib import crc32
 import msgpack
 import zstandard
 
-from ..client import INTEGER_MAX, VALUE_BYTES_LIMIT
+from ..messages.client import VALUE_BYTES_LIMIT
+from ..messages.codec import INTEGER_MAX
 
 MAGIC, VERSION = b"kvorum backup ", b"1\n"
 

@@ -18,8 +18,9 @@ from contextlib import suppress
 from itertools import islice
 from typing import Any, TypeVar
 
-from ..client import AUTH_ENABLED, USERS, Clerk, NoSuchSpace, Request, op
+from ..client import Clerk, NoSuchSpace, Request, op
 from ..client.revisions import fresh_revision
+from ..messages.access import AUTH_ENABLED, USERS
 from .create import LIST_SPACES, OnProgress
 from .file import DEFAULT_SPACE, BackupBlock, BackupError, BackupReader, Entry
 from .sharded import OTHER_WRITER, ShardedRestore

@@ -1,7 +1,6 @@
 """The public client API: `Clerk`, `AsyncClerk`, and the objects they take and return.
 
-Gateways and backups import everything they need from here. `clerk.py`, `admin.py`, `link.py` and
-`txn.py` are generated from their `async_` twins.
+`clerk.py`, `admin.py`, `link.py` and `txn.py` are generated from their `async_` twins.
 """
 
 from ..actors.clerk.connections import Target
@@ -25,21 +24,11 @@ from ..kv.client.op import (
     WatchResponse,
     WithRevision,
 )
-from ..kv.commands.compact import REVISION_MAX
-from ..kv.commands.scan import PAGE_BYTES, PAGE_KEYS, SortOrder
-from ..kv.commands.transaction import RESULT_BYTES_MAX, Compare
-from ..kv.commands.validate import LIST_LENGTH_MAX, NESTING_MAX
-from ..messages.access import ADMIN, AUTH_ENABLED, READ, USERS, WRITE, Permission
-from ..messages.client import (
-    KEY_BYTES_LIMIT,
-    VALUE_BYTES_LIMIT,
-    ClientList,
-    ListedMember,
-    RaftView,
-    Status,
-)
-from ..messages.codec import INTEGER_MAX
-from ..messages.meta import CORRUPT, NOSPACE, Alarm
+from ..kv.commands.scan import SortOrder
+from ..kv.commands.transaction import Compare
+from ..messages.access import Permission
+from ..messages.client import ClientList, ListedMember, RaftView, Status
+from ..messages.meta import Alarm
 from ..messages.regions import PeerReport
 from .admin import Admin
 from .async_admin import AsyncAdmin
@@ -84,22 +73,6 @@ from .txn import Transaction
 from .watch import AsyncWatch, Watch
 
 __all__ = [
-    "ADMIN",
-    "AUTH_ENABLED",
-    "CORRUPT",
-    "INTEGER_MAX",
-    "KEY_BYTES_LIMIT",
-    "LIST_LENGTH_MAX",
-    "NESTING_MAX",
-    "NOSPACE",
-    "PAGE_BYTES",
-    "PAGE_KEYS",
-    "READ",
-    "RESULT_BYTES_MAX",
-    "REVISION_MAX",
-    "USERS",
-    "VALUE_BYTES_LIMIT",
-    "WRITE",
     "Access",
     "Admin",
     "Alarm",

@@ -5,9 +5,11 @@ import sys
 
 import click
 
-from ...client import INTEGER_MAX, VALUE_BYTES_LIMIT, Consistency, SpaceInfo, leadership, op
+from ...client import Consistency, SpaceInfo, leadership, op
 from ...client.spaces import check_same_options
 from ...client.status import status_fields
+from ...messages.client import VALUE_BYTES_LIMIT
+from ...messages.codec import INTEGER_MAX
 from ..commands import Command, Group
 from ..output import ExitCode, format_table
 from .output import Result, json_field, write_line

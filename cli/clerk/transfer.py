@@ -16,16 +16,8 @@ from typing import Any, BinaryIO, NamedTuple
 
 import click
 
-from ...client import (
-    KEY_BYTES_LIMIT,
-    VALUE_BYTES_LIMIT,
-    Clerk,
-    Consistency,
-    Item,
-    KvorumError,
-    Request,
-    op,
-)
+from ...client import Clerk, Consistency, Item, KvorumError, Request, op
+from ...messages.client import KEY_BYTES_LIMIT, VALUE_BYTES_LIMIT
 from ..commands import Command
 from ..files import FILE, STANDARD_STREAM, atomic_output, is_standard_output
 from ..output import ExitCode, print_json, warn

@@ -12,7 +12,8 @@ from typing import TypeVar
 
 import click
 
-from ...client import LIST_LENGTH_MAX, Compare, op
+from ...client import Compare, op
+from ...kv.commands.validate import LIST_LENGTH_MAX
 from ..commands import Command, CommandError, describe_error
 from ..files import FILE, STANDARD_STREAM
 from ..output import ExitCode, warn

@@ -6,7 +6,8 @@ from typing import Any
 
 import click
 
-from ...client import VALUE_BYTES_LIMIT, Item, Request, TxnResult, op
+from ...client import Item, Request, TxnResult, op
+from ...messages.client import VALUE_BYTES_LIMIT
 from ..commands import Command
 from ..output import ExitCode
 from .output import Result, item_fields, json_field, missing_key, value_text

@@ -11,7 +11,6 @@ from ...actors.host.logging import EventLog
 from ...actors.host.resources import raise_descriptor_limit, retain_heap, tune_garbage_collector
 from ...actors.net.resolver import connect_locally
 from ...actors.net.sockets import PortUnavailable, listen
-from ...client import LIST_LENGTH_MAX
 from ...client.clerk import Clerk
 from ...client.errors import KvorumError
 from ...client.target import operator_target, parse_endpoints
@@ -19,6 +18,7 @@ from ...cluster.handle import ClusterHandle, OperationError, Selector
 from ...config import Config, ConfigError
 from ...gateways.connections import DropReporter
 from ...gateways.etcd.importing import TIMEOUT_S, EtcdError, EtcdReader, import_keys
+from ...kv.commands.validate import LIST_LENGTH_MAX
 from ..commands import Group
 from ..options import ConnectionOptions, connection_options
 from ..output import ExitCode, report

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple, Protocol
 from google.protobuf.message import Message
 from prometheus_client.registry import Collector
 
-from ...client import VALUE_BYTES_LIMIT
+from ...messages.client import VALUE_BYTES_LIMIT
 
 if TYPE_CHECKING:
     from .composite import Response

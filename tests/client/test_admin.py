@@ -5,7 +5,9 @@ import asyncio
 import pytest
 
 from kvorum import AsyncClerk, Clerk, Cluster, Compacted, QuotaExceeded, Unavailable
-from kvorum.client import NOSPACE, READ, Alarm, Permission, StatusPoller
+from kvorum.client import Alarm, Permission, StatusPoller
+from kvorum.messages.access import READ
+from kvorum.messages.meta import NOSPACE
 from tests.client.conftest import operator_clerk
 from tests.cluster.harness.cluster import until
 

@@ -28,8 +28,8 @@ MAY_IMPORT = {
     "config": {"messages", "raft"},
     "actors": NODE,
     "client": NODE - {"raft", "raftstore", "storage"},
-    "backup": PUBLIC,
-    "gateways": PUBLIC,
+    "backup": PUBLIC | {"messages", "kv"},
+    "gateways": PUBLIC | {"messages", "kv"},
     "cluster": NODE | PUBLIC,
     "torture": PUBLIC | {"cluster"},
     "cli": NODE | PUBLIC | {"backup", "gateways", "cluster", "torture"},
@@ -92,6 +92,12 @@ def test_imports_point_down(package):
     allowed = MAY_IMPORT[package] | {package, None, "__version__"}
     upward = [each for each in imports(package) if each.package not in allowed]
     assert upward == []
+
+
+def test_gateways_and_backups_do_not_import_the_server_side_of_kv():
+    shared = ("kvorum.kv.client.", "kvorum.kv.commands.", "kvorum.kv.fair_queue.")
+    used = [each for each in imports("gateways", "backup") if each.package == "kv"]
+    assert [each for each in used if not each.name.startswith(shared)] == []
 
 
 def test_client_modules_have_no_import_cycle():

@@ -5,18 +5,10 @@ from collections.abc import AsyncIterator, Iterable, Iterator
 from operator import attrgetter
 from typing import Any, NamedTuple
 
-from ....client import (
-    INTEGER_MAX,
-    KEY_BYTES_LIMIT,
-    PAGE_BYTES,
-    PAGE_KEYS,
-    AsyncClerk,
-    Consistency,
-    Item,
-    Page,
-    Request,
-    op,
-)
+from ....client import AsyncClerk, Consistency, Item, Page, Request, op
+from ....kv.commands.scan import PAGE_BYTES, PAGE_KEYS
+from ....messages.client import KEY_BYTES_LIMIT
+from ....messages.codec import INTEGER_MAX
 from ..composite import Part, encode_field, encode_item, encode_items
 from ..protobuf.etcdserverpb_pb2 import RangeRequest
 from ..services.errors import EMPTY_KEY, INVALID_SORT, failed

@@ -4,7 +4,9 @@ from collections.abc import Sequence
 from operator import eq, gt, lt, ne
 from typing import Any, NamedTuple
 
-from ....client import KEY_BYTES_LIMIT, NESTING_MAX, Compare, Request, TxnResult, op
+from ....client import Compare, Request, TxnResult, op
+from ....kv.commands.validate import NESTING_MAX
+from ....messages.client import KEY_BYTES_LIMIT
 from ..calls import CallFailed, StatusCode
 from ..protobuf import etcdserverpb_pb2 as pb
 from ..services import errors

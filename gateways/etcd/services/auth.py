@@ -3,7 +3,8 @@
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 
-from ....client import ADMIN, READ, WRITE, AsyncAdmin, Permission, PermissionDenied
+from ....client import AsyncAdmin, Permission, PermissionDenied
+from ....messages.access import ADMIN, READ, WRITE
 from ..calls import Context
 from ..kv.ranges import NO_END, bounds
 from ..protobuf import etcdserverpb_pb2 as pb

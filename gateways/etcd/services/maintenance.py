@@ -15,7 +15,8 @@ from zlib import crc32
 
 from google.protobuf.text_format import MessageToString
 
-from ....client import INTEGER_MAX, Alarm, Compacted, Item, KvorumError, Page, op
+from ....client import Alarm, Compacted, Item, KvorumError, Page, op
+from ....messages.codec import INTEGER_MAX
 from ..calls import Context
 from ..kv.sorting import ExternalSort
 from ..protobuf import etcdserverpb_pb2 as pb

@@ -7,15 +7,8 @@ from collections.abc import AsyncGenerator, AsyncIterator
 from contextlib import suppress
 from typing import Any
 
-from ....client import (
-    INTEGER_MAX,
-    Compacted,
-    ErrorCode,
-    KvorumError,
-    PermissionDenied,
-    QuotaExceeded,
-    op,
-)
+from ....client import Compacted, ErrorCode, KvorumError, PermissionDenied, QuotaExceeded, op
+from ....messages.codec import INTEGER_MAX
 from ..calls import CallFailed, Context
 from ..composite import Composite, Response
 from ..kv import ranges

@@ -10,7 +10,7 @@ from typing import Protocol
 import ngh2
 from ngh2 import Setting
 
-from ....client import VALUE_BYTES_LIMIT
+from ....messages.client import VALUE_BYTES_LIMIT
 from .authority import AuthorityRewriter
 
 PREFACE = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"

@@ -14,7 +14,7 @@ from kvorum import Clerk, OutcomeUnknown
 from kvorum.cli.clerk.main import main, root
 from kvorum.cli.commands import Command
 from kvorum.cli.output import ExitCode
-from kvorum.client import USERS
+from kvorum.messages.access import USERS
 from tests.cli.kvorum.test_interface import leaf_commands
 
 

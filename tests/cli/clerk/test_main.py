@@ -12,7 +12,7 @@ from kvorum import op
 from kvorum.cli.clerk.main import main
 from kvorum.cli.clerk.repl import GREETING, _completer
 from kvorum.cli.output import ExitCode
-from kvorum.client import VALUE_BYTES_LIMIT
+from kvorum.messages.client import VALUE_BYTES_LIMIT
 
 DEADLINE_S = 20.0
 

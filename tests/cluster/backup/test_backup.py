@@ -14,8 +14,8 @@ from kvorum import Clerk, Compacted, op
 from kvorum.backup.file import BackupBlock, BackupHeader, BackupReader, BackupWriter
 from kvorum.backup.restore import Restore
 from kvorum.cli.kvorum import main as launcher
-from kvorum.client import USERS
 from kvorum.cluster.testing import LAUNCHER
+from kvorum.messages.access import USERS
 from tests.cluster.harness.cluster import Cluster, until
 
 KEYS = 20_000

@@ -7,7 +7,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from kvorum.client import INTEGER_MAX, Event, Item
+from kvorum.client import Event, Item
 from kvorum.gateways.etcd import spool as spooling
 from kvorum.gateways.etcd.calls import CallFailed, StatusCode
 from kvorum.gateways.etcd.composite import Composite, Part, encode_events, encode_items, parsed
@@ -15,6 +15,7 @@ from kvorum.gateways.etcd.kv.responses import KVS_TAG
 from kvorum.gateways.etcd.protobuf import etcdserverpb_pb2 as pb
 from kvorum.gateways.etcd.protobuf import mvccpb_pb2 as mvcc
 from kvorum.gateways.etcd.spool import Spool
+from kvorum.messages.codec import INTEGER_MAX
 
 NUMBERS = st.integers(1, INTEGER_MAX) | st.sampled_from([127, 128, 16_383, 16_384, 2**21, 2**28])
 VALUES = st.sampled_from([0, 1, 127, 128, 20_000]).map(bytes)

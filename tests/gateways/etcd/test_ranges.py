@@ -5,13 +5,14 @@ from typing import Any
 
 import pytest
 
-from kvorum.client import KEY_BYTES_LIMIT, op
+from kvorum.client import op
 from kvorum.gateways.etcd.composite import parsed
 from kvorum.gateways.etcd.kv import ranges
 from kvorum.gateways.etcd.kv.ranges import RangeReader, bounds, first_read
 from kvorum.gateways.etcd.kv.responses import KVS_TAG, range_response
 from kvorum.gateways.etcd.protobuf.etcdserverpb_pb2 import RangeRequest
 from kvorum.gateways.etcd.spool import Spool
+from kvorum.messages.client import KEY_BYTES_LIMIT
 from kvorum.sim.invariants.model import Model
 from tests.gateways.etcd.test_txn import ModelClerk
 from tests.kv.requests import do

@@ -5,7 +5,7 @@ from typing import Any
 
 import pytest
 
-from kvorum.client import NESTING_MAX, Compacted
+from kvorum.client import Compacted
 from kvorum.gateways.etcd import spool
 from kvorum.gateways.etcd.calls import CallFailed
 from kvorum.gateways.etcd.composite import parsed
@@ -23,6 +23,7 @@ from kvorum.gateways.etcd.protobuf.etcdserverpb_pb2 import (
 )
 from kvorum.gateways.etcd.spool import Spool
 from kvorum.kv.commands.command import Rejected
+from kvorum.kv.commands.validate import NESTING_MAX
 from kvorum.sim.invariants.model import Model
 from tests.kv.requests import do, fill, values_of
 

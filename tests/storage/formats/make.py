@@ -13,7 +13,7 @@ from tempfile import TemporaryDirectory
 
 from kvorum import Clerk, op
 from kvorum.actors.net.keys import read_key
-from kvorum.client import CORRUPT
+from kvorum.messages.meta import CORRUPT
 from kvorum.storage.identity import FORMAT
 from kvorum.storage.lmdb_env import RESERVE
 from tests.cluster.harness.cluster import Cluster
