@@ -161,9 +161,9 @@ def has_written(txn: Txn, result: TxnResult) -> bool:
 def _operations(txn: Txn, result: TxnResult) -> Iterator[tuple[str, Any, int, int]]:
     """Yield each executed operation's kind, request, and first and last index in the results."""
     position = 0
-    for kind, request, count in txn.success if result.succeeded else txn.failure:
-        yield kind, request, position, position + count - 1
-        position += count
+    for operation in txn.success if result.succeeded else txn.failure:
+        yield operation.kind, operation.request, position, position + operation.result_count - 1
+        position += operation.result_count
 
 
 def _range_result(

@@ -2,7 +2,9 @@
 
 from collections.abc import Sequence
 from operator import eq, gt, lt, ne
-from typing import Any, NamedTuple
+from typing import Any, Literal, NamedTuple
+
+from msgspec import Struct
 
 from ....client import Compare, Request, TxnResult, op
 from ....kv.commands.validate import NESTING_MAX
@@ -54,11 +56,12 @@ class Txn(NamedTuple):
     reads_ranges: bool
 
 
-Operation = tuple[str, Any, int]
-"""One operation of a transaction, as `(kind, etcd request, number of Kvorum requests)`.
+class Operation(Struct):
+    """One operation of a transaction."""
 
-The kind is "put", "range", "delete_range" or "txn". For "txn", the request is a `Txn`.
-"""
+    kind: Literal["put", "range", "delete_range", "txn"]
+    request: Any  # etcd's request or, for "txn", a `Txn`
+    result_count: int  # the number of Kvorum requests that it became
 
 
 def translate(txn: pb.TxnRequest, ops_max: int) -> Txn:
@@ -73,7 +76,7 @@ def translate(txn: pb.TxnRequest, ops_max: int) -> Txn:
     """
     translated = _txn(txn, ops_max, depth=1)
     for branch in (translated.success, translated.failure):
-        if len(branch) > 1 or (branch and branch[0][0] == "txn"):
+        if len(branch) > 1 or (branch and branch[0].kind == "txn"):
             _write_set(branch)
     return translated
 
@@ -161,20 +164,20 @@ def _branch(
                 if put.prev_kv:
                     requests.append(op.lookup(put.key))
                 requests.append(translate_put(put))
-                operations.append(("put", put, 1 + put.prev_kv))
+                operations.append(Operation("put", put, 1 + put.prev_kv))
             case "request_range":
                 ranges.validate(read := operation.request_range)
                 requests.append(_read(read))
-                operations.append(("range", read, 1))
+                operations.append(Operation("range", read, 1))
                 reads_ranges |= bool(read.range_end)
             case "request_delete_range":
                 requests += translate_delete(delete := operation.request_delete_range)
-                operations.append(("delete_range", delete, 1 + delete.prev_kv))
+                operations.append(Operation("delete_range", delete, 1 + delete.prev_kv))
                 reads_ranges |= delete.prev_kv and bool(delete.range_end)
             case "request_txn":
                 nested = _txn(operation.request_txn, ops_max, depth + 1)
                 requests.append(nested.request)
-                operations.append(("txn", nested, 1))
+                operations.append(Operation("txn", nested, 1))
                 reads_ranges |= nested.reads_ranges
             case _:
                 raise failed(errors.KEY_NOT_FOUND)  # as etcd does
@@ -207,8 +210,8 @@ def _write_set(operations: list[Operation]) -> _WriteSet:
 
 
 def _operation_write_set(operation: Operation) -> _WriteSet:
-    kind, request, _ = operation
-    match kind:
+    request = operation.request
+    match operation.kind:
         case "put":
             return _WriteSet({request.key}, [])
         case "delete_range":

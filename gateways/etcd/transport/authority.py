@@ -10,6 +10,7 @@ from typing import NamedTuple
 
 PREFACE_BYTES = 24
 FRAME_HEADER_BYTES = 9
+TYPE_OFFSET, FLAGS_OFFSET = 3, 4
 HEADERS, END_HEADERS, PADDED, PRIORITY = 1, 0x4, 0x8, 0x20
 
 AUTHORITY = 1
@@ -55,7 +56,7 @@ class AuthorityRewriter:
             length = int.from_bytes(header[:3], "big") if is_frame else 0
             if len(body) < length <= FRAME_BYTES_MAX:
                 return ready
-            if is_frame and header[3] == HEADERS:
+            if is_frame and header[TYPE_OFFSET] == HEADERS:
                 self._is_done = True
                 return ready + _rewrite_frame(header, body[:length]) + body[length:]
             ready += header + body[:length]
@@ -76,7 +77,7 @@ def _rewrite_frame(header: bytes, block: bytes) -> bytes:
     etcd's Go clients send invalid values, which nghttp2 rejects. Frames that are padded, fragmented
     or carry a priority are returned unchanged.
     """
-    if header[4] & (END_HEADERS | PADDED | PRIORITY) == END_HEADERS:
+    if header[FLAGS_OFFSET] & (END_HEADERS | PADDED | PRIORITY) == END_HEADERS:
         block = with_plain_authority(block)
     return len(block).to_bytes(3, "big") + header[3:] + block
 

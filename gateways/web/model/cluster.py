@@ -176,16 +176,18 @@ class ClusterModel:
         self._check_snapshot(name, self.unix_ms(now))
         node_id = self.address(name).node_id
         for row in view.trace:
-            if row[1] == ROLE_CHANGED:
+            time_us, kind, *_ = row
+            state.trace_cursor = max(state.trace_cursor, time_us)
+            if kind == ROLE_CHANGED:
                 self._on_role_change(name, row, offset)
                 continue
-            _, direction, peer, tag, _, term, *_ = row
+            _, _, peer, tag, _, term, *fields = row
             rpc = RPCS[tag]
-            if direction == RECEIVED and rpc.name == "RequestVote" and rpc.is_reply and row[-1]:
-                state.votes.setdefault(term, set()).add(node_of(peer))
+            if kind == RECEIVED and rpc.name == "RequestVote" and rpc.is_reply:
+                *_, is_granted = fields
+                if is_granted:
+                    state.votes.setdefault(term, set()).add(node_of(peer))
             self._matcher.add(node_id, row, now, offset)
-        if view.trace:
-            state.trace_cursor = max(state.trace_cursor, view.trace[-1][0])
         if state.role == LEADER:
             self._lag.on_commit(now, state.raft["commit"])
             self._adjust_sampling(now, state.raft["last"] + state.raft["rounds"])

@@ -4,7 +4,6 @@ from bisect import bisect_right
 from collections import defaultdict, deque
 from collections.abc import Mapping, Sequence
 from itertools import pairwise
-from operator import itemgetter
 from typing import Any, NamedTuple
 
 from ....client.trace import TraceRow
@@ -47,24 +46,29 @@ def rates_between(before: dict[str, int], after: dict[str, int], seconds: float)
     return Rates(max(0, writes) / seconds, delta("reads") / seconds, write_ms)
 
 
+class _Commit(NamedTuple):
+    at: int
+    log_index: int
+
+
 class LagTracker:
     """Measures replication lag in time, by remembering when the leader committed each index."""
 
     def __init__(self) -> None:
-        self._commits: deque[tuple[int, int]] = deque(maxlen=COMMITS_MAX)
+        self._commits: deque[_Commit] = deque(maxlen=COMMITS_MAX)
 
     def on_commit(self, now: int, index: int) -> None:
         """Record the leader's current commit index."""
-        if not self._commits or index > self._commits[-1][1]:
-            self._commits.append((now, index))
+        if not self._commits or index > self._commits[-1].log_index:
+            self._commits.append(_Commit(now, index))
 
     def lag(self, now: int, applied: int) -> int:
         """Return the age of the oldest committed entry that a node has not yet applied.
 
         `applied` is the node's applied index. The result has the same time unit as `now`.
         """
-        missed = bisect_right(self._commits, applied, key=itemgetter(1))
-        return max(0, now - self._commits[missed][0]) if missed < len(self._commits) else 0
+        missed = bisect_right(self._commits, applied, key=lambda commit: commit.log_index)
+        return max(0, now - self._commits[missed].at) if missed < len(self._commits) else 0
 
 
 class Sample(NamedTuple):
@@ -103,11 +107,11 @@ def history(
         now_ms: The Unix time at which the samples were read.
     """
     intervals = sorted(
-        (-row[0], name, Sample(*previous), Sample(*row))
+        (-after.ago_ms, name, before, after)
         for name, rows in samples.items()
-        for previous, row in pairwise(rows)
+        for before, after in pairwise(Sample(*row) for row in rows)
     )
-    tracker, newest = LagTracker(), intervals[-1][0] if intervals else 0
+    tracker, newest = LagTracker(), max((at for at, *_ in intervals), default=0)
     by_second: dict[int, list[_NodeMetrics]] = defaultdict(list)
     for at, name, before, after in intervals:
         tracker.on_commit(at, after.applied)
