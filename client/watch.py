@@ -26,7 +26,7 @@ from ..kv.client import op
 from ..kv.client.op import BYTES, Codec, Event, V, WatchResponse
 from ..kv.client.stream import Stream
 from ..kv.client.watch import Position, WatchCall, WatchLoop
-from .errors import ClerkClosed, Compacted, CrossShard
+from .errors import ClerkClosed, Compacted, CrossShard, DecodeError
 
 logger = logging.getLogger("kvorum")
 
@@ -249,10 +249,15 @@ class BaseWatch(Generic[V]):
 
     def _pop_events(self) -> list[Event[V]]:
         codec: Codec[Any] = self._codec
-        if codec is not BYTES:
-            return [self._pop_event() for _ in range(len(self._events))]
-        events: list[Event[Any]] = list(self._events)
-        self._events.clear()
+        if codec is BYTES:
+            events: list[Event[Any]] = list(self._events)
+            self._events.clear()
+            return events
+        events = [self._pop_event()]
+        with suppress(DecodeError):  # the event stays queued, so the next call raises it
+            while self._events:
+                events.append(op.decode_event(self._events[0], codec))
+                self._events.popleft()
         return events
 
     def _report(self, error: Exception, on_error: Callable[[Exception], object] | None) -> None:
@@ -301,7 +306,7 @@ class Watch(BaseWatch[V]):
     def poll_batch(self, timeout: float = math.inf) -> list[Event[V]]:
         """Like `poll`, but return all received events, or an empty list instead of None.
 
-        A revision is never split across batches.
+        A revision is split across batches only at an event that raises `DecodeError`.
         """
         return self._pop_events() if self._wait(timeout) else []
 
@@ -454,7 +459,7 @@ class AsyncWatch(BaseWatch[V]):
     async def poll_batch(self, timeout: float = math.inf) -> list[Event[V]]:
         """Like `poll`, but return all received events, or an empty list instead of None.
 
-        A revision is never split across batches.
+        A revision is split across batches only at an event that raises `DecodeError`.
         """
         return self._pop_events() if await self._wait(timeout) else []
 

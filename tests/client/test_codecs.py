@@ -107,6 +107,15 @@ def test_an_undecodable_value_fails_only_its_own_read(space):
     assert isinstance(bad, DecodeError) and good == 1
 
 
+def test_an_undecodable_event_loses_no_other_in_its_batch(space):
+    space.txn(then=[op.put("a", "1"), op.put("b", "{"), op.put("c", "3")])
+    with space.with_codec("json").watch(after=space.revision - 1) as watch:
+        assert [event.value for event in watch.poll_batch(30)] == [1]
+        with pytest.raises(DecodeError):
+            watch.poll_batch(30)
+        assert [event.value for event in watch.poll_batch(30)] == [3]
+
+
 def test_unsupported_codecs_and_values_say_what_to_do(space):
     with pytest.raises(ValueError, match="codec must be 'bytes', 'text', 'json', 'msgpack' or"):
         Clerk(codec="pickle")  # type: ignore[call-overload]
