@@ -1,6 +1,14 @@
 """The types that connect etcd services to their transports: methods, call context and errors."""
 
-from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Mapping, Sequence
+from collections.abc import (
+    AsyncGenerator,
+    AsyncIterator,
+    Awaitable,
+    Callable,
+    Coroutine,
+    Mapping,
+    Sequence,
+)
 from contextlib import AbstractContextManager
 from enum import IntEnum
 from typing import TYPE_CHECKING, Any, NamedTuple, Protocol
@@ -57,8 +65,8 @@ class Context(NamedTuple):
     """The common name in the client's verified TLS certificate, or empty if there is none."""
 
 
-Unary = Callable[[Message, Context], Awaitable["Response"]]
-"""A unary handler, which returns a coroutine or a `Deferred`.
+Unary = Callable[[Message, Context], Coroutine[Any, Any, "Response"]]
+"""The handler of a unary RPC.
 
 The call is cancelled if the client cancels, disconnects or exceeds its deadline.
 """

@@ -9,7 +9,7 @@ from ....client import AsyncClerk, Consistency, Item, Page, Request, op
 from ....kv.commands.scan import PAGE_BYTES, PAGE_KEYS
 from ....messages.client import KEY_BYTES_LIMIT
 from ....messages.codec import INTEGER_MAX
-from ..composite import Part, encode_field, encode_item, encode_items
+from ..composite import Part, encode_items
 from ..protobuf.etcdserverpb_pb2 import RangeRequest
 from ..services.errors import EMPTY_KEY, INVALID_SORT, failed
 from ..services.view import LONG_READ_TIMEOUT_S
@@ -82,11 +82,6 @@ def validate(request: RangeRequest) -> None:
         raise failed(INVALID_SORT)
 
 
-def is_lookup(request: RangeRequest) -> bool:
-    """Return whether a request reads a single key, so that `first_read` returns all of it."""
-    return not (request.range_end or request.count_only) and len(request.key) <= KEY_BYTES_LIMIT
-
-
 def first_read(
     request: RangeRequest,
     consistency: Consistency = "linearizable",
@@ -99,7 +94,7 @@ def first_read(
     which reads any remaining pages at the same revision.
     """
     revision = max(0, request.revision)
-    if is_lookup(request):
+    if not (request.range_end or request.count_only) and len(request.key) <= KEY_BYTES_LIMIT:
         return op.lookup(request.key, revision=revision, consistency=consistency)
     span = Span(*bounds(request.key, request.range_end), revision)
     if request.count_only:
@@ -253,8 +248,6 @@ def select(request: RangeRequest, whole: FirstResult, tag: bytes) -> RangeResult
     """
     if isinstance(whole, int):
         return RangeResult([], whole, more=False)
-    if isinstance(whole, Item) and not (request.keys_only or _has_filters(request)):
-        return RangeResult([encode_field(tag, encode_item(whole))], 1, more=False)
     items = whole.items if isinstance(whole, Page) else [whole] if whole else []
     matches, limit = _filtered(request, items), _limit(request)
     if _needs_sort(request):

@@ -17,7 +17,7 @@ from ..composite import (
 from ..protobuf import etcdserverpb_pb2 as pb
 from ..services.errors import TIMED_OUT, failed
 from ..spool import Chunk
-from .ranges import FirstResult, RangeReader, RangeResult, select
+from .ranges import FirstResult, RangeReader, RangeResult
 from .txn import Txn, deleted_range
 
 KVS_TAG = field_tag(pb.RangeResponse, "kvs")
@@ -48,9 +48,7 @@ def delete_response(
     header: bytes, request: pb.DeleteRangeRequest, results: list[Any]
 ) -> Composite[pb.DeleteRangeResponse]:
     """Build the response to a delete from the results of `translate_delete(request)`."""
-    parts: list[Part] = []
-    if request.prev_kv:
-        parts = _range_result(deleted_range(request), results[0], _PREV_KVS_TAG).parts
+    parts: list[Part] = results[0].parts if request.prev_kv else []
     head = header + pb.DeleteRangeResponse(deleted=int(results[-1])).SerializeToString()
     return Composite(pb.DeleteRangeResponse, head, "prev_kvs", parts)
 
@@ -95,7 +93,7 @@ class TxnResponseBuilder:
         elif kind == "delete_range":
             response = delete_response(header, request, results)
         else:
-            response = range_response(header, _range_result(request, results[0], KVS_TAG))
+            response = range_response(header, results[0])
         return Composite(pb.ResponseOp, b"", f"response_{kind}", [response])
 
 
@@ -164,9 +162,3 @@ def _operations(txn: Txn, result: TxnResult) -> Iterator[tuple[str, Any, int, in
     for operation in txn.success if result.succeeded else txn.failure:
         yield operation.kind, operation.request, position, position + operation.result_count - 1
         position += operation.result_count
-
-
-def _range_result(
-    request: pb.RangeRequest, result: FirstResult | RangeResult, tag: bytes
-) -> RangeResult:
-    return result if isinstance(result, RangeResult) else select(request, result, tag)

@@ -1,24 +1,20 @@
 """etcd's KV service: reads, writes, transactions and compaction."""
 
 import asyncio
-from collections.abc import AsyncGenerator, AsyncIterator, Awaitable
+from collections.abc import AsyncGenerator, AsyncIterator
 from contextlib import suppress
-from functools import partial
 
 from ....client import (
     Compacted,
     Consistency,
     FutureRevision,
-    Item,
     KvorumError,
     Page,
-    TxnResult,
     WithRevision,
     op,
 )
 from ..calls import CallFailed, Context, StatusCode
 from ..composite import Composite, Part, Response, encode_items
-from ..deferred import Deferred
 from ..protobuf import etcdserverpb_pb2 as pb
 from ..services.callers import Callers
 from ..services.errors import COMPACTED, REQUEST_TOO_LARGE, TIMED_OUT, failed
@@ -35,7 +31,7 @@ from .responses import (
     has_written,
     range_response,
 )
-from .txn import Txn, translate, translate_delete, translate_put, validate_put
+from .txn import translate, translate_delete, translate_put, validate_put
 
 CATCH_UP_S = 1.0
 """How long a serializable read waits for a node to apply this gateway's latest write.
@@ -56,13 +52,21 @@ class KeyValueService:
         self._txn_ops_max = txn_ops_max
         self._reader = RangeReader(spool)
 
-    def range(self, request: pb.RangeRequest, _: Context) -> Awaitable[Composite[pb.RangeResponse]]:
+    async def range(self, request: pb.RangeRequest, _: Context) -> Composite[pb.RangeResponse]:
         """Read a key or a range, at the current or an earlier revision."""
         ranges.validate(request)
-        if request.serializable or not ranges.is_lookup(request):
-            return self._read_range(request)
-        read = op.with_revision(op.lookup(request.key, revision=max(0, request.revision)))
-        return Deferred(self._callers.clerk.submit(read), partial(self._lookup_response, request))
+        for _attempt in range(READ_ATTEMPTS):
+            revision, first = await self._first_read(request)
+            try:
+                result = await self._reader.finish(
+                    self._callers.clerk, request, first, KVS_TAG, _consistency(request)
+                )
+            except (Compacted, FutureRevision):  # a stale read may have moved to a lagging node
+                if request.revision > 0:
+                    raise
+            else:
+                return range_response(self._view.encoded_header(revision), result)
+        raise failed(TIMED_OUT)
 
     async def range_stream(
         self, requests: AsyncIterator[pb.RangeRequest], context: Context
@@ -87,15 +91,16 @@ class KeyValueService:
             yield _stream_response(range_response(self._view.encoded_header(revision), last))
             return
 
-    def put(self, request: pb.PutRequest, _: Context) -> Awaitable[Response]:
+    async def put(self, request: pb.PutRequest, _: Context) -> Response:
         """Set a key's value."""
         validate_put(request)
         self._check_size(request)
         clerk, put = self._callers.clerk, translate_put(request)
-        if request.prev_kv:
-            swap = op.with_revision(op.previous(put))
-            return Deferred(clerk.submit(swap), self._swap_response)
-        return Deferred(clerk.submit(put), self._put_response)
+        if not request.prev_kv:
+            return Composite(pb.PutResponse, self._view.encoded_header(await clerk.submit(put)))
+        revision, previous = await clerk.submit(op.with_revision(op.previous(put)))
+        header = self._view.encoded_header(revision)
+        return pb.PutResponse.FromString(encode_put_response(header, previous))
 
     async def delete_range(
         self, request: pb.DeleteRangeRequest, _: Context
@@ -112,14 +117,15 @@ class KeyValueService:
             results[0] = await pages.read_deleted(request, results[0])
         return delete_response(self._view.encoded_header(revision), request, results)
 
-    def txn(self, request: pb.TxnRequest, _: Context) -> Awaitable[Composite[pb.TxnResponse]]:
+    async def txn(self, request: pb.TxnRequest, _: Context) -> Composite[pb.TxnResponse]:
         """Evaluate the compares and atomically run one of the two branches."""
         self._check_size(request)
         txn = translate(request, self._txn_ops_max)
-        if txn.reads_ranges:
-            return self._run_txn_with_ranges(txn)
-        committed = self._callers.clerk.submit(op.with_revision(txn.request))
-        return Deferred(committed, partial(self._txn_response, txn))
+        clerk = self._callers.clerk
+        revision, result = await clerk.submit(op.with_revision(txn.request))
+        pages = PageReader(self._reader, clerk, has_written=has_written(txn, result))
+        await pages.complete_txn(txn, result)
+        return TxnResponseBuilder(txn, revision, result).build(self._view.encoded_header(revision))
 
     async def compact(self, request: pb.CompactionRequest, _: Context) -> pb.CompactionResponse:
         """Discard the history before a revision. Fails if that revision is already compacted."""
@@ -128,52 +134,10 @@ class KeyValueService:
         result = await self._callers.clerk.call(op.with_revision(op.compact(request.revision)))
         return pb.CompactionResponse(header=self._view.header(result.revision))
 
-    def _lookup_response(
-        self, request: pb.RangeRequest, read: WithRevision[Item | None]
-    ) -> Composite[pb.RangeResponse]:
-        revision, item = read
-        result = ranges.select(request, item, KVS_TAG)
-        return range_response(self._view.encoded_header(revision), result)
-
-    def _put_response(self, revision: int) -> Response:
-        return Composite(pb.PutResponse, self._view.encoded_header(revision))
-
-    def _swap_response(self, swapped: WithRevision[Item | None]) -> Response:
-        revision, previous = swapped
-        header = self._view.encoded_header(revision)
-        return pb.PutResponse.FromString(encode_put_response(header, previous))
-
-    def _txn_response(
-        self, txn: Txn, committed: WithRevision[TxnResult]
-    ) -> Composite[pb.TxnResponse]:
-        revision, result = committed
-        return TxnResponseBuilder(txn, revision, result).build(self._view.encoded_header(revision))
-
-    async def _run_txn_with_ranges(self, txn: Txn) -> Composite[pb.TxnResponse]:
-        clerk = self._callers.clerk
-        _, result = committed = await clerk.call(op.with_revision(txn.request))
-        pages = PageReader(self._reader, clerk, has_written=has_written(txn, result))
-        await pages.complete_txn(txn, result)
-        return self._txn_response(txn, committed)
-
-    async def _read_range(self, request: pb.RangeRequest) -> Composite[pb.RangeResponse]:
-        for _attempt in range(READ_ATTEMPTS):
-            revision, first = await self._first_read(request)
-            try:
-                result = await self._reader.finish(
-                    self._callers.clerk, request, first, KVS_TAG, _consistency(request)
-                )
-            except (Compacted, FutureRevision):  # a stale read may have moved to a lagging node
-                if request.revision > 0:
-                    raise
-            else:
-                return range_response(self._view.encoded_header(revision), result)
-        raise failed(TIMED_OUT)
-
     async def _first_read(self, request: pb.RangeRequest) -> WithRevision[FirstResult]:
         clerk, timeout_s = self._callers.clerk, self._view.long_read_timeout_s
         read = ranges.first_read(request, _consistency(request), count_timeout_s=timeout_s)
-        result = await clerk.call(op.with_revision(read))
+        result = await clerk.submit(op.with_revision(read))
         if request.serializable and result.revision < self._callers.revision:
             # An etcd member serves its own acknowledged writes, even in serializable reads.
             with suppress(KvorumError, TimeoutError):

@@ -46,14 +46,11 @@ class Txn(NamedTuple):
         request: The equivalent Kvorum request.
         success: The operations that run if all compares hold.
         failure: The operations that run otherwise.
-        reads_ranges: Whether any operation returns a range of keys. Kvorum returns ranges in pages,
-            so the rest may have to be fetched after the transaction.
     """
 
     request: Request[TxnResult]
     success: list["Operation"]
     failure: list["Operation"]
-    reads_ranges: bool
 
 
 class Operation(Struct):
@@ -130,10 +127,10 @@ def _txn(txn: pb.TxnRequest, ops_max: int, depth: int) -> Txn:
     if size > ops_max or depth > NESTING_MAX:
         raise failed(errors.TOO_MANY_OPS)
     when = list(map(_compare, compares))
-    then, on_success, success_reads = _branch(success, ops_max - size, depth)
-    otherwise, on_failure, failure_reads = _branch(failure, ops_max - size, depth)
+    then, on_success = _branch(success, ops_max - size, depth)
+    otherwise, on_failure = _branch(failure, ops_max - size, depth)
     request = op.txn(when, then, otherwise)
-    return Txn(request, on_success, on_failure, success_reads or failure_reads)
+    return Txn(request, on_success, on_failure)
 
 
 def _compare(compare: pb.Compare) -> Compare:
@@ -148,15 +145,14 @@ def _compare(compare: pb.Compare) -> Compare:
 
 def _branch(
     branch: Sequence[pb.RequestOp], ops_max: int, depth: int
-) -> tuple[list[Request[Any]], list[Operation], bool]:
+) -> tuple[list[Request[Any]], list[Operation]]:
     """Translate the success or failure branch of an etcd transaction into Kvorum requests.
 
-    Returns the requests, a description of each etcd operation, and whether any of them reads a key
-    range. A write with `prev_kv` becomes two requests: a read of the old value, then the write.
+    Returns the requests, and a description of each etcd operation. A write with `prev_kv` becomes
+    two requests: a read of the old value, then the write.
     """
     requests: list[Request[Any]] = []
     operations: list[Operation] = []
-    reads_ranges = False
     for operation in branch:
         match operation.WhichOneof("request"):
             case "request_put":
@@ -169,19 +165,16 @@ def _branch(
                 ranges.validate(read := operation.request_range)
                 requests.append(_read(read))
                 operations.append(Operation("range", read, 1))
-                reads_ranges |= bool(read.range_end)
             case "request_delete_range":
                 requests += translate_delete(delete := operation.request_delete_range)
                 operations.append(Operation("delete_range", delete, 1 + delete.prev_kv))
-                reads_ranges |= delete.prev_kv and bool(delete.range_end)
             case "request_txn":
                 nested = _txn(operation.request_txn, ops_max, depth + 1)
                 requests.append(nested.request)
                 operations.append(Operation("txn", nested, 1))
-                reads_ranges |= nested.reads_ranges
             case _:
                 raise failed(errors.KEY_NOT_FOUND)  # as etcd does
-    return requests, operations, reads_ranges
+    return requests, operations
 
 
 def _read(request: pb.RangeRequest) -> Request[Any]:

@@ -13,7 +13,6 @@ from ....client import AsyncClerk, KvorumError, op
 from ....config import EtcdSettings, NodeAddress
 from ..calls import Api, Context, Method, OpenPipeline, Stream, StreamMethod, Unary, UnaryMethod
 from ..composite import Response
-from ..deferred import defer
 from ..kv.service import KeyValueService
 from ..protobuf import etcdserverpb_pb2, healthpb_pb2, v3electionpb_pb2, v3lockpb_pb2
 from ..spool import Spool
@@ -228,11 +227,11 @@ def _unary(
 ) -> Unary:
     """Wrap a unary handler so that it runs as the caller and raises etcd's errors."""
 
-    def handle(request: Message, context: Context) -> Awaitable[Response]:
+    async def handle(request: Message, context: Context) -> Response:
         view.check_leader(context)
         callers.enter(context)
         try:
-            return defer(handler(request, context))
+            return await handler(request, context)
         except KvorumError as error:
             raise to_etcd_error(error) from None
 

@@ -25,7 +25,6 @@ from ..calls import (
     UnaryMethod,
 )
 from ..composite import Composite, Response, is_large
-from ..deferred import Deferred, defer
 from ..wakeup import Wakeup
 from .fairness import BYTES_PER_CALL, PENALTY_S, MalformedCount, Scheduler
 from .grpc import (
@@ -72,7 +71,7 @@ class OpenCall:
         requests: Consumes the requests of a streaming call.
         size: The size of a unary call's request, or 0 until it has arrived.
         weight: How much of the connection's concurrency limit the call uses.
-        work: The future or task that must be cancelled to stop the call.
+        work: The task that must be cancelled to stop the call.
     """
 
     __slots__ = (
@@ -328,42 +327,35 @@ class GrpcConnection(asyncio.Protocol):
             call, request = self._waiting.popitem(last=False)
             self._waiting_bytes -= call.size
             call.weight = 1 + call.size // BYTES_PER_CALL
+            self._running_weight += call.weight
             self._start(call, request)
 
     def _start(self, call: OpenCall, request: Message) -> None:
+        call.work = self._loop.create_task(self._run_unary(call, request))
+
+    async def _run_unary(self, call: OpenCall, request: Message) -> None:
         assert isinstance(call.method, UnaryMethod)
         try:
-            deferred = defer(call.method.handler(request, call.context))
-        except Exception as error:  # noqa: BLE001 - a bug in one call must not affect others
-            self._fail(call.stream, error)
-            return
-        call.work = deferred.future
-        call.work.add_done_callback(partial(self._finish, call, deferred))
-        self._running_weight += call.weight
-
-    def _finish(self, call: OpenCall, deferred: Deferred[Response], work: Future[Any]) -> None:
-        self._running_weight -= call.weight
-        self._start_waiting_calls()
-        stream = call.stream
-        if work.cancelled():
-            return
-        if stream not in self._calls:
-            work.exception()  # otherwise asyncio logs the failure of a cancelled handler's cleanup
-            return
-        try:
-            response = deferred.response()
+            response = await call.method.handler(request, call.context)
             if is_large(response):
-                call.work = self._loop.create_task(self._respond_in_pieces(call, response))
-                return
-            self._http2.respond(stream, RESPONSE_HEADERS, framed(response), OK_TRAILERS)
+                self._release(call)  # a client may read its responses in any order
+                with self._responding(call):
+                    await self._send_in_pieces(call.stream, response)
+            else:
+                self._http2.respond(call.stream, RESPONSE_HEADERS, framed(response), OK_TRAILERS)
+                self._close(call.stream)
         except Exception as error:  # noqa: BLE001 - a bug in one call must not affect others
-            self._fail(stream, error)
-        else:
-            self._close(stream)
+            if call.stream in self._calls:  # otherwise the cleanup of a cancelled handler failed
+                self._fail(call.stream, error)
 
-    async def _respond_in_pieces(self, call: OpenCall, response: Composite[Any]) -> None:
-        with self._responding(call):
-            await self._send_in_pieces(call.stream, response)
+    def _release(self, call: OpenCall) -> None:
+        """Remove a call from the concurrency limit, whether it is waiting or running."""
+        self._running_weight -= call.weight
+        call.weight = 0
+        if self._waiting:
+            if self._waiting.pop(call, None) is not None:
+                self._waiting_bytes -= call.size
+            self._start_waiting_calls()
 
     def _open_stream(self, call: OpenCall, method: StreamMethod) -> Coroutine[Any, Any, None]:
         pop_request = partial(self._pop_request, call)
@@ -487,8 +479,7 @@ class GrpcConnection(asyncio.Protocol):
         if call.unread:
             self._http2.acknowledge(stream, len(call.unread))
             call.unread.clear()
-        if self._waiting.pop(call, None) is not None:
-            self._waiting_bytes -= call.size
+        self._release(call)
         call.work = call.requests = None  # they refer back to the call
         self._paused.pop(stream, None)
         if not self._calls:

@@ -72,10 +72,9 @@ class ModelClerk:
 def execute(model, outer, clerk_type: Any = ModelClerk):  # noqa: ANN401
     translated = translate(outer, ops_max=128)
     result = do(model, translated.request)
-    if translated.reads_ranges:
-        reader, clerk = RangeReader(Spool()), clerk_type(model)
-        pages = PageReader(reader, clerk, has_written=has_written(translated, result))
-        asyncio.run(pages.complete_txn(translated, result))
+    reader, clerk = RangeReader(Spool()), clerk_type(model)
+    pages = PageReader(reader, clerk, has_written=has_written(translated, result))
+    asyncio.run(pages.complete_txn(translated, result))
     return parsed(TxnResponseBuilder(translated, model.revision, result).build(b""))
 
 
