@@ -30,12 +30,25 @@ func prefixOf(client int) string {
 	return watched
 }
 
-// watchIdly opens the watches of -idle-watches. Watch returns once the server has created one.
+// openAll calls open for `count` watches concurrently, because each waits for the server.
+func openAll(count int, open func(number int)) {
+	var group sync.WaitGroup
+	group.Add(count)
+	for number := 0; number < count; number++ {
+		go func(number int) {
+			defer group.Done()
+			open(number)
+		}(number)
+	}
+	group.Wait()
+}
+
+// watchIdly opens the watches of -idle-watches.
 func watchIdly(connections []*clientv3.Client) {
-	for number := 0; number < *idleWatches; number++ {
+	openAll(*idleWatches, func(number int) {
 		prefix := fmt.Sprintf("idle/%d/", number)
 		connections[number%len(connections)].Watch(context.Background(), prefix, clientv3.WithPrefix())
-	}
+	})
 }
 
 // watch measures the delivery of events to all clients, timed from the start of each put.
@@ -48,7 +61,7 @@ func watch(connections []*clientv3.Client, value string) {
 	began := time.Now()
 	var missing sync.WaitGroup
 	watchers := make([]*client, *clients)
-	for number := range watchers {
+	openAll(len(watchers), func(number int) {
 		watcher := &client{connection: connections[number%len(connections)]}
 		watchers[number] = watcher
 		events := watcher.connection.Watch(
@@ -62,7 +75,7 @@ func watch(connections []*clientv3.Client, value string) {
 				}
 			}
 		}()
-	}
+	})
 	roundPuts := roundEvents / len(watchers)
 	if roundPuts > roundPutsMax {
 		roundPuts = roundPutsMax
