@@ -9,9 +9,8 @@ from collections.abc import (
     Mapping,
     Sequence,
 )
-from contextlib import AbstractContextManager
 from enum import IntEnum
-from typing import TYPE_CHECKING, Any, NamedTuple, Protocol
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from google.protobuf.message import Message
 from prometheus_client.registry import Collector
@@ -78,33 +77,6 @@ It is paused while the client reads too slowly, and closed when the client disco
 """
 
 
-class Pipeline(Protocol):
-    """A bidirectional gRPC stream that answers each request with one small response, in order.
-
-    Attributes:
-        has_capacity: Whether another request may be submitted.
-    """
-
-    has_capacity: bool
-
-    @property
-    def is_empty(self) -> bool:
-        """Whether `pop` has returned the response to every submitted request."""
-
-    def submit(self, request: Any) -> None:  # noqa: ANN401 - the method's request type
-        """Start handling a request."""
-
-    def pop(self) -> "Response | None":
-        """Return the next response, or None if it is pending. Raise CallFailed if it failed."""
-
-    def fail(self, failure: CallFailed) -> None:
-        """End the stream with `failure`, once all requests submitted so far have been answered."""
-
-
-OpenPipeline = Callable[[Context, Callable[[], None]], AbstractContextManager[Pipeline]]
-"""Opens a pipeline, given a function to call whenever a response may have become ready."""
-
-
 class UnaryMethod(NamedTuple):
     """An RPC method with one request and one response."""
 
@@ -125,8 +97,6 @@ class StreamMethod(NamedTuple):
     json_path: str
     request: type[Message]
     handler: Stream
-    pipeline: OpenPipeline | None = None
-    """A cheaper equivalent of `handler`, for transports that can drive it from callbacks."""
 
 
 Method = UnaryMethod | StreamMethod

@@ -2,8 +2,7 @@
 
 import asyncio
 from collections import deque
-from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterator
-from contextlib import contextmanager
+from collections.abc import AsyncGenerator, AsyncIterator, Callable
 
 from ....client import AsyncClerk, KvorumError, PermissionDenied, op
 from ..calls import CallFailed, Context, StatusCode
@@ -86,52 +85,45 @@ class KeepAliveStream:
     concurrently rather than one at a time. The responses are sent in request order.
     """
 
-    def __init__(
-        self,
-        callers: Callers,
-        view: ClusterView,
-        batcher: RenewalBatcher,
-        on_ready: Callable[[], None],
-    ) -> None:
-        self.has_capacity = True
-        self._callers, self._view, self._batcher, self._on_ready = callers, view, batcher, on_ready
-        self._login = callers.login  # the methods may run in another call's callback
+    def __init__(self, callers: Callers, batcher: RenewalBatcher) -> None:
+        self._callers, self._batcher = callers, batcher
         self._unanswered = deque[Renewal]()
-        self._has_failed = False
+        self._has_news, self._has_room = Wakeup(), Wakeup()
+        self._is_complete = False
 
-    @property
-    def is_empty(self) -> bool:
-        """Whether all renewals have been answered."""
-        return not self._unanswered
+    async def receive(self, requests: AsyncIterator[pb.LeaseKeepAliveRequest]) -> None:
+        """Start a renewal for each request."""
+        try:
+            async for request in requests:
+                self._unanswered.append(renewal := Renewal(request.ID, self._has_news.notify))
+                self._batcher.renew(self._callers.clerk, renewal)
+                while len(self._unanswered) >= RENEWALS_IN_FLIGHT_MAX:
+                    await self._has_room.wait()
+        except CallFailed as failure:
+            self.fail(failure)
+        finally:
+            self._is_complete = True
+            self._has_news.notify()
 
-    def submit(self, request: pb.LeaseKeepAliveRequest) -> None:
-        """Start a renewal."""
-        self._unanswered.append(renewal := Renewal(request.ID, self._on_ready))
-        self._batcher.renew(self._callers.clerk_for(self._login), renewal)
-        if len(self._unanswered) >= RENEWALS_IN_FLIGHT_MAX:
-            self.has_capacity = False
-
-    def pop(self) -> Composite[pb.LeaseKeepAliveResponse] | None:
-        """Return the response to the oldest renewal, or None if it is pending.
+    async def pop(self) -> tuple[int, int, float] | None:
+        """Return the oldest renewal's lease, revision and TTL, or None at the end of the stream.
 
         Raises:
             CallFailed: The renewal or the stream has failed.
         """
-        outcome = self._unanswered[0].outcome if self._unanswered else None
-        if outcome is None:
-            return None
-        if isinstance(outcome, CallFailed):
-            raise outcome
-        self.has_capacity = not self._has_failed
-        revision, ttl = outcome
-        fields = pb.LeaseKeepAliveResponse(ID=self._unanswered.popleft().lease, TTL=int(ttl))
-        head = self._view.encoded_header(revision) + fields.SerializeToString()
-        return Composite(pb.LeaseKeepAliveResponse, head)
+        while self._unanswered or not self._is_complete:
+            outcome = self._unanswered[0].outcome if self._unanswered else None
+            if isinstance(outcome, CallFailed):
+                raise outcome
+            if outcome is not None:
+                self._has_room.notify()
+                return self._unanswered.popleft().lease, *outcome
+            await self._has_news.wait()
+        return None
 
     def fail(self, failure: CallFailed) -> None:
-        """End the stream with `failure`, once the requests already submitted have been answered."""
-        self._has_failed, self.has_capacity = True, False
-        self._unanswered.append(last := Renewal(0, self._on_ready))
+        """End the stream with `failure`, once the requests already received have been answered."""
+        self._unanswered.append(last := Renewal(0, self._has_news.notify))
         last.complete(failure)
 
 
@@ -164,30 +156,21 @@ class LeaseService:
             raise failed(LEASE_NOT_FOUND)
         return pb.LeaseRevokeResponse(header=self._view.header(revision))
 
-    @contextmanager
-    def open_keep_alive(
-        self, context: Context, on_ready: Callable[[], None]
-    ) -> Iterator[KeepAliveStream]:
-        """Open a stream that renews each requested lease. An expired lease has a TTL of 0."""
-        self._callers.enter(context)
-        stream = KeepAliveStream(self._callers, self._view, self._batcher, on_ready)
-        with self._view.while_leader(context, stream.fail):
-            yield stream
-
     async def keep_alive(
         self, requests: AsyncIterator[pb.LeaseKeepAliveRequest], context: Context
     ) -> AsyncGenerator[Composite[pb.LeaseKeepAliveResponse], None]:
-        """Renew the lease that each request names, and yield the responses.
-
-        The JSON API uses this. Each request is answered before the next one is read.
-        """
-        is_ready = Wakeup()
-        with self.open_keep_alive(context, is_ready.notify) as stream:
-            async for request in requests:
-                stream.submit(request)
-                while (response := stream.pop()) is None:
-                    await is_ready.wait()
-                yield response
+        """Renew the lease that each request names. An expired lease has a TTL of 0."""
+        stream = KeepAliveStream(self._callers, self._batcher)
+        with self._view.while_leader(context, stream.fail):
+            receiver = asyncio.create_task(stream.receive(requests))
+            try:
+                while renewed := await stream.pop():
+                    lease, revision, ttl = renewed
+                    fields = pb.LeaseKeepAliveResponse(ID=lease, TTL=int(ttl)).SerializeToString()
+                    header = self._view.encoded_header(revision)
+                    yield Composite(pb.LeaseKeepAliveResponse, header + fields)
+            finally:
+                receiver.cancel()
 
     async def time_to_live(
         self, request: pb.LeaseTimeToLiveRequest, _: Context

@@ -11,7 +11,7 @@ from google.protobuf.message_factory import GetMessageClass
 
 from ....client import AsyncClerk, KvorumError, op
 from ....config import EtcdSettings, NodeAddress
-from ..calls import Api, Context, Method, OpenPipeline, Stream, StreamMethod, Unary, UnaryMethod
+from ..calls import Api, Context, Method, Stream, StreamMethod, Unary, UnaryMethod
 from ..composite import Response
 from ..kv.service import KeyValueService
 from ..protobuf import etcdserverpb_pb2, healthpb_pb2, v3electionpb_pb2, v3lockpb_pb2
@@ -81,11 +81,7 @@ async def serving(
         "Health/Check": ("", health.check),
         "Health/Watch": ("", health.watch),
     }
-    pipelines: dict[str, OpenPipeline] = {"Lease/LeaseKeepAlive": leases.open_keep_alive}
-    methods = [
-        _method(name, *route, view, callers, pipelines.get(name))
-        for name, route in handlers.items()
-    ]
+    methods = [_method(name, *route, view, callers) for name, route in handlers.items()]
     async with view.polling():
         if view.leader:
             await _learn_limits(clerk)
@@ -185,12 +181,7 @@ def _auth_handlers(auth: AuthService) -> Handlers:
 
 
 def _method(
-    name: str,
-    json_path: str,
-    handler: Callable[..., Any],
-    view: ClusterView,
-    callers: Callers,
-    pipeline: OpenPipeline | None,
+    name: str, json_path: str, handler: Callable[..., Any], view: ClusterView, callers: Callers
 ) -> Method:
     """Look up a method's request type and streaming mode in its protobuf descriptor."""
     service, _, method = name.partition("/")
@@ -199,7 +190,7 @@ def _method(
     path = f"/{descriptor.containing_service.full_name}/{method}"
     json_path = json_path and f"/v3/{json_path}"
     if descriptor.server_streaming:
-        return StreamMethod(path, json_path, request, _streaming(handler, callers), pipeline)
+        return StreamMethod(path, json_path, request, _streaming(handler, callers))
     may_block = name in ("Lock/Lock", "Election/Campaign")
     return UnaryMethod(path, json_path, request, _unary(handler, view, callers), may_block)
 

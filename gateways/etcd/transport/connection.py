@@ -6,7 +6,7 @@ Responses produced in the same event loop iteration are batched into one socket 
 import asyncio
 from asyncio import Future, TimerHandle, Transport
 from collections import OrderedDict
-from collections.abc import Callable, Coroutine, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import aclosing, contextmanager
 from functools import partial
 from typing import Any, Self, cast
@@ -19,12 +19,11 @@ from ..calls import (
     Context,
     MalformedRequest,
     Method,
-    OpenPipeline,
     StatusCode,
     StreamMethod,
     UnaryMethod,
 )
-from ..composite import Composite, Response, is_large
+from ..composite import Composite, is_large
 from ..wakeup import Wakeup
 from .fairness import BYTES_PER_CALL, PENALTY_S, MalformedCount, Scheduler
 from .grpc import (
@@ -39,7 +38,6 @@ from .grpc import (
     read_message,
 )
 from .http2 import Headers, Http2Connection, Http2Error
-from .pipeline import PipelineDriver
 
 UNSENT_BYTES_MAX = 262_144
 """A call is paused while more bytes than this are waiting to be sent on its stream."""
@@ -90,7 +88,7 @@ class OpenCall:
     def __init__(self, stream: int, method: Method, context: Context) -> None:
         self.stream, self.method, self.context = stream, method, context
         self.unread = bytearray()
-        self.requests: RequestStream | PipelineDriver | None = None
+        self.requests: RequestStream | None = None
         self.size = self.weight = 0
         self.work: Future[Any] | None = None
         self.deadline = NEVER
@@ -226,7 +224,8 @@ class GrpcConnection(asyncio.Protocol):
             call.deadline = self._loop.time() + timeout_s
             self._set_timer(call.deadline)
         if type(method) is StreamMethod:
-            call.work = self._loop.create_task(self._open_stream(call, method))
+            call.requests = RequestStream(partial(self._pop_request, call))
+            call.work = self._loop.create_task(self._run_stream(call, method, call.requests))
 
     def on_body(self, stream: int, data: bytes, *, is_last: bool) -> None:
         """Add a chunk to a call's request body."""
@@ -357,20 +356,6 @@ class GrpcConnection(asyncio.Protocol):
                 self._waiting_bytes -= call.size
             self._start_waiting_calls()
 
-    def _open_stream(self, call: OpenCall, method: StreamMethod) -> Coroutine[Any, Any, None]:
-        pop_request = partial(self._pop_request, call)
-        if method.pipeline is None:
-            call.requests = RequestStream(pop_request)
-            return self._run_stream(call, method, call.requests)
-        call.requests = PipelineDriver(pop_request, partial(self._send, call.stream))
-        return self._run_pipeline(call, method.pipeline, call.requests)
-
-    async def _run_pipeline(
-        self, call: OpenCall, pipeline: OpenPipeline, driver: PipelineDriver
-    ) -> None:
-        with self._responding(call):
-            await driver.run(pipeline, call.context)
-
     async def _run_stream(
         self, call: OpenCall, method: StreamMethod, requests: RequestStream
     ) -> None:
@@ -379,20 +364,12 @@ class GrpcConnection(asyncio.Protocol):
                 async for response in responses:
                     if is_large(response):
                         await self._send_in_pieces(call.stream, response)
-                        paused = self._pause_if_lagging(call.stream)
                     else:
-                        paused = self._send(call.stream, response)
+                        self._http2.send_body(call.stream, framed(response))
+                        self._flush_soon()
                     del response  # an idle stream must not keep its spooled data alive
-                    if paused is not None:
-                        await paused
-
-    def _send(self, stream: int, response: Response) -> Future[None] | None:
-        self._http2.send_body(stream, framed(response))
-        return self._pause_if_lagging(stream)
-
-    def _pause_if_lagging(self, stream: int) -> Future[None] | None:
-        self._flush_soon()
-        return self._pause(stream) if self._http2.unsent_bytes(stream) > UNSENT_BYTES_MAX else None
+                    if self._http2.unsent_bytes(call.stream) > UNSENT_BYTES_MAX:
+                        await self._pause(call.stream)
 
     @contextmanager
     def _responding(self, call: OpenCall) -> Iterator[None]:

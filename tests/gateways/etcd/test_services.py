@@ -6,12 +6,11 @@ from itertools import count
 from typing import Any
 
 import pytest
-from google.protobuf.message import Message
 
 from kvorum import AsyncClerk, op
 from kvorum.client import Credentials
 from kvorum.gateways.etcd import spool
-from kvorum.gateways.etcd.calls import CallFailed, Context, StatusCode, StreamMethod
+from kvorum.gateways.etcd.calls import CallFailed, Context, StatusCode
 from kvorum.gateways.etcd.composite import parsed
 from kvorum.gateways.etcd.kv import ranges, service
 from kvorum.gateways.etcd.protobuf import etcdserverpb_pb2 as pb
@@ -20,7 +19,6 @@ from kvorum.gateways.etcd.protobuf.mvccpb_pb2 import KeyValue
 from kvorum.gateways.etcd.services.callers import Callers
 from kvorum.gateways.etcd.services.lease import Renewal, RenewalBatcher
 from kvorum.gateways.etcd.transport.json_api import JsonApi
-from kvorum.gateways.etcd.transport.pipeline import PipelineDriver
 from kvorum.gateways.etcd.wakeup import Wakeup
 from kvorum.gateways.http import HttpRequest
 from kvorum.messages.client import STALE
@@ -155,16 +153,10 @@ def test_renewals_share_a_request_and_are_answered_in_order(monkeypatch):
     async def scenario(gateway: Gateway) -> None:
         await gateway.clerk.batch([op.grant(100, lease=1), op.grant(300, lease=3)])
         monkeypatch.setattr(op, "renew", record)
-        unread: list[Message] = [pb.LeaseKeepAliveRequest(ID=lease) for lease in (1, 2, 3)]
-        received: list[Any] = []
-        driver = PipelineDriver(
-            lambda: unread.pop() if unread else None, lambda each: received.append(parsed(each))
-        )
-        driver.on_data(is_last=True)
-        (method,) = (each for each in gateway.api.methods if each.path.endswith("KeepAlive"))
-        assert isinstance(method, StreamMethod)
-        assert method.pipeline is not None
-        await driver.run(method.pipeline, Context({}, ""))
+        async with gateway.stream(pb.LeaseKeepAliveRequest) as (send, responses):
+            for lease in (3, 2, 1):
+                send(pb.LeaseKeepAliveRequest(ID=lease))
+            received = [await anext(responses) for _ in range(3)]
         assert requests == [(3, 2, 1)]
         assert [(each.ID, each.TTL) for each in received] == [(3, 300), (2, 0), (1, 100)]
 
@@ -175,26 +167,21 @@ def test_keep_alive_stream_stops_reading_while_its_client_lags_and_fails_in_orde
     monkeypatch.setattr("kvorum.gateways.etcd.services.lease.RENEWALS_IN_FLIGHT_MAX", 2)
 
     async def scenario(gateway: Gateway) -> None:
-        unread, sent = [5, 4, 3, 2, 1], asyncio.Queue[tuple[Any, asyncio.Future[None]]]()
+        unread = [5, 4, 3, 2, 1]
 
-        def pop_request() -> Message:
-            if not unread:
-                raise CallFailed(StatusCode.INTERNAL, "malformed")
-            return pb.LeaseKeepAliveRequest(ID=unread.pop())
-
-        def send(response: Any) -> asyncio.Future[None]:  # noqa: ANN401
-            sent.put_nowait((parsed(response), resumed := asyncio.Future[None]()))
-            return resumed
+        async def requests():
+            while unread:
+                yield pb.LeaseKeepAliveRequest(ID=unread.pop())
+            raise CallFailed(StatusCode.INTERNAL, "malformed")
 
         method: Any = next(each for each in gateway.api.methods if each.path.endswith("KeepAlive"))
-        driver = PipelineDriver(pop_request, send)
-        running = asyncio.create_task(driver.run(method.pipeline, Context({}, "")))
+        responses = method.handler(requests(), Context({}, ""))
         for lease in range(1, 6):
-            response, resumed = await sent.get()
-            assert (response.ID, len(unread), sent.qsize()) == (lease, max(0, 3 - lease), 0)
-            resumed.set_result(None)
+            response = parsed(await anext(responses))
+            await gateway.clerk.get("a")  # gives the stream time to read on
+            assert (response.ID, len(unread)) == (lease, max(0, 3 - lease))
         with pytest.raises(CallFailed, match="malformed"):
-            await running
+            await anext(responses)
 
     run(scenario)
 
