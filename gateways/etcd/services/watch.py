@@ -114,11 +114,11 @@ class WatchService:
         may therefore trail the leader slightly, as an etcd follower's revision can. It is never
         older than a revision that this gateway has already returned to the caller.
         """
-        now_s = asyncio.get_running_loop().time()
-        if now_s - self._read_at[allow_stale] > REVISION_CACHE_S:
+        loop = asyncio.get_running_loop()
+        if loop.time() - self._read_at[allow_stale] > REVISION_CACHE_S:
             revision = await self.read_revision(allow_stale=allow_stale)
             self._revision = max(self._revision, revision)
-            self._read_at[allow_stale] = now_s
+            self._read_at[allow_stale] = loop.time()  # or a slow read would expire on arrival
         return max(self._revision, self.callers.revision)  # another user may have read it
 
     async def read_revision(
