@@ -146,8 +146,8 @@ class Region:
         if self._scheduler.size:
             self._may_propose |= self._scheduler.sizes[Lane.RENEWAL] > 0
             has_jobs = self._scheduler.turn(now_ms)
-            if self.watches.connections:
-                self.watches.send()
+        if self.watches.connections:
+            self.watches.send()
         if self._may_propose:
             self._propose(now_ms)
         return has_jobs or self._has_entries

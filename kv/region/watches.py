@@ -142,7 +142,6 @@ class Watches:
             self._scheduler.add_linearizable(self._job(watch))
         else:
             self._scheduler.add(self._job(watch))
-        self.send()
 
     def resume(self, client: bytes, request: ContinueWatch) -> None:
         """Give a watch more credit, or a revision to report."""

@@ -301,3 +301,11 @@ def test_the_range_index_finds_exactly_the_ranges_that_contain_a_changed_key(key
             for number, (start, end) in enumerate(ranges)
             if any(start <= each < (end or b"\xff" * 5) for each in keys)
         ]
+
+
+def test_refused_watches_share_one_message(node, monkeypatch):
+    monkeypatch.setattr(watches, "WATCHES_PER_CLIENT_MAX", 0)
+
+    replies = node.send(b"clerk", *map(watch, (1, 2, 3)))
+
+    assert (len(replies), errors_of(replies)) == (1, [ErrorCode.OVERLOADED] * 3)
