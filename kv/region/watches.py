@@ -30,7 +30,7 @@ WATCHES_MAX, WATCHES_PER_CLIENT_MAX = 65_536, 8_192
 """The most watches in one region, and per connection. Further ones are refused as OVERLOADED."""
 
 SILENCE_MS_MAX = 30_000
-"""A connection's watches are dropped after this long without `CheckWatches`."""
+"""A connection's watches are dropped after this long without `OpenWatch` or `CheckWatches`."""
 
 LEADERLESS_MS_MAX = 1_000
 """After this long without a known leader, a node redirects its watch clients to other nodes.
@@ -121,7 +121,7 @@ class Watches:
         command = decode(request.operations[0])
         assert isinstance(command, Changes)
         self.close(client, request.request_id)
-        connection, user = self._connection(client), self._host.user_of(client)
+        connection, user = self._keep_alive(client), self._host.user_of(client)
         space, start = command.space or b"", (command.after, command.offset)
         watch = ServedWatch(
             client, request.request_id, user, space, command, request.credit, start, start
@@ -162,13 +162,11 @@ class Watches:
 
     def check(self, client: bytes, request: CheckWatches) -> None:
         """Keep a connection's watches alive, and queue a job that lists them."""
-        connection = self._connection(client)
-        self.connections[client] = self.connections.pop(client)
+        connection = self._keep_alive(client)
         if request.request_id and not connection.check_id:
             job = Job(Lane.WATCH, connection.account, client, 0, self._list, connection)
             self._scheduler.add(job)
         connection.check_id = request.request_id or connection.check_id
-        connection.checked_ms = self._host.timers.now_ms
 
     def wake(self) -> None:
         """Queue the idle watches that the entries applied since the last turn may affect."""
@@ -235,12 +233,13 @@ class Watches:
         connection = self.connections.get(client)
         return connection.watches.get(watch_id) if connection else None
 
-    def _connection(self, client: bytes) -> Watcher:
-        account = self._host.account_of(client)
-        if client not in self.connections:
-            self.connections[client] = Watcher(account, self._host.timers.now_ms)
-        self.connections[client].account = account  # the client may have logged in since
-        return self.connections[client]
+    def _keep_alive(self, client: bytes) -> Watcher:
+        account, now_ms = self._host.account_of(client), self._host.timers.now_ms
+        connection = self.connections.pop(client, None) or Watcher(account, now_ms)
+        connection.account = account  # the client may have logged in since
+        connection.checked_ms = now_ms
+        self.connections[client] = connection
+        return connection
 
     def _is_in_named_space(self, watch: ServedWatch) -> bool:
         return bool(watch.space) and self._replica.id == SYSTEM_REGION

@@ -309,3 +309,13 @@ def test_refused_watches_share_one_message(node, monkeypatch):
     replies = node.send(b"clerk", *map(watch, (1, 2, 3)))
 
     assert (len(replies), errors_of(replies)) == (1, [ErrorCode.OVERLOADED] * 3)
+
+
+def test_a_new_watch_does_not_inherit_the_silence_of_its_connection(node, writer):
+    node.send(b"clerk", watch(1), CloseWatch(1))
+    node.now_ms += watches.SILENCE_MS_MAX - 1
+    node.turn()
+    node.send(b"clerk", watch(2))
+    node.now_ms += 1_000
+
+    assert keys_of(writer.do(put("a", "1"))) == [(2, b"a")]
