@@ -399,9 +399,13 @@ class RegionSession:
             return
         self.revision = max(self.revision, reply.revision)
         self._completed += self.watches.on_events(reply, self._now)
-        for update in reply.updates:
-            if update.code and update.code in RETRIED:
-                self._on_error(endpoint, ErrorResponse(0, update.watch, update.code, ""))
+        refused = [update for update in reply.updates if update.code in RETRIED]
+        for update in refused:
+            self._on_error(endpoint, ErrorResponse(0, update.watch, update.code, ""))
+        # Events must not postpone the resending of a lost request.
+        is_waiting = self.writes.pending or self.reads.pending or self._handshake.is_logging_in
+        if not (refused or is_waiting):
+            self._selector.on_result(self._now)
 
     def _on_sealed(self, _: str, reply: Sealed) -> None:
         self._writer.on_sealed(reply)

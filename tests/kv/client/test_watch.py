@@ -126,3 +126,15 @@ def test_a_cancelled_watch_is_closed_and_leaves_no_timer():
 
     assert client.sent() == [CloseWatch(client.id)]
     assert client.router.due(client.now) == NEVER and client.completed == []
+
+
+def test_earlier_failovers_do_not_slow_down_the_next_one():
+    client = Watching()
+    for _ in range(4):
+        client.update((1, 0), (1, 0))
+        deadline = client.now + CHECK_INTERVAL_S + 2
+
+        while OpenWatch not in map(type, sent := client.sent(0.1)):
+            assert client.now < deadline
+
+        client.id, client.server = sent[-1].request_id, client.router.session().endpoint
