@@ -73,9 +73,9 @@ class _Calls:
             if stream in self._streams:
                 _, resume = self._streams[stream]
                 resume()
-        if loop.events:
-            return
         if self.error is not None:
+            if loop.events:
+                return
             if isinstance(self.error, Compacted):
                 self.error.revision = loop.revision
             raise self.error

@@ -272,3 +272,19 @@ def test_a_closed_async_clerk_has_no_timer_for_its_watches(cluster):
         return runner.connections.due()
 
     assert asyncio.run(main()) == NEVER
+
+
+def test_a_watch_that_always_has_events_still_reports_progress(cluster):
+
+    async def main():
+        async with asyncio.timeout(DEADLINE_S), cluster.async_clerk(DEADLINE_S) as clerk:
+            slow, fast = await clerk.watch(key="busy"), await clerk.watch(key="busy")
+            slow.request_progress()
+            for _ in range(100):
+                await clerk.put("busy", "")
+                await fast.poll()  # so the event has reached both watches
+                if any(event.is_progress for event in await slow.poll_batch()):
+                    return True
+            return False
+
+    assert asyncio.run(main())
