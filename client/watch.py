@@ -67,25 +67,26 @@ class _Calls:
     def advance(self) -> None:
         """Fill the loop's empty `events` with what has arrived, and send the calls that are due."""
         loop = self._loop
-        while self._completed:
-            self._on_completed(*self._completed.popleft())
-        for stream in loop.receive(time.monotonic()):
-            if stream in self._streams:
-                _, resume = self._streams[stream]
-                resume()
-        if self.error is not None:
-            if loop.events:
-                return
-            if isinstance(self.error, Compacted):
-                self.error.revision = loop.revision
-            raise self.error
         try:
-            for call in loop.calls(self.wake):
-                self._send(call)
-        except BaseException:  # no response will come, so start over in the next call
+            while self._completed:
+                self._on_completed(*self._completed.popleft())
+            for stream in loop.receive(time.monotonic()):
+                if stream in self._streams:
+                    _, resume = self._streams[stream]
+                    resume()
+            if self.error is None:
+                for call in loop.calls(self.wake):
+                    self._send(call)
+        except op.LargeRevision:  # the loop is intact, and raises it again in the next call
+            raise
+        except BaseException:  # such as Ctrl-C, which may have lost a batch or a call
             self._cancel_all()
             loop.rewind(loop.positions)
             raise
+        if self.error is not None and not loop.events:
+            if isinstance(self.error, Compacted):
+                self.error.revision = loop.revision
+            raise self.error
 
     def close(self) -> None:
         """Close the streams, and wake the consumer."""

@@ -288,3 +288,18 @@ def test_a_watch_that_always_has_events_still_reports_progress(cluster):
             return False
 
     assert asyncio.run(main())
+
+
+def test_an_interrupted_poll_loses_no_event(clerk, monkeypatch):
+    def interrupt(_):
+        raise KeyboardInterrupt
+
+    with clerk.watch(key="interrupted") as watch:
+        clerk.put("interrupted", "1")
+        with monkeypatch.context() as patch:
+            patch.setattr("kvorum.kv.client.watch.make_events", interrupt)
+            with pytest.raises(KeyboardInterrupt):
+                watch.poll(DEADLINE_S)
+        clerk.put("interrupted", "2")
+
+        assert watch.poll(DEADLINE_S).value == b"1"
