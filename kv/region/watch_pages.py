@@ -9,7 +9,7 @@ from msgspec import Struct
 from ...messages.client import Change, WatchEvents, WatchUpdate
 from ...messages.history import rows_bytes
 from ..commands.command import STEP_BYTES, Bound
-from ..commands.watch import Changes
+from ..commands.watch import PAGE_BYTES, Changes
 from ..state.txn import ReadView
 
 CHANGE_OVERHEAD_BYTES = 64
@@ -73,19 +73,24 @@ class PageReader:
 
 
 class MessageBuilder:
-    """Collects the updates for one connection.
+    """Collects the updates for one connection, possibly in response to a `CheckWatches`.
 
     Attributes:
         size: The approximate size of the message.
         steps: The work that building and sending the message takes.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, check_id: int = 0) -> None:
+        self._check_id = check_id
         self.updates: list[WatchUpdate] = []
         self.size = self.steps = 0
         self._changes: dict[Change, int] = {}  # with their indexes
         self._pages: list[tuple[int, ...]] = []
         self._page_indexes: dict[EventPage, int] = {}
+
+    def has_room_for(self, page: EventPage) -> bool:
+        """Return whether the message is still small, or has the page already."""
+        return self.size < PAGE_BYTES or page in self._page_indexes
 
     def index_of(self, page: EventPage) -> int:
         """Add a page unless the message has it already, and return its index."""
@@ -97,10 +102,10 @@ class MessageBuilder:
             self.steps += len(indexes) + page.size // STEP_BYTES
         return self._page_indexes[page]
 
-    def build(self, request_id: int, region: int, revision: int) -> WatchEvents:
+    def build(self, region: int, revision: int) -> WatchEvents:
         """Return the message."""
         contents = tuple(self._changes), tuple(self._pages), tuple(self.updates)
-        return WatchEvents(request_id, region, revision, *contents)
+        return WatchEvents(self._check_id, region, revision, *contents)
 
 
 def _page(revision: int, offset: int, changes: Sequence[Change]) -> EventPage:

@@ -18,7 +18,7 @@ from ...messages.peer import SYSTEM_REGION
 from ..commands import decode, encode
 from ..commands.command import Rejected
 from ..commands.scan import PINNED
-from ..commands.watch import ESTABLISHED, PAGE_BYTES, Changes
+from ..commands.watch import ESTABLISHED, Changes
 from ..state.txn import ReadView
 from .host import Host
 from .range_index import RangeIndex
@@ -114,7 +114,7 @@ class Watches:
         # These last for one turn.
         self._reader: PageReader | None = None
         self._views: dict[bytes, ReadView | None] = {}  # by connection
-        self._messages: dict[bytes, MessageBuilder] = {}
+        self._messages: dict[bytes, list[MessageBuilder]] = {}
 
     def open(self, client: bytes, request: OpenWatch) -> None:
         """Open a watch from a validated request, replacing any with the same ID."""
@@ -189,10 +189,12 @@ class Watches:
                     watch.report_revision = watch.report_revision or machine.compacted
 
     def send(self) -> None:
-        """Send one message to each connection that has updates."""
+        """Send one message to each connection that has updates, or several if they are large."""
         self._reader, self._views = None, {}
-        for client in list(self._messages):
-            self._send(client)
+        unsent, self._messages = self._messages, {}
+        for client, messages in unsent.items():
+            for message in messages:
+                self._send(client, message)
 
     def expire(self, now_ms: int) -> None:
         """Drop the watches of silent clients, and all watches if there has long been no leader."""
@@ -270,7 +272,7 @@ class Watches:
         watch.state = WatchState.QUEUED
         self._scheduler.add(self._job(watch))
 
-    def _serve(self, client: bytes, watch: ServedWatch) -> int:
+    def _serve(self, _client: bytes, watch: ServedWatch) -> int:
         """Send a watch its next page, decide what it waits for next, and return the work done."""
         if watch.state is WatchState.CLOSED:
             return 0
@@ -300,8 +302,6 @@ class Watches:
             if watch.space not in self._idle:
                 self._idle[watch.space] = IdleWatches(revision)
             self._idle[watch.space].index.add(watch.trigger, watch)
-        if page.changes and self._messages[client].size >= PAGE_BYTES:
-            self._send(client)
         return steps
 
     def _read(self, watch: ServedWatch, reader: PageReader) -> EventPage:
@@ -333,7 +333,7 @@ class Watches:
         """Answer a connection's `CheckWatches`."""
         if self.connections.get(client) is not connection:
             return 0
-        self._messages.setdefault(client, MessageBuilder())
+        self._messages.setdefault(client, []).append(MessageBuilder(connection.check_id))
         for watch in list(connection.watches.values()):
             if (
                 watch.state is WatchState.BLOCKED
@@ -343,7 +343,6 @@ class Watches:
             if watch.state is WatchState.IDLE:
                 watch.position = max(watch.position, (self._idle[watch.space].revision, 0))
             self._update(watch, EMPTY_PAGE)
-        self._send(client, connection.check_id)
         connection.check_id = 0
         return 2 * len(connection.watches)
 
@@ -353,9 +352,10 @@ class Watches:
 
     def _update(self, watch: ServedWatch, page: EventPage, code: int = 0, limit: int = 0) -> int:
         """Tell the client a watch's position and the events before it. Return the work done."""
-        message = self._messages.get(watch.client)
-        if message is None:
-            message = self._messages[watch.client] = MessageBuilder()
+        messages = self._messages.setdefault(watch.client, [])
+        if not (messages and messages[-1].has_room_for(page)):
+            messages.append(MessageBuilder())
+        message = messages[-1]
         steps_before, index = message.steps, message.index_of(page)
         message.updates.append(
             WatchUpdate(watch.id, *watch.sent, *watch.position, index, code, limit)
@@ -364,11 +364,11 @@ class Watches:
         watch.credit -= page.size
         return message.steps - steps_before
 
-    def _send(self, client: bytes, check_id: int = 0) -> None:
-        message, budget = self._messages.pop(client), self._host.response_budget
+    def _send(self, client: bytes, message: MessageBuilder) -> None:
+        budget = self._host.response_budget
         size = message.size + UPDATE_BYTES * len(message.updates)
         if budget.has_capacity(client, size):
-            events = message.build(check_id, self._replica.id, self._replica.machine.revision)
+            events = message.build(self._replica.id, self._replica.machine.revision)
             self._host.outbox.replies.append((client, budget.reserve(client, events, size)))
             return
         for update in message.updates:

@@ -20,7 +20,7 @@ from kvorum.kv.client.op import (
 )
 from kvorum.kv.commands import encode
 from kvorum.kv.commands.watch import Changes
-from kvorum.kv.region import host, watches
+from kvorum.kv.region import host, watch_pages, watches
 from kvorum.kv.region.range_index import RangeIndex
 from kvorum.messages.client import (
     CheckWatches,
@@ -93,6 +93,15 @@ def test_a_connection_gets_one_message_in_which_each_event_appears_once(node, wr
     assert [len(reply.changes) for _, reply in replies] == [2]
     assert keys_of(replies) == [(1, b"a"), (2, b"c"), (2, b"a")]
     assert spans_of(writer.do(put("x", "1"))) == [(3, 1, 3)]
+
+
+def test_only_a_further_page_ends_a_full_message(node, writer, monkeypatch):
+    monkeypatch.setattr(watch_pages, "PAGE_BYTES", 1)
+    node.send(b"clerk", watch(1, "a", "b"), watch(2, "a", "b"), watch(3, "b", "c"))
+
+    replies = writer.do(txn(then=[put("a", ""), put("b", "")]))
+
+    assert [len(reply.updates) for _, reply in replies] == [2, 1]
 
 
 def test_reads_of_the_history_do_not_grow_with_the_number_of_watches(node, writer, monkeypatch):
