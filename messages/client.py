@@ -21,6 +21,9 @@ KEY_BYTES_LIMIT = 16 * 1024
 VALUE_BYTES_LIMIT = 16 * 1024 * 1024
 """The highest allowed `value_bytes_max`. A value has to fit into one log entry."""
 
+WATCHES_PER_CLIENT_MAX = 16_384
+"""The most watches that one connection may have in a region."""
+
 LINEARIZABLE, LEASE, STALE, WAIT, RENEW = 0, 1, 2, 3, 4
 """The consistency levels of a read request.
 

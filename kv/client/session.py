@@ -150,7 +150,7 @@ class RegionSession:
         self._writer = Writer(region, random, now)
         self.writes = self._writer.queue
         self.reads = ReadQueue(CALLS_MAX, region)
-        self.watches = Subscriptions(CALLS_MAX, region, shared.watch_check_s)
+        self.watches = Subscriptions(region, shared.watch_check_s)
         self._read_flow_control = FlowControl(random)
         self._outbox: list[Outgoing] = []  # for a previous server, to be sent in the next turn
         self._members_at = now + MEMBERS_S if len(self.endpoints) > 1 else now

@@ -8,6 +8,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 
 from ...messages.client import (
+    WATCHES_PER_CLIENT_MAX,
     CheckWatches,
     ClientRequest,
     CloseWatch,
@@ -56,11 +57,10 @@ class Subscriptions:
         closes: The messages that end the watches that are no longer needed.
     """
 
-    def __init__(self, calls_max: int, region: int, check_interval_s: float) -> None:
+    def __init__(self, region: int, check_interval_s: float) -> None:
         self.pending = 0
         self.due = self.check_at = NEVER
         self.closes: list[CloseWatch] = []
-        self._calls_max = calls_max
         self._region = region
         self._check_interval_s = check_interval_s
         self._by_call: dict[ReadCall, _Subscription] = {}
@@ -73,7 +73,7 @@ class Subscriptions:
 
     def submit(self, call: ReadCall) -> bool:
         """Queue a watch to be opened. Return False if there are too many."""
-        if self.pending >= self._calls_max:
+        if self.pending >= WATCHES_PER_CLIENT_MAX:
             return False
         command = decode(call.operation)
         assert isinstance(command, Changes)

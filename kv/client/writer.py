@@ -21,7 +21,7 @@ from .outcomes import NEVER, Completion
 from .write_queue import Bounds, WriteQueue
 
 CALLS_MAX = 65_536
-"""A session's limit on pending calls. It applies separately to writes, reads and watches."""
+"""A session's limit on pending calls. It applies separately to writes and reads."""
 
 BOUNDS = Bounds(
     calls_max=CALLS_MAX,

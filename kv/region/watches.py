@@ -11,7 +11,14 @@ from enum import Enum, auto
 from itertools import islice
 
 from ...messages.access import OPERATOR, READ, USERS
-from ...messages.client import CheckWatches, ContinueWatch, OpenWatch, WatchedRange, WatchUpdate
+from ...messages.client import (
+    WATCHES_PER_CLIENT_MAX,
+    CheckWatches,
+    ContinueWatch,
+    OpenWatch,
+    WatchedRange,
+    WatchUpdate,
+)
 from ...messages.errors import ErrorCode
 from ...messages.history import KeyRange, position_of
 from ...messages.peer import SYSTEM_REGION
@@ -26,8 +33,8 @@ from .replica import Replica
 from .scheduler import Job, Lane, Scheduler
 from .watch_pages import EMPTY_PAGE, EventPage, MessageBuilder, PageReader
 
-WATCHES_MAX, WATCHES_PER_CLIENT_MAX = 65_536, 8_192
-"""The most watches in one region, and per connection. Further ones are refused as OVERLOADED."""
+WATCHES_MAX = 65_536
+"""The most watches in one region. Further ones are refused as OVERLOADED."""
 
 SILENCE_MS_MAX = 30_000
 """A connection's watches are dropped after this long without `OpenWatch` or `CheckWatches`."""

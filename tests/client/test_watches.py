@@ -156,8 +156,8 @@ def test_one_clerk_watches_thousands_of_keys(cluster):
     async def main():
         async with asyncio.timeout(DEADLINE_S), cluster.async_clerk(DEADLINE_S) as clerk:
             after = await clerk.put("many", "")
-            watches = [clerk.watch(key=f"many{number}", after=after) for number in range(7_000)]
-            await clerk.put("many6999", "last")
+            watches = [clerk.watch(key=f"many{number}", after=after) for number in range(10_000)]
+            await clerk.put("many9999", "last")
             assert (await anext(watches[-1])).value == b"last"
 
     asyncio.run(main())

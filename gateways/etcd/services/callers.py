@@ -20,7 +20,7 @@ from .tokens import Tokens
 USERS_MAX = 100
 """The most users for which a Kvorum client is kept open. The least recently used one is closed."""
 
-WATCHES_PER_CLERK_MAX = 8_000
+WATCHES_PER_CLERK_MAX = 16_000
 """The most watches that share one Kvorum client. It is just below a node's limit per connection."""
 
 INVALID_LOGIN = "(invalid token).00"
