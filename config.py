@@ -210,14 +210,13 @@ class EtcdSettings(Struct, frozen=True):
 
 
 class HostSettings(Struct, frozen=True):
-    """How a node uses its machine: where it listens, and its CPU affinity."""
+    """Where a node listens."""
 
     listen_address: ListenAddress | None = None
     listen_client_port: Port | None = None
     listen_peer_port: Port | None = None
     listen_web_port: Port | None = None
     listen_etcd_port: Port | None = None
-    cpu_affinity: bool = True
 
 
 class SupervisorSettings(Struct, frozen=True):

@@ -89,7 +89,6 @@ host:  # how a node uses its machine
   listen_peer_port: null    # likewise; null: the node's peer_port
   listen_web_port: null     # likewise; null: the node's client_port + web.port_offset
   listen_etcd_port: null    # likewise; null: the node's port from the etcd section
-  cpu_affinity: true        # pin a node's threads to one core, which lowers latency (Linux only)
 
 supervisor:  # how `kvorum up` manages node processes
   stop_timeout_ms: 10000       # kill a node that has not stopped after this long; no data is lost

@@ -46,7 +46,6 @@ from ..storage.snapshot import SnapshotReader, SnapshotWriter
 from ..storage.state import StateStore
 from ..storage.state_writer import StateWriter
 from .bootstrap import BOOTSTRAP_TICK_S, BootstrapActor, MemberSearch, join_names
-from .host import affinity as cpu_affinity
 from .host.first_start import end_first_start
 from .host.logging import EventLog
 from .host.resources import measure, raise_descriptor_limit, sizes, tune_garbage_collector
@@ -196,8 +195,6 @@ class Node:
             end_first_start(self._directory.path.parent)
             self._write_initial_membership()
             self._write_initial_auth()
-            if self._config.host.cpu_affinity:
-                cpu_affinity.start(self._address.node_id)
             return self._process.run_actors(self._plans())
 
     def _check_metadata(self, stored: StoredPeer) -> StoredPeer:

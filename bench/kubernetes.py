@@ -302,12 +302,12 @@ def main() -> int:
     print(run_command(programs["kube-apiserver"], "--version"), *describe_machine(), sep="\n")
     if options.idle:
         etcd = _idle_cores(Etcd(), programs, options.idle)
-        kvorum = _idle_cores(EtcdGateway(tuning=False), programs, options.idle)
+        kvorum = _idle_cores(EtcdGateway(), programs, options.idle)
         print(f"idle CPU of three nodes, in cores: etcd {etcd:.3f}, Kvorum {kvorum:.3f}")
         print(f"Kvorum uses {kvorum / etcd:.1f} times as much as etcd")
         return 0
 
-    with EtcdGateway(tuning=False) as store, ExitStack() as stack:
+    with EtcdGateway() as store, ExitStack() as stack:
         plane, kills = ControlPlane(store, programs, stack), list[float]()
         workloads = [
             Workload(plane, CRDS, options.crds),

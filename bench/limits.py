@@ -107,7 +107,7 @@ class LargeGateway(EtcdGateway):
     name = "kvorum"
 
     def __init__(self, count: int) -> None:
-        super().__init__(count, tuning=False)
+        super().__init__(count)
         with self._config.open("a") as config:
             config.write(f"limits: {{value_bytes_max: {REQUEST_BYTES_MAX}}}\n")
             config.write("storage: {history_ms: 86400000}\n")

@@ -30,7 +30,6 @@ LOAD_S = 15.0
 """The length of one round of the CPU measurement, which covers three flushes."""
 
 CONFIG = """
-host: {cpu_affinity: false}
 storage: {history_ms: 5000}
 regions: {region_bytes_max: 1073741824, region_load_max: 0}
 """

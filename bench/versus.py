@@ -105,9 +105,6 @@ def _arguments() -> argparse.Namespace:
         metavar="NAME=DIRECTORY",
         help="also run another Kvorum checkout",
     )
-    parser.add_argument(
-        "--no-tuning", dest="tuning", action="store_false", help="run Kvorum without CPU affinity"
-    )
     parser.add_argument("--rounds", type=int, help="number of rounds")
     parser.add_argument("--seconds", type=float, help="duration of each load")
     parser.add_argument("--keys", type=int, help="number of keys in each load")
@@ -126,19 +123,17 @@ def _rows(text: str) -> list[str]:
 
 def _systems(arguments: argparse.Namespace) -> Systems:
     """Return a factory for each selected system, and print a hint for each missing one."""
-    systems: Systems = {"kvorum": partial(Kvorum, tuning=arguments.tuning)}
+    systems: Systems = {"kvorum": Kvorum}
     if "secured" in (arguments.only or ()):
-        systems["secured"] = partial(SecuredKvorum, tuning=arguments.tuning)
+        systems["secured"] = SecuredKvorum
     for option in arguments.tree:
         name, _, tree = option.partition("=")
-        systems[name] = partial(
-            Kvorum, tree=Path(tree).absolute(), name=name, tuning=arguments.tuning
-        )
+        systems[name] = partial(Kvorum, tree=Path(tree).absolute(), name=name)
     for system in OTHER_SYSTEMS:
         if hint := system.install_hint():
             print(hint)
         elif system is EtcdGateway:
-            systems[system.name] = partial(EtcdGateway, tuning=arguments.tuning)
+            systems[system.name] = EtcdGateway
         else:
             systems[system.name] = system
     if missing := set(arguments.only or ()) - set(systems):

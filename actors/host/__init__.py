@@ -1,1 +1,1 @@
-"""Integration with the host: logging, resource usage, CPU affinity and sidecars."""
+"""Integration with the host: logging, resource usage and sidecars."""

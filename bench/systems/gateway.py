@@ -19,8 +19,8 @@ class EtcdGateway(Kvorum):
 
     name = "gateway"
 
-    def __init__(self, count: int = 3, *, tuning: bool = True) -> None:
-        super().__init__(count, name=self.name, tuning=tuning)
+    def __init__(self, count: int = 3) -> None:
+        super().__init__(count, name=self.name)
         self._load = self.directory / "etcdload"
         build_load(self._load)
 

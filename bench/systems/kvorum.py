@@ -30,22 +30,19 @@ class Kvorum(System):
         count: The number of nodes.
         tree: The Git checkout whose code runs the nodes and the load generator.
         name: The label for this system in the result tables.
-        tuning: If false, nodes run without CPU affinity.
     """
 
     name = "kvorum"
     ops = ALL_OPS
     background_s = 6.0  # by default, the state is flushed within 5 s
 
-    def __init__(
-        self, count: int = 3, tree: Path = CHECKOUT, name: str = "kvorum", *, tuning: bool = True
-    ) -> None:
+    def __init__(self, count: int = 3, tree: Path = CHECKOUT, name: str = "kvorum") -> None:
         self.name = name
         self._tree = tree
         super().__init__(count)
         make_key(self.directory)
         self._config = self.directory / "bench.yaml"
-        self._config.write_text(f"host: {{cpu_affinity: {str(tuning).lower()}}}\n")
+        self._config.touch()
         self._import_path = self.directory / "import"  # a checkout need not be named kvorum
         self._import_path.mkdir()
         (self._import_path / "kvorum").symlink_to(tree.resolve())
@@ -110,8 +107,8 @@ class Kvorum(System):
 class SecuredKvorum(Kvorum):
     """Kvorum with client encryption and authentication enabled."""
 
-    def __init__(self, *, tuning: bool = True) -> None:
-        super().__init__(name="secured", tuning=tuning)
+    def __init__(self) -> None:
+        super().__init__(name="secured")
         self._login = self.directory / "load.key"
         self._config.write_text(
             self._config.read_text() + "security: {client_encryption: always}\n"

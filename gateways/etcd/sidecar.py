@@ -1,6 +1,5 @@
 """Runs a node's etcd gateway in a child process and restarts it if it exits (decision 0033)."""
 
-import os
 import select
 import socket
 import subprocess
@@ -21,10 +20,7 @@ def serve(listener: socket.socket, stopping: socket.socket, command: Sequence[st
     """
     inherited = (listener.fileno(), stopping.fileno())
     command = [*command, *map(str, inherited)]
-    cores = os.sched_getaffinity(0) if hasattr(os, "sched_getaffinity") else set()
     while True:
-        if cores:  # otherwise the child would inherit the node's single-core affinity
-            os.sched_setaffinity(0, cores)
         result = subprocess.run(command, pass_fds=inherited, check=False)  # noqa: S603 - trusted
         if (
             result.returncode == EXIT_BAD_CONFIG

@@ -70,7 +70,7 @@ def test_only_raft_retains_the_log_entries_loaded_at_startup(monkeypatch, tmp_pa
         return CLEAN
 
     monkeypatch.setattr(NodeProcess, "run_actors", start_and_discard_raft)
-    for name in ("open_peer_port", "MemberSearch", "RaftActor", "cpu_affinity.start"):
+    for name in ("open_peer_port", "MemberSearch", "RaftActor"):
         monkeypatch.setattr(f"kvorum.actors.node.{name}", lambda *_: None)
     tracemalloc.start()
     try:

@@ -1,13 +1,9 @@
 """The commands that start a system and its load generator."""
 
 import json
-from pathlib import Path
-
-import pytest
 
 from kvorum.bench.systems.base import Load
 from kvorum.bench.systems.kvorum import Kvorum
-from kvorum.config import load
 
 
 def test_another_checkout_uses_its_own_load_generator(tmp_path):
@@ -30,12 +26,3 @@ def test_another_checkout_gets_the_consistency_flag_that_older_versions_accept(t
     tree.close()
     assert command[command.index("--read-level") + 1] == "stale"
     assert "--consistency" not in command
-
-
-@pytest.mark.parametrize("tuning", [True, False])
-def test_tuning_controls_cpu_affinity(tuning):
-    system = Kvorum(tuning=tuning)
-    command = system.command(system.nodes[0])
-    config = load(Path(command[command.index("--config") + 1]))
-    system.close()
-    assert config.host.cpu_affinity is tuning

@@ -33,7 +33,6 @@ class Nodes:
         self.operator = Credentials(secret=operator_secret(key.secret))
         self._config = self._directory / "config.yaml"
         self._config.write_text(
-            "host: {cpu_affinity: false}\n"  # other clusters share the cores
             f"storage: {{quota_bytes: {quota_bytes}}}\n"
             f"limits: {{value_bytes_max: {request_bytes_max}}}\n"
         )
