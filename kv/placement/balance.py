@@ -14,7 +14,7 @@ TOLERANCE = 0.05
 """Two stores are balanced if their sizes differ by less than this fraction of the larger size."""
 
 
-class Store(NamedTuple):
+class StoreLoad(NamedTuple):
     """A node that could host another region replica, with its current load and free disk space."""
 
     node: int
@@ -41,7 +41,7 @@ class Move(NamedTuple):
     target: int
 
 
-def best_store(stores: Iterable[Store], hosts: Collection[str]) -> Store | None:
+def best_store(stores: Iterable[StoreLoad], hosts: Collection[str]) -> StoreLoad | None:
     """Choose the node for a region's new replica, or return None if `stores` is empty.
 
     `hosts` lists the machines of the region's other replicas. The machine with the fewest of them
@@ -51,7 +51,7 @@ def best_store(stores: Iterable[Store], hosts: Collection[str]) -> Store | None:
     return min(stores, key=lambda one: (used[one.host], one.size, one.peers), default=None)
 
 
-def peer_move(stores: Mapping[int, Store], regions: Sequence[Placed]) -> Move | None:
+def peer_move(stores: Mapping[int, StoreLoad], regions: Sequence[Placed]) -> Move | None:
     """Return the replica move that best balances the stores, or None if they are balanced.
 
     Spreading a region over more machines takes priority over evening out the stores' sizes. Every

@@ -212,7 +212,7 @@ class _Decision:
     def _host(self, node: int) -> str:
         return self._cluster.hosts.get(node) or str(node)
 
-    def _usable_stores(self) -> dict[int, balance.Store]:
+    def _usable_stores(self) -> dict[int, balance.StoreLoad]:
         """Return a dict from node ID to current load, for the nodes that can take new replicas.
 
         Those are the nodes that are up, and are not about to be removed or stopped. As a side
@@ -231,7 +231,7 @@ class _Decision:
                     self._changes[peer.node] += can_finish and (is_splitting or is_new)
         ids = Counter(map(node_of, self._cluster.servers))
         return {
-            node: balance.Store(node, self._host(node), sizes[node], peers[node], free_bytes)
+            node: balance.StoreLoad(node, self._host(node), sizes[node], peers[node], free_bytes)
             for store, free_bytes in sorted(self._free_bytes.items())
             if ids[node := node_of(store)] == 1 and node not in self._cluster.draining
             if store not in self._cluster.reserved
@@ -281,7 +281,9 @@ class _Decision:
     def _replicas(self, record: RegionRecord) -> int:
         return min(self._cluster.catalog.spaces[record.space].replicas, len(self._nodes))
 
-    def _stores_with_space(self, record: RegionRecord, excluded: set[int]) -> list[balance.Store]:
+    def _stores_with_space(
+        self, record: RegionRecord, excluded: set[int]
+    ) -> list[balance.StoreLoad]:
         return [
             store
             for node, store in self._stores.items()
