@@ -4,13 +4,11 @@ A message is the msgpack array `[tag, *fields]`, as specified in docs/wire.md. B
 untrusted until `decode` has validated them. `encode` only asserts, because its input is our own.
 """
 
-from collections.abc import Callable
-from itertools import repeat
-from typing import Any, NoReturn, get_type_hints
+from types import GenericAlias
+from typing import Annotated, Any, get_type_hints
 
-import msgpack
+from msgspec import DecodeError, Meta, msgpack
 
-from .packing import pack
 from .peer import (
     COMMAND,
     MEMBERSHIP,
@@ -58,9 +56,6 @@ MEMBERS_MAX = 64
 REMOVED_MAX = 4096
 """The most removed IDs in a membership. A group that reaches this limit must be recreated."""
 
-ARRAY_LEN_MAX = max(ENTRIES_MAX, REMOVED_MAX)
-"""The longest array in any message."""
-
 GROUP_MAX = 2**32 - 1
 INTEGER_MAX = 2**63 - 1
 """The default upper limit for integer fields: the largest signed 64-bit integer."""
@@ -98,7 +93,7 @@ class CodecError(Exception):
 
 def encode(message: PeerMessage) -> bytes:
     """Serialize a message. This function is thread-safe."""
-    frame = pack((TAGS[type(message)], *message))
+    frame = msgpack.encode((TAGS[type(message)], *message))
     # Fail here, because peers would reject an oversized message and we would resend it forever.
     assert len(frame) <= FRAME_BYTES_MAX
     if type(message) is AppendEntries:
@@ -116,20 +111,21 @@ def decode(data: bytes) -> PeerMessage:
     Raises:
         CodecError: The bytes are not a valid message. No input raises any other exception.
     """
-    array = _parse(data)
-    if not (type(array) is tuple and array and type(array[0]) is int and array[0] in _BY_TAG):
+    if len(data) > FRAME_BYTES_MAX:
+        raise CodecError(f"frame of {len(data)} bytes exceeds the limit of {FRAME_BYTES_MAX}")
+    if len(data) < 2 or data[0] not in _SHORT_ARRAYS or data[1] not in _BY_TAG:
         raise CodecError("message is not an array that starts with a known tag")
-
-    message_type, rules, check_fields = _BY_TAG[array[0]]
-    if len(array) != 1 + len(rules):
-        raise CodecError(f"{message_type.__name__} has the wrong number of fields")
-    fields = [
-        value if type(value) is exact and low <= value <= high else read(value)
-        for value, (exact, low, high, read) in zip(array[1:], rules, strict=True)
-    ]
-    message: PeerMessage = tuple.__new__(message_type, fields)
-    if check_fields is not None:
-        check_fields(message)
+    message_type, decoder = _BY_TAG[data[1]]
+    try:
+        message: PeerMessage = tuple.__new__(message_type, decoder.decode(data)[1:])
+    except DecodeError as error:
+        raise CodecError(f"malformed {message_type.__name__}") from error
+    if type(message) is AppendEntries:
+        _check_append(message)
+    elif isinstance(message, (InstallSnapshot, StateChunk)):
+        message = message._replace(membership=_checked_membership(message.membership))
+        if type(message) is InstallSnapshot:
+            _check_chunk(message)
     return message
 
 
@@ -137,7 +133,7 @@ def encode_membership(membership: Membership) -> bytes:
     """Serialize a membership, for a MEMBERSHIP entry or for storage."""
     error = membership_error(membership)
     assert not error, error
-    return pack(membership)
+    return msgpack.encode(membership)
 
 
 def decode_membership(data: bytes) -> Membership:
@@ -146,7 +142,10 @@ def decode_membership(data: bytes) -> Membership:
     Raises:
         CodecError: The bytes are not a valid membership.
     """
-    return _read_membership(_parse(data))
+    try:
+        return _checked_membership(_MEMBERSHIP.decode(data))
+    except DecodeError as error:
+        raise CodecError("malformed membership") from error
 
 
 def membership_error(membership: Membership) -> str:
@@ -167,36 +166,16 @@ def membership_error(membership: Membership) -> str:
     return ""
 
 
-def _parse(data: bytes) -> object:
-    """Parse untrusted msgpack data, with limits on how much memory the data can allocate.
-
-    Arrays become tuples. In the worst measured cases, 3 kB of nested array headers briefly take 32
-    MiB (1024 levels of 4096 pointers), and a full frame of single-integer arrays takes 900 MiB.
-    """
-    if len(data) > FRAME_BYTES_MAX:
-        raise CodecError(f"frame of {len(data)} bytes exceeds the limit of {FRAME_BYTES_MAX}")
-    try:
-        return msgpack.unpackb(
-            data,
-            use_list=False,
-            raw=False,
-            max_array_len=ARRAY_LEN_MAX,
-            max_bin_len=ENTRY_BYTES_MAX,
-            max_str_len=0,
-            max_map_len=0,
-            max_ext_len=0,
-            object_pairs_hook=_reject,  # otherwise 1 MB of empty maps would take 70 MB
-            ext_hook=_reject,
-        )
-    except ValueError as error:
-        raise CodecError("invalid msgpack, or a size limit was exceeded") from error
-
-
-def _reject(*_: object) -> NoReturn:
-    raise CodecError("msgpack maps and extension types are not allowed")
-
-
 def _check_append(message: AppendEntries) -> None:
+    term_min = 1
+    for term, kind, payload in message.entries:
+        if not term_min <= term <= INTEGER_MAX:  # §5.3
+            raise CodecError("entry term is out of range or decreases")
+        if len(payload) > ENTRY_BYTES_MAX:
+            raise CodecError("entry exceeds the size limit")
+        if kind != COMMAND:
+            _check_payload(kind, payload)
+        term_min = term
     if message.entries and message.entries[-1].term > message.term:  # terms never decrease
         raise CodecError("entry term is higher than the message term")
     if message.entries and message.entries[0].term < message.prev_log_term:
@@ -212,26 +191,6 @@ def _check_chunk(message: InstallSnapshot) -> None:
         raise CodecError("snapshot term is higher than the message term")
 
 
-def _read_entries(value: object) -> tuple[Entry, ...]:
-    """Validate a slice of a log, whose terms must be positive and non-decreasing (§5.3)."""
-    if type(value) is not tuple or len(value) > ENTRIES_MAX:
-        raise CodecError(f"entries must be an array of at most {ENTRIES_MAX} items")
-    term_min = 1
-    for raw in value:
-        if type(raw) is not tuple or len(raw) != 3:
-            raise CodecError("entry must be [term, kind, payload]")
-        term, kind, payload = raw
-        if type(term) is not int or type(kind) is not int or type(payload) is not bytes:
-            raise CodecError("an entry's term and kind must be integers, and its payload bytes")
-        if not term_min <= term <= INTEGER_MAX:
-            raise CodecError("entry term is out of range or decreases")
-        if kind != COMMAND:
-            _check_payload(kind, payload)
-        term_min = term
-    # Twice as fast as Entry(*raw), and entries dominate decoding time.
-    return tuple(map(tuple.__new__, repeat(Entry), value))
-
-
 def _check_payload(kind: int, payload: bytes) -> None:
     """Validate the payload of an entry that is not a command."""
     if kind == MEMBERSHIP:
@@ -241,65 +200,37 @@ def _check_payload(kind: int, payload: bytes) -> None:
         raise CodecError("unknown entry kind, or a no-op with a payload")
 
 
-def _read_membership(value: object) -> Membership:
-    if type(value) is not tuple or len(value) != len(Membership._fields):
-        raise CodecError("membership must be an array of five arrays of server IDs")
-    membership = Membership(*map(_read_server_ids, value))
+def _checked_membership(fields: tuple[tuple[int, ...], ...]) -> Membership:
+    membership = Membership(*fields)
     if error := membership_error(membership):
         raise CodecError(error)
     return membership
 
 
-def _read_server_ids(value: object) -> tuple[int, ...]:
-    if type(value) is not tuple:
-        raise CodecError("server IDs must be an array")
-    if not all(type(item) is int and 1 <= item <= INTEGER_MAX for item in value):
-        raise CodecError("server ID must be a positive 63-bit integer")
-    return value
+_ServerId = Annotated[int, Meta(ge=1, le=INTEGER_MAX)]
+_ServerIds = Annotated[tuple[_ServerId, ...], Meta(max_length=REMOVED_MAX)]
+_Membership = tuple[_ServerIds, _ServerIds, _ServerIds, _ServerIds, _ServerIds]
 
-
-def _read_data(value: object) -> bytes:
-    if type(value) is not bytes:
-        raise CodecError("data must be a msgpack bin")
-    return value
-
-
-_COMPOSITE: dict[object, Callable[[object], object]] = {
-    bytes: _read_data,
-    Membership: _read_membership,
-    tuple[Entry, ...]: _read_entries,
+_BOUNDED_TYPES: dict[object, object] = {
+    "group": Annotated[int, Meta(ge=0, le=GROUP_MAX)],
+    "source": _ServerId,
+    "target": _ServerId,
+    "transferee": _ServerId,
+    "membership": _Membership,
+    "entries": Annotated[tuple[Entry, ...], Meta(max_length=ENTRIES_MAX)],
+    int: Annotated[int, Meta(ge=0, le=INTEGER_MAX)],
+    bytes: Annotated[bytes, Meta(max_length=ENTRY_BYTES_MAX)],
+    bool: bool,
 }
-
-_Rule = tuple[type[int] | None, int, int, Callable[[object], object]]
-"""How to validate one message field: (type, minimum, maximum, reader).
-
-A value of exactly that type (int or bool) within the range is accepted. Any other value is passed
-to the reader function, which parses it or raises CodecError.
-"""
+"""What a field may contain, by its name or else its type. msgspec checks this while it parses."""
 
 
-def _rule(name: str, annotation: object) -> _Rule:
-
-    def reject(_: object) -> NoReturn:
-        raise CodecError(f"{name} has the wrong type or is out of range")
-
-    low = 1 if name in {"source", "target", "transferee"} else 0
-    high = GROUP_MAX if name == "group" else INTEGER_MAX
-    if annotation is int or annotation is bool:
-        return annotation, low, high, reject
-    return None, 0, 0, _COMPOSITE[annotation]
+def _decoder(message_type: type) -> msgpack.Decoder[Any]:
+    fields = get_type_hints(message_type).items()
+    bounded = [_BOUNDED_TYPES.get(name) or _BOUNDED_TYPES[kind] for name, kind in fields]
+    return msgpack.Decoder(GenericAlias(tuple, (int, *bounded)))
 
 
-def _rules(message_type: type) -> tuple[_Rule, ...]:
-    return tuple(_rule(*field) for field in get_type_hints(message_type).items())
-
-
-_CHECKS: dict[type, Callable[[Any], None]] = {
-    AppendEntries: _check_append,
-    InstallSnapshot: _check_chunk,
-}
-
-_BY_TAG = {
-    tag: (message_type, _rules(message_type), _CHECKS.get(message_type))
-    for message_type, tag in TAGS.items()
-}
+_SHORT_ARRAYS = range(0x90, 0xA0)  # msgpack's one-byte array headers
+_MEMBERSHIP = msgpack.Decoder(_Membership)
+_BY_TAG = {tag: (message_type, _decoder(message_type)) for message_type, tag in TAGS.items()}

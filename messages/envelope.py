@@ -10,14 +10,13 @@ otherwise spread to the other nodes and be stored permanently.
 """
 
 from collections.abc import Iterable
-from typing import NamedTuple
+from typing import Annotated, NamedTuple
 from zlib import crc32
 
-import msgpack
+from msgspec import DecodeError, Meta, msgpack
 
 from .codec import ENTRIES_MAX, FRAME_BYTES_MAX, CodecError, decode, encode
 from .hello import PeerHello, decode_hello, encode_hello, is_hello, node_of
-from .packing import pack
 from .peer import SYSTEM_REGION, PeerMessage
 
 VERSION = 1
@@ -36,14 +35,14 @@ class Envelope(NamedTuple):
     """A frame from another node, with its header decoded and its messages still encoded."""
 
     version: int
-    cluster: str  # the random cluster ID, because two clusters may have the same name
+    cluster: Annotated[str, Meta(max_length=CLUSTER_BYTES_MAX)]  # its ID; names need not be unique
     source: int
     target: int
     incarnations: tuple[int, int]  # of source and target; zeros for a PeerHello
-    messages: tuple[bytes, ...]
+    messages: Annotated[tuple[bytes, ...], Meta(max_length=ENTRIES_MAX)]
 
 
-FIELDS = len(Envelope._fields)
+_ENVELOPE = msgpack.Decoder(Envelope)
 
 NO_INCARNATIONS = (0, 0)
 """A placeholder for the source's and the target's incarnations (data directory IDs).
@@ -93,30 +92,11 @@ def unpack_envelope(frame: bytes) -> Envelope:
     if crc32(body) != int.from_bytes(frame[:CRC_BYTES], "big"):
         raise CodecError("checksum mismatch")
     try:
-        fields = msgpack.unpackb(
-            body,
-            use_list=False,
-            max_array_len=ENTRIES_MAX,
-            max_bin_len=FRAME_BYTES_MAX,
-            max_str_len=CLUSTER_BYTES_MAX,
-            max_map_len=0,
-            max_ext_len=0,
-        )
-    except ValueError as error:
-        raise CodecError("the frame is not valid msgpack, or exceeds a size limit") from error
-    if type(fields) is not tuple or len(fields) != FIELDS:
-        raise CodecError("the frame is not a peer message envelope")
-    version, cluster, source, target, incarnations, messages = fields
-    if version != VERSION or type(cluster) is not str or type(messages) is not tuple:
-        raise CodecError("unsupported envelope version or layout")
-    if type(source) is not int or type(target) is not int:
-        raise CodecError("envelope has an invalid source or target")
-    if type(incarnations) is not tuple or tuple(map(type, incarnations)) != (int, int):
-        raise CodecError("envelope has invalid incarnations (data directory IDs)")
-    for message in messages:
-        if type(message) is not bytes:
-            raise CodecError("a message in the envelope is not a byte string")
-    envelope: Envelope = tuple.__new__(Envelope, fields)
+        envelope = _ENVELOPE.decode(body)
+    except (DecodeError, UnicodeDecodeError) as error:
+        raise CodecError("the frame is not a peer message envelope") from error
+    if envelope.version != VERSION:
+        raise CodecError("unsupported envelope version")
     return envelope
 
 
@@ -151,5 +131,5 @@ def unpack_messages(envelope: Envelope) -> list[PeerMessage]:
 
 
 def _pack(envelope: tuple[int, str, int, int, tuple[int, int], list[bytes]]) -> bytes:
-    body = pack(envelope)
+    body = msgpack.encode(envelope)
     return crc32(body).to_bytes(CRC_BYTES, "big") + body

@@ -1,4 +1,4 @@
-"""Messages between the actors of one node. The actors trust each other, so nothing is validated.
+"""Messages between the actors of one node.
 
 Every message that concerns one region has the region's ID as its first field.
 

@@ -161,23 +161,23 @@ def test_tag_distinguishes_types_with_equal_fields():
 def test_invalid_or_truncated_msgpack_is_rejected():
     frames = [encode(message) for message in MESSAGES]
 
-    assert_rejected(b"\xc1", "invalid msgpack")
+    assert_rejected(b"\xc1", "known tag")
     for frame in frames:
         for length in range(len(frame)):
-            assert_rejected(frame[:length], "invalid msgpack")
+            assert_rejected(frame[:length], "known tag" if length < 2 else "malformed")
 
 
 def test_trailing_bytes_are_rejected():
     frame = encode(TimeoutNow(0, 1, 2, 3))
 
-    assert_rejected(frame + b"\x00", "invalid msgpack")
-    assert_rejected(frame + frame, "invalid msgpack")
+    assert_rejected(frame + b"\x00", "malformed")
+    assert_rejected(frame + frame, "malformed")
 
 
 def test_oversized_frame_is_rejected_before_parsing():
     at_the_limit = bytes(FRAME_BYTES_MAX)
 
-    assert_rejected(at_the_limit, "invalid msgpack")
+    assert_rejected(at_the_limit, "known tag")
     assert_rejected(at_the_limit + b"\x00", "exceeds the limit")
 
 
@@ -198,8 +198,8 @@ def test_wrong_field_count_is_rejected(message):
     """A new field requires a new tag (docs/wire.md)."""
     array = [TAGS[type(message)], *message]
 
-    assert_rejected(frame_of(*array[:-1]), "wrong number of fields")
-    assert_rejected(frame_of(*array, 0), "wrong number of fields")
+    assert_rejected(frame_of(*array[:-1]), "malformed")
+    assert_rejected(frame_of(*array, 0), "malformed")
 
 
 # Invalid fields.
@@ -225,7 +225,7 @@ def test_integer_out_of_range_is_rejected(message):
         too_large = (GROUP_MAX if name == "group" else INTEGER_MAX) + 1
         invalid = [0] if name in {"source", "target", "transferee"} else []
         for value in [-1, -(2**63), too_large, 2**64 - 1, *invalid] if kind is int else []:
-            assert_rejected(frame_with(message, position, value), f"^{name} ")
+            assert_rejected(frame_with(message, position, value), "malformed")
 
 
 @pytest.mark.parametrize(
@@ -268,7 +268,7 @@ def test_snapshot_term_above_message_term_is_rejected():
 def test_oversized_chunk_is_rejected():
     chunk = InstallSnapshot(0, 1, 2, 3, 9, 2, JOINT, 0, bytes(ENTRY_BYTES_MAX + 1), done=True)
 
-    assert_rejected(msgpack.packb((TAGS[InstallSnapshot], *chunk)), "size limit")
+    assert_rejected(msgpack.packb((TAGS[InstallSnapshot], *chunk)), "malformed")
 
 
 @pytest.mark.parametrize(
@@ -339,7 +339,7 @@ def test_oversized_entry_is_rejected():
 
 
 def test_too_many_entries_are_rejected():
-    assert_rejected(append(*[[2, COMMAND, b""]] * (ENTRIES_MAX + 1)), "size limit")
+    assert_rejected(append(*[[2, COMMAND, b""]] * (ENTRIES_MAX + 1)), "malformed")
 
 
 def test_noop_with_a_payload_is_rejected():
@@ -407,7 +407,7 @@ def test_too_many_removed_ids_are_rejected():
     membership = Membership((REMOVED_MAX + 2,), removed=tuple(range(1, REMOVED_MAX + 2)))
 
     assert f"{REMOVED_MAX} removed IDs" in membership_error(membership)
-    with pytest.raises(CodecError, match="size limit"):
+    with pytest.raises(CodecError, match="malformed"):
         decode_membership(msgpack.packb(membership))
 
 
@@ -444,10 +444,9 @@ def test_huge_declared_length_allocates_nothing(prefix, length_marker):
 @pytest.mark.parametrize("prefix", ["dc1000", "91", "99050001020300000091"])
 @pytest.mark.parametrize("depth", [1_000, 1_024, 100_000])
 def test_deep_nesting_is_rejected_with_bounded_memory(prefix, depth):
-    """The parser allows at most 1024 levels, each declaring at most 4096 items."""
     frame = bytes.fromhex(prefix) * depth
 
-    assert peak_memory_to_reject(frame) < 40 * 1024 * 1024
+    assert peak_memory_to_reject(frame) < 64 * 1024
 
 
 def test_parsing_stops_at_the_first_map_or_extension():

@@ -24,7 +24,7 @@ INCARNATIONS = (INCARNATION_MAX, 1)
 
 def frame_with(array):
     """Encode any value as a frame with a valid checksum."""
-    body = msgpack.packb(array)
+    body = msgpack.packb(array, unicode_errors="surrogateescape")
     return zlib.crc32(body).to_bytes(CRC_BYTES, "big") + body
 
 
@@ -62,6 +62,7 @@ VALID_FIELDS = [VERSION, "kvorum", 1, 2, INCARNATIONS, []]
 REFUSED = {
     "nothing": b"",
     "not msgpack": zlib.crc32(b"\xc1").to_bytes(CRC_BYTES, "big") + b"\xc1",
+    "cluster is not UTF-8": frame_with([VERSION, "\udcff", *VALID_FIELDS[2:]]),
     "wrong checksum": bytes(CRC_BYTES) + msgpack.packb(VALID_FIELDS),
     "too large": bytes(ENVELOPE_BYTES_MAX + 1),
     "no array": frame_with(5),
