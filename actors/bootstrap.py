@@ -20,9 +20,6 @@ from .net.sockets import Context, Socket
 from .ports import StandbyPort
 from .process import NodeProcess
 
-BOOTSTRAP_TICK_S = 0.1
-"""The Bootstrap actor's tick interval. The actor contacts the other nodes on every tick."""
-
 AWAITING_BOOTSTRAP = (
     "waiting to join the cluster; to create a new cluster, start all of its nodes and run"
     " `kvorum bootstrap`"
@@ -46,6 +43,7 @@ class BootstrapActor(Actor):
         transport: PeerTransport,
         save: Callable[[MemberState], None],
     ) -> None:
+        super().__init__()
         """Open the client port.
 
         `save` is called with the node's decision to form or join a cluster, and must write it to

@@ -11,6 +11,7 @@ import zmq
 
 from ..kv.region.host import LargeReply, ResponseBudget
 from ..kv.server.server import Server
+from ..kv.timers import Timers
 from ..messages import local_codec
 from ..messages.client_codec import encode, request_bytes_max
 from ..messages.hello import node_of
@@ -41,8 +42,12 @@ count, because fair queueing already keeps them from delaying other clients.
 LARGE_RESPONSE_POLL_MS = 10
 """How often to check whether ZeroMQ has sent large responses, to release their reserved memory."""
 
-HASH_WARNING_S = 1.0
-"""How often to look for regions whose replicas disagree on the state hash, to log a warning."""
+TICK_MS = 50
+
+FLOOD_CHECK_MS = 250
+"""How often even an idle node checks its memory: ZeroMQ buffers unfinished messages silently."""
+
+HEALTH_LOG_MS = 1_000
 
 
 class KVServerActor(Actor):
@@ -66,6 +71,7 @@ class KVServerActor(Actor):
         stop_s_max: float,
         log: EventLog,
     ) -> None:
+        super().__init__(TICK_MS, server.timers)
         self._server = server
         self._metrics = server.metrics
         self._log = log
@@ -77,10 +83,10 @@ class KVServerActor(Actor):
         self._router = self._listener.router
         self._raft = local_dealer(context, INPROC_KVSERVER, KVSERVER)
         self._state_writer = local_dealer(context, INPROC_STATEWRITER, KVSERVER)
-        self._large_responses = LargeResponses(server.response_budget)
+        self._large_responses = LargeResponses(server.response_budget, self.timers)
         self._disagreeing: set[int] = set()  # the regions whose state hash mismatch has been logged
-        self._hash_warning_at = 0.0
         self._had_space = True
+        self.timers.call_within(0, self._log_health)
         # An empty message tells the Raft actor this actor's address.
         send_local(self._raft, [local_codec.encode([])])
 
@@ -100,25 +106,34 @@ class KVServerActor(Actor):
         return self._inbox.receive if socket is self._router else super().receiver(socket)
 
     def tick(self) -> None:
-        """Run periodic work, such as flushing state to disk, and log changes in node health."""
+        """Run periodic work, such as flushing state to disk.
+
+        Timers run before the message handlers, as `Placement.tick` requires after a pause.
+        """
         server = self._server
         server.tick(time.monotonic())
+        self._check_for_floods()
+        if server.disk.has_space != self._had_space:
+            self._had_space = server.disk.has_space
+            self._log.event("disk_has_space" if self._had_space else "disk_full", "warning")
+
+    def is_idle(self) -> bool:
+        """Return whether there are no sharded spaces, whose placement needs regular turns."""
+        return not self._server.placement.is_needed
+
+    def _check_for_floods(self) -> None:
+        self.timers.call_within(FLOOD_CHECK_MS, self._check_for_floods)
         self._inbox.tick(time.monotonic())
         self._listener.enforce_limits()
         self._notice_disconnection()
         self._metrics.expelled_connections = self._inbox.expelled
-        if server.disk.has_space != self._had_space:
-            self._had_space = server.disk.has_space
-            self._log.event("disk_has_space" if self._had_space else "disk_full", "warning")
-        bad_frames = server.bad_frames + self._inbox.multipart_messages
+
+    def _log_health(self) -> None:
+        self.timers.call_within(HEALTH_LOG_MS, self._log_health)
+        bad_frames = self._server.bad_frames + self._inbox.multipart_messages
         self._log.report_growth("refused_from_clients", {"bad_frames": bad_frames})
         self._log.report_growth("expelled_clients", {"connections": self._inbox.expelled})
         self._log.report_growth("flooded_by_clients", {"floods": self._listener.floods})
-        if time.monotonic() >= self._hash_warning_at:
-            self._hash_warning_at = time.monotonic() + HASH_WARNING_S
-            self._log_disagreements()
-
-    def _log_disagreements(self) -> None:
         for region in self._server.regions.values():
             if not region.hash_check.disagreement:
                 self._disagreeing.discard(region.id)
@@ -154,18 +169,9 @@ class KVServerActor(Actor):
             send_local(self._state_writer, [local_codec.encode(to_state_writer)])
         self._metrics.on_turn_end(time.monotonic_ns())
 
-    def wait_ms(self, until_tick_ms: int) -> int:
-        """Return how long the event loop may block while it waits for a message.
-
-        This is `until_tick_ms` at most. It is shorter if the server has pending work, or must check
-        whether large responses have been sent.
-        """
-        if self._server.needs_turn:
-            return min(1, until_tick_ms)
-        until_timer_ms = max(0, self._server.timers.due_ms - time.monotonic_ns() // 1_000_000)
-        if self._large_responses:
-            return min(LARGE_RESPONSE_POLL_MS, until_timer_ms, until_tick_ms)
-        return min(until_timer_ms, until_tick_ms)
+    def wait_ms(self) -> int:
+        """Return the time until the next timer, or less if the server has unfinished work."""
+        return 1 if self._server.needs_turn else super().wait_ms()
 
     def can_stop(self) -> bool:
         """Return whether the graceful shutdown has finished or timed out.
@@ -238,12 +244,10 @@ class KVServerActor(Actor):
 class LargeResponses:
     """Sends large responses, and tracks their memory until ZeroMQ has sent them."""
 
-    def __init__(self, budget: ResponseBudget) -> None:
+    def __init__(self, budget: ResponseBudget, timers: Timers) -> None:
+        self._timers = timers
         self._budget = budget
         self._unsent: list[tuple[zmq.MessageTracker, bytes, int]] = []
-
-    def __len__(self) -> int:
-        return len(self._unsent)
 
     def send(self, socket: Socket, client: bytes, large: LargeReply) -> None:
         """Send a response, or drop it if the client is gone or its queue is full."""
@@ -258,6 +262,7 @@ class LargeResponses:
             self._budget.release(client, size)
         else:
             self._unsent.append((tracker, client, size))
+            self._timers.call_within(LARGE_RESPONSE_POLL_MS, self.release_sent)
 
     def release_sent(self) -> None:
         """Release the memory reserved for responses that ZeroMQ has finished sending."""
@@ -269,3 +274,4 @@ class LargeResponses:
                 self._budget.release(client, size)
             else:
                 self._unsent.append((tracker, client, size))
+                self._timers.call_within(LARGE_RESPONSE_POLL_MS, self.release_sent)

@@ -14,6 +14,7 @@ class LogWriterActor(Actor):
     """Writes the Raft log to disk. Writes that arrive during one fsync share the next one."""
 
     def __init__(self, context: Context, writer: LogWriter) -> None:
+        super().__init__()
         self._writer = writer
         self._socket = local_router(context, INPROC_LOGWRITER)
         self._raft = b""  # the Raft actor's address, known from its first frame
@@ -27,6 +28,10 @@ class LogWriterActor(Actor):
         """Report free disk space to Raft, and retry log writes that a full disk has delayed."""
         if self._raft:
             self._respond(self._writer.tick())
+
+    def is_idle(self) -> bool:
+        """Return whether no write is waiting for disk space."""
+        return not self._writer.has_held_writes
 
     def flush(self) -> None:
         """Persist the log writes received in this loop iteration, and report the result to Raft."""

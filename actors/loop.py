@@ -1,12 +1,14 @@
 """The event loop that every actor runs. One iteration of the loop is called a turn.
 
-In each turn, the loop polls the actor's sockets, receives the waiting messages, delivers the timer
-ticks that are due, handles the messages and flushes the actor's output.
+In each turn, the loop polls the actor's sockets, receives the waiting messages, runs the timers
+that are due, handles the messages and flushes the actor's output. Without messages, the actor
+sleeps until its next timer.
 
 Batching is implicit: the busier a node is, the more messages each turn handles. The loop never
 waits for a batch to fill, and never sleeps while a message is waiting.
 """
 
+import os
 import threading
 import time
 from collections.abc import Callable, Iterable
@@ -16,6 +18,7 @@ from typing import Any
 import zmq
 from zmq.backend import zmq_poll
 
+from ..kv.timers import Timers
 from .net.sockets import PEER_DOMAIN, Socket, get_option, receive_frame, send_frame
 
 Handler = Callable[[list[bytes]], None]
@@ -42,24 +45,32 @@ PARTS_MAX = 50_000
 If a message reaches this limit, the rest of it stays unread, so the actor must close the socket.
 """
 
-LATE_TICKS_MAX = 10_000
-"""The most timer ticks that an actor catches up on after the process was paused or suspended.
+IDLE_TICK_MS = 1_000
+"""The interval between the ticks of an actor that is idle and receives no messages."""
 
-The limit is high enough to expire every Raft lease and timeout. Without it, catching up after a
-suspend of several hours would stall the node for minutes.
-"""
-
-_CLOCK = getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC)
+STOPPING_POLL_MS = 10
 
 _NOBLOCK, _MORE = int(zmq.NOBLOCK), int(zmq.NOBLOCK | zmq.SNDMORE)
 _READABLE, _EVENTS = int(zmq.POLLIN), int(zmq.EVENTS)
 
 
 class Actor:
-    """The code that runs on one thread. It owns its sockets and communicates only through them."""
+    """The code that runs on one thread. It owns its sockets and communicates only through them.
 
-    has_new_sockets = False
-    """Set this after replacing a socket, so that the loop calls `sockets` again."""
+    Args:
+        tick_ms: The interval between calls to `tick`, unless the actor is idle.
+        timers: The timer queue, if the actor's core already has one.
+
+    Attributes:
+        has_new_sockets: Set this after replacing a socket, so that the loop calls `sockets` again.
+    """
+
+    def __init__(self, tick_ms: int = 100, timers: Timers | None = None) -> None:
+        self.has_new_sockets = False
+        self.timers = timers or Timers()
+        self._tick_interval_ms = tick_ms
+        self._is_ticking_slowly = False
+        self.timers.call_within(0, self._on_tick_due)
 
     def sockets(self) -> dict[Socket, Handler]:
         """Return the sockets to poll, in priority order, each with its message handler."""
@@ -71,19 +82,32 @@ class Actor:
         is_for_peers = socket.getsockopt(zmq.ZAP_DOMAIN) == PEER_DOMAIN
         return partial(drain, socket, has_address=is_router, with_user_id=is_for_peers)
 
+    def begin_turn(self, *, has_messages: bool) -> None:
+        """Run the timers that are due. Called before the message handlers."""
+        self.timers.advance(time.monotonic_ns() // 1_000_000)
+        if has_messages and self._is_ticking_slowly:
+            self._is_ticking_slowly = False
+            self.timers.call_within(self._tick_interval_ms, self._on_tick_due)
+
     def tick(self) -> None:
-        """Do periodic work. Called on a timer with a fixed interval."""
+        """Do periodic work."""
+
+    def is_idle(self) -> bool:
+        """Return whether the next tick can wait for `IDLE_TICK_MS`, unless a message arrives."""
+        return False
+
+    def _on_tick_due(self) -> None:
+        self.tick()
+        self._is_ticking_slowly = self.is_idle()
+        delay_ms = IDLE_TICK_MS if self._is_ticking_slowly else self._tick_interval_ms
+        self.timers.call_within(delay_ms, self._on_tick_due)
 
     def flush(self) -> None:
         """Send the buffered output. Called once per loop iteration, after the message handlers."""
 
-    def wait_ms(self, until_tick_ms: int) -> int:
-        """Return how long to wait for a message, given the time until the next timer tick.
-
-        An override may return more than `until_tick_ms`. The missed ticks are then delivered
-        together.
-        """
-        return until_tick_ms
+    def wait_ms(self) -> int:
+        """Return how long the loop may wait for a message."""
+        return max(0, self.timers.due_ms - time.monotonic_ns() // 1_000_000)
 
     def can_stop(self) -> bool:
         """Return whether the actor may stop now. Called repeatedly once a stop is requested."""
@@ -101,20 +125,19 @@ class ActorThread:
     Args:
         name: The thread's name.
         factory: Creates the actor.
-        tick_s: The interval between ticks.
         on_end: Called with `name` when the actor has stopped or failed. If it failed, the `failure`
             attribute holds the exception.
     """
 
     def __init__(
-        self, name: str, factory: Callable[[], Actor], tick_s: float, on_end: Callable[[str], None]
+        self, name: str, factory: Callable[[], Actor], on_end: Callable[[str], None]
     ) -> None:
         self.name = name
         self.failure: BaseException | None = None
         self._factory = factory
-        self._tick_s = tick_s
         self._on_end = on_end
         self._stopping = False
+        self._stop_reader, self._stop_writer = os.pipe()  # closing the writer wakes the thread
         self._thread = threading.Thread(target=self._run, name=name, daemon=True)
 
     def start(self) -> None:
@@ -122,8 +145,9 @@ class ActorThread:
         self._thread.start()
 
     def stop(self, timeout_s: float) -> bool:
-        """Ask the actor to stop, and return whether it did within the timeout."""
+        """Ask the actor to stop, and return whether it did within the timeout. Call it once."""
         self._stopping = True
+        os.close(self._stop_writer)
         self._thread.join(timeout_s)
         return not self._thread.is_alive()
 
@@ -136,22 +160,23 @@ class ActorThread:
                 actor.close()
         except BaseException as failure:  # noqa: BLE001 - any failure must stop the node
             self.failure = failure
+        os.close(self._stop_reader)
         self._on_end(self.name)
 
     def _loop(self, actor: Actor) -> None:
         handlers, drains, polled = _poll_set(actor)
-        tick_due = now_s() + self._tick_s
-        while not (self._stopping and actor.can_stop()):
-            until_tick_ms = max(0, int((tick_due - now_s()) * 1000) + 1)
-            ready = zmq_poll(polled, actor.wait_ms(until_tick_ms))
-            received = [(handlers[socket], drains[socket]()) for socket, _ in ready]
+        stop_request = [(self._stop_reader, _READABLE)]
+        while True:
+            if not self._stopping:
+                ready = zmq_poll(polled + stop_request, actor.wait_ms())
+            elif actor.can_stop():
+                return
+            else:
+                ready = zmq_poll(polled, min(actor.wait_ms(), STOPPING_POLL_MS))
+            received = [(handlers[each], drains[each]()) for each, _ in ready if each in handlers]
             # Read the clock after receiving. Leases count ticks, so a message sent while this
             # process was paused must not appear to have arrived before the pause.
-            now = now_s()
-            tick_due = max(tick_due, now - LATE_TICKS_MAX * self._tick_s)
-            while tick_due <= now:
-                actor.tick()
-                tick_due += self._tick_s
+            actor.begin_turn(has_messages=bool(received))
             for handle, messages in received:
                 for frames in messages:
                     handle(frames)
@@ -159,14 +184,6 @@ class ActorThread:
             if actor.has_new_sockets:
                 actor.has_new_sockets = False
                 handlers, drains, polled = _poll_set(actor)
-
-
-def now_s() -> float:
-    """Return the time in seconds on a monotonic clock that keeps running during suspend.
-
-    A lease must expire on time even if the machine was suspended.
-    """
-    return time.clock_gettime(_CLOCK)
 
 
 def _poll_set(actor: Actor) -> tuple[dict[Any, Handler], dict[Any, Drain], list[tuple[Any, int]]]:

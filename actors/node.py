@@ -45,7 +45,7 @@ from ..storage.reserve import Reserve
 from ..storage.snapshot import SnapshotReader, SnapshotWriter
 from ..storage.state import StateStore
 from ..storage.state_writer import StateWriter
-from .bootstrap import BOOTSTRAP_TICK_S, BootstrapActor, MemberSearch, join_names
+from .bootstrap import BootstrapActor, MemberSearch, join_names
 from .host.first_start import end_first_start
 from .host.logging import EventLog
 from .host.resources import measure, raise_descriptor_limit, sizes, tune_garbage_collector
@@ -61,9 +61,6 @@ from .process import CLEAN, CORRUPTION_ERRORS, FAILED, FINISHED, REFUSED, NodePr
 from .raft import RaftActor
 from .repair import repair
 from .state_writer import StateWriterActor
-
-KVSERVER_TICK_S = 0.05
-"""The KVServer's tick interval. Finer ticks would wake its thread for no benefit."""
 
 JOINING_EMPTY = "the node has no data, so it joins as a new member and syncs from the leader"
 
@@ -189,7 +186,7 @@ class Node:
         self._log_start()
         with closing(self._state), closing(self._peer_states):
             if self._directory.member.state.stage is MemberStage.WAITING:
-                plan: Plan = ("bootstrap", self._bootstrap_actor, BOOTSTRAP_TICK_S)
+                plan: Plan = ("bootstrap", self._bootstrap_actor)
                 if (code := self._process.run_actors([plan])) != FINISHED:
                     return code
             end_first_start(self._directory.path.parent)
@@ -252,13 +249,12 @@ class Node:
             self._saved = PersistentState(*load_region(self._log_store, self._state, SYSTEM_REGION))
 
     def _plans(self) -> list[Plan]:
-        """Return each actor thread's name, factory and tick interval, in startup order."""
-        tick_s = self._config.raft.tick_ms / 1000
+        """Return each actor thread's name and factory, in startup order."""
         return [
-            ("logwriter", self._log_writer, 0.1),
-            ("statewriter", self._state_writer, 0.1),
-            ("raft", self._raft, tick_s),
-            ("kvserver", self._kvserver, max(KVSERVER_TICK_S, tick_s)),
+            ("logwriter", self._log_writer),
+            ("statewriter", self._state_writer),
+            ("raft", self._raft),
+            ("kvserver", self._kvserver),
         ]
 
     @property

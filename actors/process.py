@@ -44,8 +44,8 @@ CORRUPTION_ERRORS = (CorruptRecord, ReadFailed, StateMismatch)
 FATAL_ERRORS = (PortUnavailable, UnsupportedFeatureLevel, StorageUnusable)
 """Errors that a restart cannot fix."""
 
-Plan = tuple[str, Callable[[], Actor], float]
-"""Describes an actor thread: its name, the actor's factory, and the tick interval in seconds."""
+Plan = tuple[str, Callable[[], Actor]]
+"""Describes an actor thread: its name and the actor's factory."""
 
 _CREATED, _FINISHED = "created", "finished"
 
@@ -126,10 +126,10 @@ class NodeProcess:
         self._events = queue.SimpleQueue()  # discards the events of earlier actors
         if self._is_stopping:
             self._events.put("signal")
-        zap: Plan = ("zap", lambda: ZapActor(self.context, self.log), 0.1)
+        zap: Plan = ("zap", lambda: ZapActor(self.context, self.log))
         threads = [
-            ActorThread(name, partial(self._create, factory), tick_s, self._events.put)
-            for name, factory, tick_s in (zap, *plans)
+            ActorThread(name, partial(self._create, factory), self._events.put)
+            for name, factory in (zap, *plans)
         ]
         for thread in threads:
             thread.start()

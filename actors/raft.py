@@ -4,6 +4,8 @@ It exchanges messages with other nodes, with the KVServer thread (which serves c
 LogWriter thread (which writes the log to disk).
 """
 
+import time
+
 from ..messages import local_codec
 from ..messages.local import Committed, Proposed, ReadIndexResponse, ToServer
 from ..messages.peer import PeerMessage
@@ -29,14 +31,21 @@ FOREIGN_PEER = (
     " stop all nodes, and restore the data directories that belong together"
 )
 
-CHECK_TICKS = 100
-"""The number of ticks between checks for misbehaving peers and their memory use."""
+CHECK_MS = 1_000
+"""The interval between checks for misbehaving peers and their memory use."""
 
-RESOLVE_TICKS = 20
-"""The number of ticks between checks for host names that have a new address."""
+RESOLVE_MS = 200
+"""The interval between checks whether an unreachable node's host name has a new address."""
 
-SLEEP_MS_MAX = 250
-"""How long the idle Raft actor may sleep beyond its next tick. This bounds the shutdown delay."""
+LATE_TICKS_MAX = 10_000
+"""The most Raft ticks to catch up on after the process was paused or suspended.
+
+The limit is high enough to expire every Raft lease and timeout. Without it, catching up after a
+suspend of several hours would stall the node for minutes.
+"""
+
+_CLOCK = getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC)
+"""Raft's clock keeps running while the machine is suspended, so that leases expire on time."""
 
 
 class ServerQueue:
@@ -99,10 +108,11 @@ class RaftActor(Actor):
         tick_ms: int,
         log: EventLog,
     ) -> None:
+        super().__init__(CHECK_MS)
         self._store = store
         self._transport = transport
         self._search = search
-        self._tick_ms = tick_ms
+        self._tick_ns = tick_ms * 1_000_000
         self._log = log
         self._kvserver = local_router(context, INPROC_KVSERVER)
         self._log_writer = local_dealer(context, INPROC_LOGWRITER, b"raft")
@@ -111,7 +121,8 @@ class RaftActor(Actor):
         self._has_kvserver = False
         self._logged_unreachable: set[int] = set()
         self._logged_foreign: set[int] = set()
-        self._ticks = 0
+        self._turn_started_ns = time.clock_gettime_ns(_CLOCK)
+        self._tick_due_ns = self._turn_started_ns + self._tick_ns
 
     def sockets(self) -> dict[Socket, Handler]:
         """Return the sockets to poll, in priority order.
@@ -124,21 +135,22 @@ class RaftActor(Actor):
             self._kvserver: self._on_kvserver,
         }
 
-    def tick(self) -> None:
-        """Advance Raft's election and heartbeat timers, and log problems with other nodes."""
-        self._store.tick()
-        self._to_kvserver.tick()
-        self._ticks += 1
-        if self._ticks % RESOLVE_TICKS == 0:
-            self._transport.follow_addresses()
-        if self._ticks % CHECK_TICKS == 0:
-            self.has_new_sockets |= self._transport.listener.enforce_limits()
-            self._log_problems()
-            if self._store.knows_members:
-                self._search.close()
+    def begin_turn(self, *, has_messages: bool) -> None:
+        """Deliver the Raft ticks that have passed, and run the timers that are due."""
+        now_ns = self._turn_started_ns = time.clock_gettime_ns(_CLOCK)
+        self._tick_due_ns = max(self._tick_due_ns, now_ns - LATE_TICKS_MAX * self._tick_ns)
+        while self._tick_due_ns <= now_ns:
+            self._tick_due_ns += self._tick_ns
+            self._store.tick()
+            self._to_kvserver.tick()
+        super().begin_turn(has_messages=has_messages)
 
-    def _log_problems(self) -> None:
+    def tick(self) -> None:
+        """Enforce the limits of the peer port, and log problems with other nodes."""
         store, transport = self._store, self._transport
+        self.has_new_sockets |= transport.listener.enforce_limits()
+        if store.knows_members:
+            self._search.close()
         for peer in sorted(transport.foreign - self._logged_foreign):
             self._log.event("foreign_peer", "warning", peer=peer, reason=FOREIGN_PEER)
             self._logged_foreign.add(peer)
@@ -166,13 +178,13 @@ class RaftActor(Actor):
             if not self._store.knows_members:
                 self._transport.add_seeds(self._search.poll())
             self._transport.request_join()
-        self._store.end_turn()
+        self._store.counters.on_turn(time.clock_gettime_ns(_CLOCK) - self._turn_started_ns)
 
-    def wait_ms(self, until_tick_ms: int) -> int:
+    def wait_ms(self) -> int:
         """Return how long the thread may sleep before a Raft timer could expire."""
-        if self._to_kvserver.messages:
-            return until_tick_ms
-        return until_tick_ms + min(self._store.idle_ticks() * self._tick_ms, SLEEP_MS_MAX)
+        idle_ticks = 0 if self._to_kvserver.messages else self._store.idle_ticks()
+        wait_ns = self._tick_due_ns + idle_ticks * self._tick_ns - time.clock_gettime_ns(_CLOCK)
+        return min(max(0, wait_ns // 1_000_000 + 1), super().wait_ms())
 
     def close(self) -> None:
         """Close the sockets and all connections to other nodes."""
@@ -197,6 +209,8 @@ class RaftActor(Actor):
         for server in self._transport.send(messages, self._store.servers):
             self._store.on_unreachable(server)
         unreachable = self._transport.unreachable
+        if unreachable:
+            self.timers.call_within(RESOLVE_MS, self._transport.follow_addresses)
         if unreachable != self._logged_unreachable:
             for node in sorted(unreachable - self._logged_unreachable):
                 self._log.event("peer_unreachable", peer=node)

@@ -33,8 +33,6 @@ from .net.sockets import Socket
 from .ports import StandbyPort, new_bootstrap, open_peer_port
 from .process import FINISHED, NodeProcess
 
-TICK_S = 0.1
-
 LAST_RESORT = "start the other nodes; if their data is lost, see `kvorum recover`"
 
 
@@ -92,7 +90,7 @@ def _rejoin(process: NodeProcess, member: MemberFile, damage: Damaged) -> int:
 
 
 def _run(process: NodeProcess, actor: Callable[[], Actor]) -> int:
-    return process.run_actors([("repair", actor, TICK_S)])
+    return process.run_actors([("repair", actor)])
 
 
 def _beyond_repair(process: NodeProcess, damage: Damaged) -> StorageUnusable:
@@ -110,6 +108,7 @@ class StateRepairActor(Actor):
     """
 
     def __init__(self, process: NodeProcess, member: MemberFile, download: StateDownload) -> None:
+        super().__init__()
         self._process = process
         self._download = download
         self._damage = f"the state of {process.address.name} is damaged"
@@ -170,6 +169,7 @@ class LogRepairActor(Actor):
     """
 
     def __init__(self, process: NodeProcess) -> None:
+        super().__init__()
         self._process = process
         self._damage = f"the log of {process.address.name} is damaged"
         self._port = StandbyPort(process, DAMAGED_ROLE, self._damage)

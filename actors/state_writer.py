@@ -34,6 +34,7 @@ class StateWriterActor(Actor):
     """
 
     def __init__(self, context: Context, writer: StateWriter[StateStore]) -> None:
+        super().__init__()
         self._writer = writer
         self._socket = local_router(context, INPROC_STATEWRITER)
         self._kvserver = b""  # the KVServer's address, known from its first frame
@@ -55,6 +56,10 @@ class StateWriterActor(Actor):
         self._respond(self._writer.tick())
         self._has_ticked = True
 
+    def is_idle(self) -> bool:
+        """Return whether no check for corruption is under way."""
+        return not self._writer.verification.has_work
+
     def flush(self) -> None:
         """Do one step of background work. The event loop calls this at the end of each iteration.
 
@@ -71,7 +76,7 @@ class StateWriterActor(Actor):
         elif not self._is_busy:
             self._respond(self._writer.verify_step())
 
-    def wait_ms(self, until_tick_ms: int) -> int:
+    def wait_ms(self) -> int:
         """Return how long the thread may sleep, which is 0 while it has background work to do.
 
         Background work is copying keys for a region split, or checking for corruption on an idle
@@ -79,7 +84,7 @@ class StateWriterActor(Actor):
         """
         if self._writer.has_copies:
             return 0
-        return until_tick_ms if self._is_busy or not self._writer.verification.has_work else 0
+        return super().wait_ms() if self._is_busy or not self._writer.verification.has_work else 0
 
     def close(self) -> None:
         """Close the open snapshots and the socket."""

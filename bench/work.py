@@ -178,7 +178,6 @@ class LockstepCluster:
     def _turn_raft(self, number: int) -> None:
         node = self.nodes[number]
         to_peers, to_server, to_writer, *_ = node.store.turn()
-        node.store.end_turn()
         for target in sorted({message.target for message in to_peers}):
             self._send(number, target, [each for each in to_peers if each.target == target])
         for write in local_codec.decode(local_codec.encode(to_writer)) if to_writer else ():

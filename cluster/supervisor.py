@@ -31,6 +31,9 @@ TURN_S = 0.1
 STATUS_INTERVAL_S = 0.2
 LOG_ROTATION_INTERVAL_S = 2.0
 
+HEALTHY_STATUS_INTERVAL_S = 0.8
+"""How often a healthy cluster without a live view is polled. Polls cost an idle node much CPU."""
+
 STRAGGLER_WAIT_S = 1.0
 """Once the cluster is serving, how long startup waits for the other nodes to respond or exit."""
 
@@ -168,6 +171,7 @@ class Supervisor:
             self._stop(now)
         for child in self._all_children():
             self._emit(child.turn(now))
+        self._poller.interval_s = self._status_interval_s()
         self._poller.turn()
         self._track_leader()
         self._track_waiting_reasons()
@@ -181,6 +185,12 @@ class Supervisor:
             for name in (*self._children, "launcher"):
                 log = log_path(self._config.data_directory, name)
                 rotate_log(log, self._config.logging.file_bytes_max)
+
+    def _status_interval_s(self) -> float:
+        is_healthy = self._leadership.leader and len(self._statuses()) == len(self._config.nodes)
+        if self._has_started and is_healthy and not self._observer.wants_counters:
+            return HEALTHY_STATUS_INTERVAL_S
+        return STATUS_INTERVAL_S
 
     def _stop(self, now: float) -> None:
         self._stops_handled += 1

@@ -26,7 +26,8 @@ def on_tick(raft: Raft) -> None:
     if raft.role is Role.LEADER:
         _tick_leader(raft)
     else:
-        reads.expire(raft)
+        if raft.forwarded:
+            reads.expire(raft)
         if raft.election_elapsed >= raft.election_timeout:
             raft.role_change_reason = RoleChangeReason(
                 RoleChangeCause.ELECTION_TIMEOUT, raft.election_elapsed

@@ -250,7 +250,7 @@ class Peer:
         if isinstance(message, ServerMessage):
             self._output.to_server.append(message)
         else:
-            assert not isinstance(message, PeerAddress | StoreHeartbeat), "these are for the store"
+            assert not isinstance(message, (PeerAddress, StoreHeartbeat)), "these are for the store"
             core.step(self.raft, message)
 
     def on_local(self, message: ToRaft) -> None:
@@ -351,31 +351,38 @@ class Peer:
         return min(self._member_command_index, self.raft.log.last_index)
 
     def _on_ready(self, ready: Ready) -> None:
-        soft_state, messages, write, chunks_received, chunks_to_send, committed, reads = ready
         to_peers, to_server, to_writer = self._output
-        region = self.region
-        if soft_state is not None:
-            role, leader_id, term, reason = soft_state
+        region, write, committed = self.region, ready.write, ready.committed
+        if ready.soft_state is not None:
+            role, leader_id, term, reason = ready.soft_state
             to_server.append(
                 RoleChanged(region, role.value, leader_id, term, self._explain(reason))
             )
-        to_peers += messages
+        to_peers += ready.messages
         if write is not None and write.snapshot is not None:
             to_server.append(InstallState(region, write.snapshot))  # the log is written afterwards
         elif write is not None:
             to_writer.append(self._log_request(write))
-        for chunk in chunks_received:
+        for chunk in ready.chunks_received:
             self._counters.on_chunk(len(chunk.data))
             to_server.append(StageChunk(region, chunk))
-        for chunk in chunks_to_send:
+        for chunk in ready.chunks_to_send:
             to_server.append(ReadChunk(region, chunk))
         if committed is not None:
-            to_server.append(Committed(region, *committed))
-        for context, read_index in reads:
-            to_server.append(ReadIndexResponse(region, context, read_index))
+            to_server.append(Committed(region, committed.first_index, committed.entries))
+        for read in ready.reads:
+            to_server.append(ReadIndexResponse(region, read.context, read.read_index))
 
     def _log_request(self, write: Write) -> WriteLog:
-        return WriteLog(self.log_id, *write[:-1])  # without the messages that wait for the write
+        return WriteLog(
+            self.log_id,
+            write.number,
+            write.hard_state,
+            write.snapshot,
+            write.base,
+            write.first_index,
+            write.entries,
+        )
 
     def _explain(self, reason: RoleChangeReason | None) -> str:
         if reason is None:
@@ -489,7 +496,8 @@ class SenderFilter:
         """Advance time by one tick."""
         raft, previous = self._raft, self._silent_ticks
         self.leaderless_ticks = self.leaderless_ticks + 1 if raft.leader_id == NOBODY else 0
-        self._silent_ticks = {server: previous.get(server, 0) + 1 for server in raft.progress}
+        if previous or raft.progress:
+            self._silent_ticks = {server: previous.get(server, 0) + 1 for server in raft.progress}
 
     def admit(self, server: int) -> bool:
         """Return whether to accept a Raft message from `server`, based on the group's membership.
@@ -498,7 +506,10 @@ class SenderFilter:
         """
         self._silent_ticks.pop(server, None)
         self._unconfirmed.discard(server)
-        is_admitted = self._admits(server)
+        raft = self._raft
+        if server == raft.leader_id or server in raft.membership.voters:
+            return True
+        is_admitted = self._admits_non_voter(server)
         self.refused += not is_admitted
         return is_admitted
 
@@ -522,10 +533,8 @@ class SenderFilter:
         silent = {server for server, ticks in self._silent_ticks.items() if ticks >= limit}
         return silent - {self._raft.server_id}
 
-    def _admits(self, server: int) -> bool:
+    def _admits_non_voter(self, server: int) -> bool:
         raft = self._raft
-        if server == raft.leader_id or server in raft.membership.voters:
-            return True
         committed = membership_at(raft, raft.commit_index)
         if server in committed.servers() | raft.membership.servers():
             return True
@@ -605,7 +614,6 @@ class DelayedSends:
         self._heartbeats: dict[int, Heartbeat] = {}  # follower -> its latest delayed heartbeat
         self._clock = 0  # Raft's clock at the last tick
         self._awaited: tuple[int | None, int | None] = (None, None)  # _awaited() at the last tick
-        self._last_index = 0  # the end of the log at the last heartbeat, sent to all followers
 
     def release(
         self, raft: Raft, messages: list[PeerMessage], *, has_ticked: bool
@@ -652,10 +660,7 @@ class DelayedSends:
         awaited = _awaited(raft)
         pairs = zip(awaited, self._awaited, strict=True)
         self._clock, self._awaited = raft.clock, awaited
-        sent_to_all = self._last_index if is_heartbeat else None
-        self._prompt = _prompt_followers(raft, self._prompt, sent_to_all)
-        if is_heartbeat:
-            self._last_index = raft.log.last_index
+        self._prompt = _prompt_followers(raft, self._prompt)
         return is_heartbeat or any(now is not None and now == previous for now, previous in pairs)
 
     def _delay(self, message: PeerMessage) -> bool:
@@ -699,19 +704,12 @@ def _awaited(raft: Raft) -> tuple[int | None, int | None]:
     return None if is_committed else raft.commit_index, oldest
 
 
-def _prompt_followers(
-    raft: Raft, previous: frozenset[int], sent_to_all: int | None
-) -> frozenset[int]:
+def _prompt_followers(raft: Raft, previous: frozenset[int]) -> frozenset[int]:
     """Choose the followers that the leader sends to at once: just enough for a quorum.
 
     Messages to the other followers can be delayed and batched. An empty set means that no messages
     may be delayed, for example during joint consensus.
-
-    Args:
-        raft: The leader's state.
-        previous: The result of the last call.
-        sent_to_all: If a heartbeat is due, the leader's last log index at the previous heartbeat; a
-            follower that has not reached it is lagging. Otherwise None.
+    The longest acknowledged logs are preferred, and then the `previous` choice.
     """
     voters = raft.membership.voters
     is_enabled = raft.config.majority_first and not raft.membership.outgoing
@@ -719,13 +717,8 @@ def _prompt_followers(
         return NO_FOLLOWERS
     leader, progress = raft.server_id, raft.progress
 
-    def rank(peer: int) -> tuple[int, bool, int, int]:
-        match_index, distance = progress[peer].match_index, abs(peer - leader)
-        if sent_to_all is None:  # between heartbeats, prefer the longest acknowledged logs
-            return -match_index, peer not in previous, distance, peer
-        # Among the followers that keep up, prefer the IDs closest to the leader's. If all nodes
-        # share one machine, those run on other CPU cores than the leader (decision 0010).
-        return 0, match_index < sent_to_all, distance, peer
+    def rank(peer: int) -> tuple[int, bool, int]:
+        return -progress[peer].match_index, peer not in previous, peer
 
     candidates = [peer for peer in voters if peer != leader and _is_replicating(raft, peer)]
     needed = majority(voters) - (leader in voters)

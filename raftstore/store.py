@@ -6,7 +6,6 @@ region. The Raft actor and the simulator drive it in the same way on every turn:
 1. `tick` for each tick that has passed.
 2. `on_remote` and `on_local` for each message that is waiting.
 3. `turn`, and send what it returns.
-4. `end_turn`.
 """
 
 from collections.abc import Callable, Iterable, Sequence
@@ -23,6 +22,7 @@ from ..messages.local import (
     LogWritten,
     PeerStopped,
     Propose,
+    RoleChanged,
     StartPeer,
     StopPeer,
     ToRaft,
@@ -48,7 +48,7 @@ from ..raft.membership import membership_at
 from ..raft.state.record import LEADER, Raft, Role
 from .idle import IdleRegions
 from .peer import Peer
-from .trace import MessageTrace, RaftCounters
+from .trace import RARE, MessageTrace, RaftCounters
 
 JOIN_TICKS = 20
 """The interval between join requests from a node that is not a voter yet, and has free space."""
@@ -89,10 +89,10 @@ class Store:
 
     def __init__(self, rafts: Iterable[Raft], tick_ms: int, clock_ns: Callable[[], int]) -> None:
         self._clock_ns = clock_ns
-        self._counters = RaftCounters()
+        self.counters = RaftCounters()
         self._tick_ms = tick_ms
         self._traces = {SYSTEM_REGION: MessageTrace(self._clock_us)}
-        self.peers = {raft.group: Peer(raft, self._counters, tick_ms) for raft in rafts}
+        self.peers = {raft.group: Peer(raft, self.counters, tick_ms) for raft in rafts}
         self.system = self.peers[SYSTEM_REGION]
         self._config = self.system.raft.config
         self._idle = IdleRegions(self.peers)
@@ -101,6 +101,7 @@ class Store:
         self._addresses = AddressBook(self.system.raft)
         self._space = DiskSpace(has_space=True)
         self._ticks = 0
+        self._has_ticked = False  # since the last turn
         self._active = dict(self.peers)  # the peers that have had input since the last turn
         self._elections_due: set[int] = set()  # regions whose next tick starts an election
         self._unknown_region_messages = 0
@@ -159,13 +160,13 @@ class Store:
         if is_heartbeat:
             self._to_peers += self._idle.on_heartbeat_due(self._ticks, self.servers())
         for region, trace in list(self._traces.items()):
-            trace.on_tick(self.peers[region].raft)
-            trace.members.on_tick(self.peers[region].raft, self.peers[region].senders.silent_ticks)
             if trace.is_watched:
+                trace.on_tick(self.peers[region].raft)
                 self._idle.wake(self.peers[region])  # so that there are heartbeats to look at
             elif region != SYSTEM_REGION:
                 del self._traces[region]
         self._ticks += 1
+        self._has_ticked = True
         if self._ticks % JOIN_TICKS == 0:
             self._requests_join = self._space.has_space and not self.system.is_voter
         if self._ticks % ANNOUNCE_TICKS == 0:
@@ -181,9 +182,9 @@ class Store:
 
     def on_remote(self, messages: Sequence[PeerMessage]) -> None:
         """Handle messages from another node."""
-        self._counters.on_message(self._clock_ns())
         for trace in self._traces.values():
-            trace.on_messages(RECEIVED, messages)
+            if trace.is_watched or not RARE.isdisjoint(map(type, messages)):
+                trace.on_messages(RECEIVED, messages)
         system = self._active[SYSTEM_REGION] = self.system
         for message in messages:
             if message.group != SYSTEM_REGION:
@@ -203,8 +204,6 @@ class Store:
 
     def on_local(self, messages: Sequence[ToRaft]) -> None:
         """Handle messages from the KVServer or the LogWriter."""
-        now = self._clock_ns()
-        self._counters.on_message(now)
         for message in messages:
             if type(message) is DiskSpace:
                 self._on_disk_space(message)
@@ -212,9 +211,9 @@ class Store:
                 self._to_server.append(self._view(message))
             # Every other message starts with its region. A StopPeer has 0 if that is unknown.
             elif message[0] == SYSTEM_REGION and type(message) is not StopPeer:
-                self._deliver(self.system, message, now)
+                self._deliver(self.system, message)
             else:
-                self._on_region_request(message, now)
+                self._on_region_request(message)
 
     def on_join_request(self, server: int) -> None:
         """Handle a server's request to join the cluster.
@@ -246,28 +245,35 @@ class Store:
             to_peers += for_peers
             to_server += for_server
             to_writer += for_writer
-            if peer.would_campaign:
-                self._elections_due.add(region)
-            else:
-                self._elections_due.discard(region)
+            if RoleChanged in map(type, for_server) and region in self._traces:
+                self._traces[region].on_role_changed(peer.raft)
+        if self._has_ticked or self._elections_due:
+            self._after_ticks()
         self._active.clear()
+        if to_server:
+            raft = self.system.raft
+            last_index = raft.log.last_index if raft.role is LEADER else 0
+            self.counters.on_progress(self._clock_ns(), last_index, raft.applying_index)
         for trace in self._traces.values() if to_peers else ():
-            trace.on_messages(SENT, to_peers)
+            if trace.is_watched or not RARE.isdisjoint(map(type, to_peers)):
+                trace.on_messages(SENT, to_peers)
         for write in to_writer:
             if write.region != SYSTEM_REGION:
                 self._logs.on_write(write)
-            self._counters.on_write(self._clock_ns(), write.region, len(write.entries))
+            self.counters.on_write(self._clock_ns(), write.region, len(write.entries))
         fields = to_peers, to_server, to_writer, self._endpoints, self._requests_join
         self._endpoints, self._requests_join = None, False
         return tuple.__new__(StoreTurn, fields)  # calling the class would add a Python frame
 
-    def end_turn(self) -> None:
-        """Update the metrics and Raft message traces at the end of an event loop iteration."""
-        raft = self.system.raft
-        last_index = raft.log.last_index if raft.role is LEADER else 0
-        self._counters.on_turn_end(self._clock_ns(), last_index, raft.applying_index)
+    def _after_ticks(self) -> None:
+        self._has_ticked = False
         for region, trace in self._traces.items():
-            trace.on_turn_end(self.peers[region].raft)
+            trace.members.on_tick(self.peers[region].raft, self.peers[region].senders.silent_ticks)
+        for region, peer in self._active.items():
+            if peer.would_campaign:
+                self._elections_due.add(region)
+            else:
+                self._elections_due.discard(region)
 
     def _clock_us(self) -> int:
         return self._clock_ns() // 1000
@@ -303,7 +309,7 @@ class Store:
             self._active[peer.region] = peer
             peer.on_remote(message)
 
-    def _on_region_request(self, message: Any, now: int) -> None:  # noqa: ANN401 - any of ToRaft
+    def _on_region_request(self, message: Any) -> None:  # noqa: ANN401 - any of ToRaft
         kind, region = type(message), message[0]
         if kind is StartPeer:
             self._start(message)
@@ -316,13 +322,13 @@ class Store:
         elif peer := (self._by_log if kind is LogWritten else self.peers).get(region):
             if kind is not LogStatusRequest:
                 self._idle.wake(peer)
-            self._deliver(peer, message, now)
+            self._deliver(peer, message)
 
     def _start(self, message: StartPeer) -> None:
         region, server, snapshot, campaigns = message
         assert region not in self.peers, "two peers of one region on a store"
         raft = core.create(region, server, self._config, self.system.raft.random, snapshot)
-        peer = self.peers[region] = self._active[region] = Peer(raft, self._counters, self._tick_ms)
+        peer = self.peers[region] = self._active[region] = Peer(raft, self.counters, self._tick_ms)
         self._by_log[server] = peer
         self._idle.wake(peer)
         self._limit_logs()
@@ -349,7 +355,7 @@ class Store:
         for peer in self.peers.values():
             peer.limit_log(total if peer is self.system else share, self._space)
 
-    def _deliver(self, peer: Peer, message: Any, now: int) -> None:  # noqa: ANN401 - any of ToRaft
+    def _deliver(self, peer: Peer, message: Any) -> None:  # noqa: ANN401 - any of ToRaft
         self._active[peer.region] = peer
         kind = type(message)
         if kind is Propose:
@@ -357,7 +363,7 @@ class Store:
             return
         peer.on_local(message)
         if kind is LogWritten:
-            self._counters.on_written(now, message.region, message.duration_ns)
+            self.counters.on_written(self._clock_ns(), message.region, message.duration_ns)
         elif kind is DesiredMembers and peer is self.system:
             self._addresses.on_desired_members(message)
             self._endpoints = self._addresses.endpoints()

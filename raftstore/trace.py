@@ -146,7 +146,6 @@ class MessageTrace:
         self._sample_interval = 1  # in log entries and in read rounds
         # (direction of the reply, peer) -> last index of the sampled append that awaits the reply
         self._awaited_acks: dict[tuple[int, int], int] = {}
-        self._soft_state: tuple[Role, int, int] | None = None
         self._timeout_left = 1000  # the election timer's minimum since the last view, in permille
 
     def on_tick(self, raft: Raft) -> None:
@@ -169,15 +168,11 @@ class MessageTrace:
             elif self.is_watched and kind in SAMPLED and self._is_in_sample(direction, message):
                 self._sampled.append(self._row(direction, message))
 
-    def on_turn_end(self, raft: Raft) -> None:
-        """Record a role change, if one happened in this loop iteration."""
-        if self._soft_state is None and self._region != SYSTEM_REGION:
-            self._soft_state = raft.soft_state_reported  # this trace starts long after its peer
-        if raft.soft_state_reported is not self._soft_state:
-            self._soft_state = raft.soft_state_reported
-            state = ROLES.index(raft.role.value), raft.current_term, raft.leader_id, raft.voted_for
-            indexes = raft.commit_index, raft.log.last_index
-            self._rare.append((self._time(), ROLE_CHANGED, *state, *indexes))
+    def on_role_changed(self, raft: Raft) -> None:
+        """Record the peer's new role, leader and term."""
+        state = ROLES.index(raft.role.value), raft.current_term, raft.leader_id, raft.voted_for
+        indexes = raft.commit_index, raft.log.last_index
+        self._rare.append((self._time(), ROLE_CHANGED, *state, *indexes))
 
     def view(self, request: RaftViewRequest, raft: Raft) -> RaftView:
         """Return this node's Raft state for the dashboard.
@@ -297,7 +292,6 @@ class RaftCounters:
     """
 
     def __init__(self) -> None:
-        self._turn_started = 0  # 0 until a message arrives in this turn
         self._turns = self._busy_ns = 0
         self._write_started: dict[int, int] = {}  # region -> start time of its in-flight write
         self._entries = 0
@@ -319,10 +313,10 @@ class RaftCounters:
             ("snapshot_bytes", self._snapshot_bytes),
         )
 
-    def on_message(self, now: int) -> None:
-        """Record `now` as the start of this event loop iteration, if this is its first message."""
-        if not self._turn_started:
-            self._turn_started = now
+    def on_turn(self, duration_ns: int) -> None:
+        """Count an event loop iteration."""
+        self._turns += 1
+        self._busy_ns += duration_ns
 
     def on_chunk(self, size: int) -> None:
         """Count the bytes of a received snapshot chunk."""
@@ -344,16 +338,12 @@ class RaftCounters:
             self._writes.add(now - started)
             self._syncs.add(duration_ns)
 
-    def on_turn_end(self, now: int, last_index: int, applying_index: int) -> None:
-        """Update the loop duration and commit latency metrics after an event loop iteration.
+    def on_progress(self, now: int, last_index: int, applying_index: int) -> None:
+        """Update the commit latency after an append, a commit or a role change.
 
         `last_index` is the end of the leader's log, or 0 if this node is not the leader.
         `applying_index` is the last committed index that was passed to the state machine.
         """
-        if self._turn_started:
-            self._turns += 1
-            self._busy_ns += now - self._turn_started
-            self._turn_started = 0
         if self._append_last and applying_index >= self._append_last:
             self._commits.add(now - self._append_started)
             self._append_last = 0

@@ -10,6 +10,8 @@ from dataclasses import dataclass
 from random import Random
 from typing import Concatenate, ParamSpec, TypeVar
 
+from msgspec.structs import astuple
+
 from kvorum.messages.peer import (
     COMMAND,
     NOBODY,
@@ -195,7 +197,7 @@ class Server:
         return tuple(entry.term for entry in entries)
 
     def _process_ready(self) -> None:
-        while any(ready := core.ready(self.raft)):
+        while any(astuple(ready := core.ready(self.raft))):
             self._send(*ready.messages)
             if ready.write:
                 assert self.writing is None, "two writes in flight"

@@ -78,7 +78,7 @@ class StatusPoller:
         *,
         with_counters: bool = False,
     ) -> None:
-        self._interval_s = interval_s
+        self.interval_s = interval_s
         self._encryption = encryption
         self._operator_secret = operator_secret
         self._with_counters = with_counters
@@ -161,7 +161,7 @@ class StatusPoller:
 
     def _poll_if_due(self, node: "_PolledNode") -> None:
         now = time.monotonic()
-        if "status" in node.in_flight or now - node.polled_at < self._interval_s:
+        if "status" in node.in_flight or now - node.polled_at < self.interval_s:
             return
         wants_counters = self._with_counters and now - node.counted_at >= COUNTERS_INTERVAL_S
         node.on_poll(now, with_counters=wants_counters)

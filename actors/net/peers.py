@@ -194,7 +194,8 @@ class PeerTransport:
         lost = set()
         for (is_bulk, peer), batch in by_connection.items():
             connections = self._bulk_connections if is_bulk else self._connections
-            connection = connections.get(node_of(peer))
+            node = node_of(peer)
+            connection = connections.get(node)
             incarnation = incarnation_of(peer, self._state.initial_members)
             if connection is None or incarnation is None:
                 continue  # the peer's address or incarnation is unknown
@@ -204,7 +205,7 @@ class PeerTransport:
                 if not is_sent:
                     lost.add(peer)
                 if not is_bulk:
-                    (self.unreachable.discard if is_sent else self.unreachable.add)(node_of(peer))
+                    (self.unreachable.discard if is_sent else self.unreachable.add)(node)
         return lost
 
     def send_hellos(self, hellos: Iterable[PeerHello]) -> None:

@@ -17,7 +17,7 @@ descriptors run low, so that other nodes can always connect.
 
 from ..host.logging import EventLog
 from ..host.resources import has_descriptors_for_clients
-from ..loop import Actor, Handler, send
+from ..loop import IDLE_TICK_MS, Actor, Handler, send
 from .member_key import derive_incarnation
 from .sockets import CLIENT_DOMAIN, PEER_DOMAIN, ZAP_ENDPOINT, Context, Socket, local_router
 
@@ -29,6 +29,7 @@ class ZapActor(Actor):
     """Answers libzmq's authentication request for each new connection."""
 
     def __init__(self, context: Context, log: EventLog) -> None:
+        super().__init__(IDLE_TICK_MS)
         self._log = log
         self._unauthenticated = 0
         self._refused_clients = 0

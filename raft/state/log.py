@@ -28,7 +28,6 @@ class Log:
     """The entries that follow the last snapshot. Indexes start at 1, as in Figure 2."""
 
     __slots__ = (
-        "_bytes_before",
         "_ends",
         "_entries",
         "last_index",
@@ -43,8 +42,7 @@ class Log:
         self.last_index = truncated_index
         self.stable_index = truncated_index
         self._entries: list[Entry] = []
-        self._ends: list[int] = []  # cumulative size after each entry, for binary search
-        self._bytes_before = 0
+        self._ends = [0]  # the cumulative size at each index, from `truncated_index` on
         self.append(entries)
         self.stable_index = self.last_index
 
@@ -79,17 +77,17 @@ class Log:
         assert self.truncated_index < first <= last <= self.last_index
         if first == last:  # the common case with a single client
             return last
-        limit = self._end(first - 1) + bytes_max
-        count = bisect_right(self._ends, limit, first - self.truncated_index - 1)
+        start = first - self.truncated_index
+        count = bisect_right(self._ends, self._ends[start - 1] + bytes_max, start) - 1
         return max(first, min(last, self.truncated_index + count))
 
     def bytes_between(self, after: int, last: int) -> int:
         """Return the total size of the entries in `(after, last]`."""
-        return self._end(last) - self._end(after)
+        return self._ends[last - self.truncated_index] - self._ends[after - self.truncated_index]
 
     def append(self, entries: Sequence[Entry]) -> None:
         """Append entries, whose terms must not decrease."""
-        total = self._ends[-1] if self._ends else self._bytes_before
+        total = self._ends[-1]
         term = self.last_term
         for entry in entries:
             assert entry.term >= term
@@ -103,7 +101,7 @@ class Log:
         """Delete the entry at `first` and all that follow it, to resolve a conflict (§5.3)."""
         assert self.truncated_index < first <= self.last_index
         del self._entries[first - self.truncated_index - 1 :]
-        del self._ends[first - self.truncated_index - 1 :]
+        del self._ends[first - self.truncated_index :]
         self.last_index = first - 1
         self.stable_index = min(self.stable_index, first - 1)
 
@@ -112,7 +110,6 @@ class Log:
         assert self.truncated_index < index <= self.stable_index
         count = index - self.truncated_index
         self.truncated_term = self._entries[count - 1].term
-        self._bytes_before = self._ends[count - 1]
         self.truncated_index = index
         del self._entries[:count]
         del self._ends[:count]
@@ -121,8 +118,7 @@ class Log:
         """Discard the entire log and restart it after a snapshot (Figure 13, step 7)."""
         assert index > self.truncated_index
         self._entries.clear()
-        self._ends.clear()
-        self._bytes_before = 0
+        self._ends = [0]
         self.truncated_index = self.stable_index = self.last_index = index
         self.truncated_term = term
 
@@ -140,8 +136,3 @@ class Log:
             return min(index, self.truncated_index - 1)
         count = bisect_right(self._entries, term, key=_TERM)  # terms never decrease
         return min(index, self.truncated_index + count)
-
-    def _end(self, index: int) -> int:
-        if index == self.truncated_index:
-            return self._bytes_before
-        return self._ends[index - self.truncated_index - 1]

@@ -9,6 +9,8 @@ from dataclasses import dataclass, field
 from enum import Enum
 from typing import NamedTuple, Protocol
 
+from msgspec import Struct
+
 from ...messages.codec import ENTRY_BYTES_MAX, FRAME_BYTES_MAX
 from ...messages.peer import (
     NOBODY,
@@ -159,7 +161,7 @@ class SoftState(NamedTuple):
     reason: RoleChangeReason | None = None  # None if this server merely learned of a new leader
 
 
-class Write(NamedTuple):
+class Write(Struct, frozen=True):
     """A batch of state to persist.
 
     The driver makes the batch durable, sends `messages`, and then calls `persisted`.
@@ -190,7 +192,7 @@ class Write(NamedTuple):
         return self.first_index + len(self.entries) - 1
 
 
-class CommittedEntries(NamedTuple):
+class CommittedEntries(Struct, frozen=True):
     """Consecutive entries starting at `first_index`. Apply them in order, then call `applied`."""
 
     first_index: int
@@ -202,7 +204,7 @@ class CommittedEntries(NamedTuple):
         return self.first_index + len(self.entries) - 1
 
 
-class ReadState(NamedTuple):
+class ReadState(Struct, frozen=True):
     """The result of `read`: serve the read once `read_index` has been applied.
 
     A `read_index` of None means that the request timed out or leadership changed. Retry it.
@@ -212,7 +214,7 @@ class ReadState(NamedTuple):
     read_index: int | None
 
 
-class ProposedAt(NamedTuple):
+class ProposedAt(Struct, frozen=True):
     """The log position of accepted proposals. A later leader may still overwrite them."""
 
     term: int
@@ -220,7 +222,7 @@ class ProposedAt(NamedTuple):
     last_index: int
 
 
-class Ready(NamedTuple):
+class Ready(Struct, frozen=True):
     """The output of the Raft core, like etcd's Ready. The caller handles the fields in order."""
 
     soft_state: SoftState | None  # set when the role, leader or term has changed
@@ -248,7 +250,7 @@ class IncomingSnapshot:
     verified: bool = False  # the next write will install it
 
 
-class ReadRound(NamedTuple):
+class ReadRound(Struct, frozen=True):
     """One broadcast of heartbeats, and the reads that wait for a majority to acknowledge it."""
 
     read_round: int

@@ -2,6 +2,8 @@
 
 from typing import Any
 
+from msgspec.structs import astuple
+
 from ...raft.state.record import CommittedEntries, Ready, Write
 
 
@@ -10,8 +12,8 @@ def count_steps(ready: Ready) -> int:
 
     The simulation can crash a server before any one of these actions.
     """
-    _, messages, write, received, to_send, committed, reads = ready
-    single = (write is not None) + (committed is not None)
+    _, messages, write, received, to_send, committed, reads = astuple(ready)
+    single: int = (write is not None) + (committed is not None)
     return len(messages) + len(received) + len(to_send) + len(reads) + single
 
 
@@ -22,7 +24,7 @@ def first_steps(ready: Ready, count: int) -> Ready:
     """
     remaining = count
     kept: list[Any] = [ready.soft_state]
-    for item in ready[1:]:
+    for item in astuple(ready)[1:]:
         if item is None or isinstance(item, Write | CommittedEntries):
             kept.append(item if remaining else None)
             remaining -= item is not None and remaining > 0

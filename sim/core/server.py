@@ -9,6 +9,8 @@ from functools import partial
 from random import Random
 from typing import Any, Concatenate, NamedTuple, ParamSpec, TypeVar
 
+from msgspec.structs import astuple
+
 from ...messages.peer import InstallSnapshot, Message
 from ...raft import core
 from ...raft.reads import has_lease
@@ -249,7 +251,7 @@ class SimulatedServer:
             self.service.forget(read.context)
 
     def _perform(self, ready: Ready) -> None:
-        soft_state, messages, write, received, to_send, committed, reads = ready
+        soft_state, messages, write, received, to_send, committed, reads = astuple(ready)
         if soft_state is not None:
             self._timeline.note(self.server_id, "is now", soft_state)
         if messages:
@@ -263,7 +265,7 @@ class SimulatedServer:
         if committed is not None:
             self._start_apply(committed)
         for read_state in reads:
-            self.service.on_read_state(*read_state)
+            self.service.on_read_state(read_state.context, read_state.read_index)
 
     def _perform_until_crash(self, ready: Ready) -> None:
         """Perform the message sends and disk writes that Raft requests, up to a planned crash.

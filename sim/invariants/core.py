@@ -243,7 +243,7 @@ class Invariants:
 
     def on_apply(self, state: SimulatedState, committed: CommittedEntries) -> None:
         """Check that every server applies the same entries, in order and exactly once (§5.4.3)."""
-        first, entries = committed
+        first, entries = committed.first_index, committed.entries
         assert first == state.last_applied + 1, f"state machine safety: {first} is out of order"
         expected = self.history.entries[first : first + len(entries)]
         assert expected == list(entries), f"state machine safety: wrong entries from {first}"

@@ -1,5 +1,6 @@
 """The order of steps in a turn, even if the process is paused in the middle of it."""
 
+from threading import Event
 from types import SimpleNamespace
 
 import pytest
@@ -8,13 +9,12 @@ import zmq
 from kvorum.actors import loop as actor
 from kvorum.actors.loop import MESSAGE_BYTES, Actor, ActorThread, drain
 
-TICK_S = 1 / 64  # exactly representable as a float
-
 
 class Recorder(Actor):
     """Records the loop's calls, and stops once it has received all messages."""
 
     def __init__(self, mailbox: zmq.Socket[bytes], messages: int) -> None:
+        super().__init__()
         self.calls: list[object] = []
         self.is_closed = False
         self._mailbox = mailbox
@@ -36,30 +36,61 @@ class Recorder(Actor):
         self.is_closed = True
 
 
-@pytest.mark.parametrize(("elapsed", "delivered"), [(5, 5), (1_000_000, actor.LATE_TICKS_MAX + 1)])
-def test_ticks_that_passed_during_a_pause_precede_the_messages(monkeypatch, elapsed, delivered):
+@pytest.fixture(autouse=True)
+def clock(monkeypatch):
+    clock = SimpleNamespace(now_ms=-1)  # just before the first tick
+    monkeypatch.setattr(actor, "time", SimpleNamespace(monotonic_ns=lambda: clock.now_ms * 10**6))
+    return clock
+
+
+def test_timers_that_expired_during_a_pause_precede_the_messages(monkeypatch, clock):
     """Otherwise a lease could start before the message that granted it was sent."""
-    clock = SimpleNamespace(now_s=0.0)
 
     def drain_slowly(socket, **options: bool):
-        clock.now_s += elapsed * TICK_S
+        clock.now_ms += 5_000
         return drain(socket, **options)
 
     monkeypatch.setattr(actor, "drain", drain_slowly)
-    monkeypatch.setattr(actor, "now_s", lambda: clock.now_s)
 
-    assert calls_for(b"heartbeat") == [*["tick"] * delivered, b"heartbeat", "flush"]
+    assert calls_for(b"heartbeat") == ["tick", b"heartbeat", "flush"]
 
 
-def test_a_turn_handles_all_waiting_messages_and_flushes_once(monkeypatch):
-    monkeypatch.setattr(actor, "now_s", lambda: 0.0)
+def test_an_idle_actor_ticks_slowly_until_it_receives_a_message(monkeypatch, clock):
+    idle = Actor(tick_ms=50)
+    monkeypatch.setattr(idle, "is_idle", lambda: True)
+    clock.now_ms = 0
+
+    idle.begin_turn(has_messages=False)
+    assert idle.wait_ms() == actor.IDLE_TICK_MS
+    idle.begin_turn(has_messages=True)
+    assert idle.wait_ms() == 50
+
+
+def test_a_stop_wakes_a_sleeping_actor():
+    is_sleeping = Event()
+
+    class Sleeper(Actor):
+        def sockets(self):
+            return {}
+
+        def wait_ms(self):
+            is_sleeping.set()
+            return 3_600_000
+
+    thread = ActorThread("sleeper", Sleeper, lambda _: None)
+    thread.start()
+
+    assert is_sleeping.wait(30)
+    assert thread.stop(timeout_s=30) and thread.failure is None
+
+
+def test_a_turn_handles_all_waiting_messages_and_flushes_once():
 
     assert calls_for(b"a", b"b", b"c") == [b"a", b"b", b"c", "flush"]
 
 
 def test_a_turn_receives_a_bounded_amount(monkeypatch):
     """Ticks must continue however many messages are waiting."""
-    monkeypatch.setattr(actor, "now_s", lambda: 0.0)
     monkeypatch.setattr(actor, "DRAIN_BYTES_MAX", 2 * (MESSAGE_BYTES + len(b"data")))
 
     calls = calls_for(*[b"data"] * 3)
@@ -99,7 +130,7 @@ def calls_for(*messages: bytes):
         for message in messages:
             sender.send(message)
         recorder = Recorder(mailbox, len(messages))
-        thread = ActorThread("recorder", lambda: recorder, TICK_S, lambda _: None)
+        thread = ActorThread("recorder", lambda: recorder, lambda _: None)
         thread.start()
         assert thread.stop(timeout_s=5), "the actor did not stop after the last message"
         assert thread.failure is None and recorder.is_closed

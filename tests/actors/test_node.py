@@ -64,7 +64,7 @@ def test_only_raft_retains_the_log_entries_loaded_at_startup(monkeypatch, tmp_pa
 
     def start_and_discard_raft(process, plans):
         process.context = None
-        next(create for name, create, _ in plans if name == "raft")()
+        next(create for name, create in plans if name == "raft")()
         gc.collect()
         retained.append(tracemalloc.get_traced_memory()[0])
         return CLEAN

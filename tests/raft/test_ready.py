@@ -1,6 +1,7 @@
 """Tests for raft/ready.py: each work item is returned once, and each report counts once."""
 
 import pytest
+from msgspec.structs import replace
 
 from kvorum.messages.peer import (
     AppendEntries,
@@ -71,7 +72,7 @@ def test_only_the_write_in_flight_can_be_reported():
     assert write is not None
 
     with pytest.raises(AssertionError):
-        core.persisted(leader.raft, write._replace(number=write.number + 1))
+        core.persisted(leader.raft, replace(write, number=write.number + 1))
     leader.finish_write()
     with pytest.raises(AssertionError):
         core.persisted(leader.raft, write)

@@ -15,13 +15,11 @@ def nonzero(counters):
     return {name: count for name, count in counters.counters() if count and "_ns_" not in name}
 
 
-def test_a_turn_is_timed_from_its_first_message(counters):
-    counters.on_message(100)
-    counters.on_message(150)
-    counters.on_turn_end(180, 0, 0)
-    counters.on_turn_end(300, 0, 0)
+def test_turns_are_counted_and_timed(counters):
+    counters.on_turn(50)
+    counters.on_turn(30)
 
-    assert nonzero(counters) == {"raft_turns": 1, "raft_busy_ns": 80}
+    assert nonzero(counters) == {"raft_turns": 2, "raft_busy_ns": 80}
 
 
 def test_only_writes_with_entries_are_timed(counters):
@@ -42,19 +40,19 @@ def test_only_writes_with_entries_are_timed(counters):
 
 
 def test_one_commit_is_timed_at_a_time(counters):
-    counters.on_turn_end(100, 7, 4)
-    counters.on_turn_end(200, 9, 6)
-    counters.on_turn_end(300, 9, 7)
-    counters.on_turn_end(400, 9, 9)
-    counters.on_turn_end(500, 11, 9)
-    counters.on_turn_end(540, 11, 11)
+    counters.on_progress(100, 7, 4)
+    counters.on_progress(200, 9, 6)
+    counters.on_progress(300, 9, 7)
+    counters.on_progress(400, 9, 9)
+    counters.on_progress(500, 11, 9)
+    counters.on_progress(540, 11, 11)
 
     assert nonzero(counters) == {"commits": 2, "commits_ns": 200 + 40}
 
 
 def test_losing_leadership_abandons_the_commit_timer(counters):
-    counters.on_turn_end(100, 7, 4)
-    counters.on_turn_end(200, 0, 4)
-    counters.on_turn_end(300, 0, 7)
+    counters.on_progress(100, 7, 4)
+    counters.on_progress(200, 0, 4)
+    counters.on_progress(300, 0, 7)
 
     assert nonzero(counters) == {}

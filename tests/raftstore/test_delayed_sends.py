@@ -198,8 +198,8 @@ def test_a_follower_that_is_ahead_becomes_prompt_on_a_tick(group):
     assert sends.release(raft, appends((2, 3), 1), has_ticked=False) == [append(3, 1)]
 
 
-@pytest.mark.parametrize(("leader_id", "prompt"), [(1, {2, 3}), (3, {2, 4})])
-def test_the_leaders_neighbors_are_prompt(leader_id, prompt):
+@pytest.mark.parametrize(("leader_id", "prompt"), [(1, {2, 3}), (3, {1, 2})])
+def test_just_enough_followers_for_a_quorum_are_prompt(leader_id, prompt):
     raft, sends = leader(FIVE).raft, DelayedSends()
     raft.server_id, raft.progress = leader_id, dict.fromkeys(FIVE, raft.progress[2])
     sends.release(raft, [], has_ticked=True)
@@ -216,34 +216,6 @@ def test_the_prompt_follower_is_kept_on_a_tie(group):
     raft.progress[2].match_index += 1
 
     sends.release(raft, [], has_ticked=True)
-
-    assert sends.release(raft, appends((2, 3), 1), has_ticked=False) == [append(3, 1)]
-
-
-def test_a_responsive_neighbor_becomes_prompt_on_a_heartbeat(group):
-    """A *prompt* follower gets appends without delay. IDs next to the leader's are preferred.
-
-    A delayed follower is always behind, so it could never become prompt by log length alone.
-    """
-    raft, sends = group
-    raft.progress[3].match_index += 1
-    sends.release(after_ticks(raft), [], has_ticked=True)
-    propose(raft, (b"x",))
-    sends.release(after_heartbeat(raft), [], has_ticked=True)
-    assert sends.release(raft, appends((2, 3), 1), has_ticked=False) == [append(2, 1)]
-
-    raft.progress[3].match_index += 1
-    sends.release(after_ticks(raft), [], has_ticked=True)
-    assert sends.release(raft, appends((2, 3), 2), has_ticked=False) == [append(3, 2)]
-
-
-def test_an_unresponsive_neighbor_stays_delayed_on_a_heartbeat(group):
-    raft, sends = group
-    propose(raft, (b"x",))
-    sends.release(after_heartbeat(raft), [], has_ticked=True)
-    raft.progress[3].match_index = raft.log.last_index
-
-    sends.release(after_heartbeat(raft), [], has_ticked=True)
 
     assert sends.release(raft, appends((2, 3), 1), has_ticked=False) == [append(3, 1)]
 

@@ -106,7 +106,6 @@ class Stores:
     def _turn(self, node):
         store = self.stores[node]
         to_peers, to_server, to_writer, *_ = store.turn()
-        store.end_turn()
         for message in to_peers:
             self.sent[type(message)] += message.group == REGION
             if node_of(message.target) in self.down:

@@ -258,7 +258,7 @@ def test_a_view_request_is_answered_for_the_system_region(leader):
     assert isinstance(view, RaftView) and view.request_id == 5
 
 
-def test_the_trace_records_a_new_leader_at_the_end_of_the_turn():
+def test_the_trace_records_a_new_leader():
     store = new_store()
 
     def trace_rows():
@@ -267,14 +267,11 @@ def test_the_trace_records_a_new_leader_at_the_end_of_the_turn():
         return view.trace
 
     trace_rows()  # the first request enables tracing
-    store.end_turn()
+    before = trace_rows()
     store.on_remote([Heartbeat(SYSTEM_REGION, 2, 1, 9, 0, 0)])
     settle(store)
-    before = trace_rows()
 
-    store.end_turn()
-
-    (row,) = trace_rows()[len(before) :]
+    _heartbeat, row = trace_rows()[len(before) :]
     assert row[3:5] == (9, 2)  # the term and the leader
 
 

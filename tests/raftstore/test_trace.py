@@ -40,10 +40,12 @@ class TracedServer(Server):
     def call(self, event, *args, **kwargs):  # noqa: ANN002, ANN003 - passed on to `event`
         if event is core.step:
             self.trace.on_messages(RECEIVED, args)
+        reported = self.raft.soft_state_reported
         result = super().call(event, *args, **kwargs)
         if event is core.tick:
             self.trace.on_tick(self.raft)
-        self.trace.on_turn_end(self.raft)
+        if self.raft.soft_state_reported != reported:
+            self.trace.on_role_changed(self.raft)
         return result
 
     def _send(self, *messages):  # noqa: ANN002 - Raft messages

@@ -10,6 +10,8 @@ from dataclasses import dataclass, field
 from random import Random
 from string import ascii_lowercase
 
+from msgspec.structs import astuple
+
 from kvorum.messages.peer import (
     COMMAND,
     Entry,
@@ -141,7 +143,7 @@ class Cluster:
             if server.raft is None:
                 return
             ready = core.ready(server.raft)
-            if not any(ready):
+            if not any(astuple(ready)):
                 return
             self._do(server, server.raft, ready)
         raise AssertionError(f"S{number} did not stabilize")
@@ -159,7 +161,7 @@ class Cluster:
 
     def apply(self, server: Server) -> None:
         """Apply the committed entries that the core has returned."""
-        for first, entries in server.applying:
+        for first, entries in map(astuple, server.applying):
             for index, entry in enumerate(entries, first):
                 assert self.history.setdefault(index, entry) == entry, "divergence (§5.4.3)"
                 server.state += [entry.payload.decode()] if entry.kind == COMMAND else []

@@ -1,6 +1,7 @@
 """Tests for raft/state/record.py: settings, and holding messages until state is durable."""
 
 import pytest
+from msgspec.structs import replace
 
 from kvorum.messages.codec import FRAME_BYTES_MAX
 from kvorum.messages.peer import (
@@ -56,7 +57,7 @@ def test_last_index_of_write_and_committed_entries():
 
     assert write.last_index == 6
     assert CommittedEntries(5, commands(1, 1)).last_index == 6
-    assert write._replace(entries=()).last_index == 4, "an empty write ends just before first_index"
+    assert replace(write, entries=()).last_index == 4, "an empty write ends just before first_index"
 
 
 def test_reply_waits_until_its_term_is_durable():
