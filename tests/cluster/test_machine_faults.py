@@ -72,6 +72,7 @@ def test_slow_disks_do_not_cause_elections(make_cluster):
         election_timeout_ms_max=3000,
     )
     cluster.start()
+    cluster.leader()
     with Clerk(cluster.endpoints()) as clerk:
         clerk.put("key", "quick")
         term = cluster.term()
@@ -199,6 +200,7 @@ def test_reads_and_elections_work_with_no_free_space(make_cluster):
         disks = [cluster.directory / cluster.nodes[node_id].name for node_id in cluster.ids]
         for disk in disks:
             mounts.enter_context(mounted(disk, 4 * RESERVE_BYTES))
+        mounts.callback(cluster.kill)  # a node fails if its disk is unmounted
         cluster.start()
         workload = Workload(cluster.endpoints(), 3, append_to_own_key, timeout_s=5.0)
         workload.wait_for(100)
