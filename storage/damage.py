@@ -26,7 +26,7 @@ UNEXPLAINED = "unexplained"
 
 _FRAME = re.compile(r'^  File "(.*)", line \S+ in (\S+)$', re.MULTILINE)
 _CRASHED_CHECK = re.compile(r"^Checking (\S+)\nFatal Python error: (.*)$", re.MULTILINE)
-_LOG_MODULES = {"log", "log_writer", "tail"}
+_LOG_MODULES = {"log", "log_writer"}
 
 
 def mark_damaged(node: Path, damage: Damaged) -> None:

@@ -15,7 +15,7 @@ from ..messages.codec import CodecError
 from ..messages.hello import MemberStage, MemberState, parse_initial_members
 from .errors import REBUILD_HINT, Damaged, StorageUnusable
 
-FORMAT = 7
+FORMAT = 8
 """The version of the on-disk format. A node refuses to open any other version."""
 
 MEMBER_FILE = "member"

@@ -14,7 +14,6 @@ from .errors import Damaged, DiskFailed, OutOfSpace, StorageUnusable
 from .identity import Identity
 from .mapping import Mapping
 from .page_check import META_PAGES, check_pages, claimed_bytes
-from .tail import replay_lost_appends, sync_meta_pages
 
 MAP_BYTES = 1 << 40
 """The size of the memory map. It reserves address space only, because the files are sparse."""
@@ -76,7 +75,6 @@ class Disk:
         self._unmap_at = 0.0
         self._mapping = Mapping(self.path / "data.mdb")
         self._page_bytes = environment.stat()["psize"]
-        self._always_syncs_meta_page = environment.flags()["metasync"]
         self._databases: tuple[lmdb._Database, ...] = ()  # the named databases, counted as in use
 
     def track_databases(self, databases: Iterable["lmdb._Database"]) -> None:
@@ -135,12 +133,8 @@ class Disk:
             self._unmap_at = time.monotonic() + UNMAP_INTERVAL_S
 
     @contextmanager
-    def transaction(self, *, defer_meta_sync: bool = False) -> Iterator["lmdb.Transaction[bytes]"]:
+    def transaction(self) -> Iterator["lmdb.Transaction[bytes]"]:
         """Run a write transaction that is durable when the block exits.
-
-        Args:
-            defer_meta_sync: Skip the second of LMDB's two fsyncs. A power failure may then roll
-                the commit back, so the caller must be able to redo it (see storage/tail.py).
 
         Raises:
             OutOfSpace: The disk is full, and nothing was written.
@@ -151,15 +145,11 @@ class Disk:
             raise DiskFailed(f"cannot write to {self.path}, because an earlier write to it failed")
         assert not self._is_busy, "two threads are writing at once"
         self._is_busy = True
-        is_committed = False
         try:
             with self.environment.begin(write=True) as txn:
                 yield txn
-            is_committed = True
-            if not (defer_meta_sync or self._always_syncs_meta_page):
-                self.environment.sync(True)  # noqa: FBT003 - before lmdb 3.0 it takes no keyword
         except lmdb.Error as error:
-            if not is_committed and _is_full(error, self.path):
+            if _is_full(error, self.path):
                 raise OutOfSpace(
                     f"not enough disk space to write to {self.path}: {error}"
                 ) from error
@@ -187,18 +177,14 @@ def sync_directory(path: Path) -> None:
 
 
 def open_log(path: Path, identity: Identity, *, must_exist: bool = False) -> lmdb.Environment:
-    """Open the Raft log's LMDB environment, and recover its latest appends after a power failure.
-
-    LMDB may roll back the last commits, whose meta page was not synced. They are redone from their
-    synced copies (see tail.py), so no acknowledged entry is lost.
+    """Open the Raft log's LMDB environment, and check its pages.
 
     The arguments and errors are those of `open_environment`.
     """
-    environment = open_environment(path, identity, must_exist=must_exist, metasync=False)
+    environment = open_environment(path, identity, must_exist=must_exist)
     try:
         check_pages(path / "data.mdb", environment.stat()["psize"])
-        sync_meta_pages(environment)
-        _replay_using_reserve(environment, path / RESERVE)
+        _sync_meta_pages(environment)
     except (ValueError, OSError, lmdb.Error) as error:
         environment.close()
         if _is_full(error, path):
@@ -209,18 +195,16 @@ def open_log(path: Path, identity: Identity, *, must_exist: bool = False) -> lmd
     return environment
 
 
-def _replay_using_reserve(environment: lmdb.Environment, reserve: Path) -> None:
-    """Restore the log appends that LMDB lost in a power failure.
+def _sync_meta_pages(environment: lmdb.Environment) -> None:
+    """Make sure that LMDB's two meta pages are on disk, by rewriting and syncing them.
 
-    If the disk is full, first make space by freeing the `reserve` file.
+    A sync alone is not enough. After an earlier sync has failed, the kernel may keep a page in its
+    cache without ever writing the page to disk.
     """
-    try:
-        replay_lost_appends(environment)
-    except (OSError, lmdb.Error) as error:
-        if not (_is_full(error, reserve.parent) and reserve.exists()):
-            raise
-        os.truncate(reserve, 0)
-        replay_lost_appends(environment)
+    with (Path(environment.path()) / "data.mdb").open("r+b", buffering=0) as file:
+        meta_pages = os.pread(file.fileno(), META_PAGES * environment.stat()["psize"], 0)
+        os.pwrite(file.fileno(), meta_pages, 0)
+        os.fsync(file.fileno())
 
 
 def open_environment(
@@ -229,7 +213,6 @@ def open_environment(
     *,
     readers_max: int = READERS_MAX,
     must_exist: bool = False,
-    metasync: bool = True,
     map_bytes: int | None = None,
 ) -> lmdb.Environment:
     """Open an LMDB environment and check its owner, or create it.
@@ -239,7 +222,6 @@ def open_environment(
         identity: The expected owner.
         readers_max: The limit on concurrent read transactions.
         must_exist: Fail instead of initializing an empty environment.
-        metasync: Whether LMDB syncs the meta page on every commit.
         map_bytes: The address space to reserve, which limits the size of the file. The default is
             MAP_BYTES.
 
@@ -255,7 +237,7 @@ def open_environment(
         raise StorageUnusable(f"cannot use {path}: {error.strerror}") from error
     if is_foreign:
         raise StorageUnusable(f"{path} is not empty, and does not contain Kvorum data")
-    environment = _open(path, readers_max, map_bytes or MAP_BYTES, metasync=metasync)
+    environment = _open(path, readers_max, map_bytes or MAP_BYTES)
     try:
         _check_length(environment)
         environment.reader_check()  # a killed reader would pin its pages forever
@@ -276,12 +258,12 @@ def copy_environment(source: lmdb.Environment, path: Path, identity: Identity) -
         source.copy(str(path), compact=True)
     except lmdb.Error as error:
         raise StorageUnusable(f"cannot copy {source.path()} to {path}: {error}") from error
-    copy = _open(path, READERS_MAX, MAP_BYTES, metasync=True)
+    copy = _open(path, READERS_MAX, MAP_BYTES)
     with closing(copy), Disk(copy).transaction() as txn:
         txn.put(IDENTITY_KEY, identity.encode())
 
 
-def _open(path: Path, readers_max: int, map_bytes_max: int, *, metasync: bool) -> lmdb.Environment:
+def _open(path: Path, readers_max: int, map_bytes_max: int) -> lmdb.Environment:
     """Open the environment with the largest memory map that the system allows."""
     map_bytes = map_bytes_max
     while True:
@@ -293,7 +275,7 @@ def _open(path: Path, readers_max: int, map_bytes_max: int, *, metasync: bool) -
                 mode=0o700,  # by default every user of the machine could read all values
                 max_readers=readers_max,
                 max_dbs=DATABASES_MAX,
-                metasync=metasync,  # if false, a power cut may undo the last commit
+                metasync=True,  # if false, a power cut may undo the last commit
                 sync=True,  # if false, a power cut may mix old and new pages
                 writemap=False,  # if true, a full disk would raise SIGBUS
             )

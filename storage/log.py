@@ -30,8 +30,6 @@ from ..messages.peer import (
 )
 from .errors import LOG, Damaged
 from .lmdb_env import IDENTITY_KEY, RESERVE_BYTES, Disk
-from .tail import KEY as TAIL_KEY
-from .tail import TAIL_BYTES_MAX, Row, Tails, row_size
 
 CHUNK_ENTRIES_MAX = 1_000
 """The maximum number of log entries per LMDB call, to avoid blocking other threads for long."""
@@ -99,7 +97,6 @@ class LogStore:
         self._environment = environment
         self._disk = Disk(environment, reserve_bytes)
         self._ranges: dict[int, EntryRange] = {}  # a cache, by region
-        self._tails = Tails()
         with self._disk.transaction() as txn:
             self._entries = environment.open_db(_ENTRIES, txn)
             self._disk.track_databases([self._entries])
@@ -119,7 +116,7 @@ class LogStore:
         logs: dict[int, LoadedLog] = {}
         try:
             with self._environment.begin() as txn:
-                root = dict(_checked_rows(txn, None, {IDENTITY_KEY, TAIL_KEY, _ENTRIES}))
+                root = dict(_checked_rows(txn, None, {IDENTITY_KEY, _ENTRIES}))
                 all_rows = _checked_rows(txn, self._entries)
                 for region, rows in groupby(all_rows, lambda row: int.from_bytes(row[0][:8])):
                     if region in logs:
@@ -158,13 +155,10 @@ class LogStore:
         """
         if any(entry.kind == COMMAND for write in writes for entry in write.entries):
             self._disk.check_space()
-        tail: list[Row] | None = [] if _fits_tail(writes, self._ranges) else None
         ranges = self._ranges.copy()
-        with self._disk.transaction(defer_meta_sync=tail is not None) as txn:
+        with self._disk.transaction() as txn:
             for write in writes:
-                ranges[write.region] = self._write(txn, write, ranges.get(write.region), tail)
-            self._tails.put(txn, tail or ())
-        self._tails.on_committed()
+                ranges[write.region] = self._write(txn, write, ranges.get(write.region))
         self._ranges = ranges
 
     def reset(self, region: int, hard_state: HardState, snapshot: Snapshot) -> None:
@@ -187,8 +181,6 @@ class LogStore:
             else:
                 txn.put(*_hard_state_row(region, hard_state))
                 _put_base(txn, region, snapshot)
-            self._tails.put(txn, ())
-        self._tails.on_committed()
 
     def delete_compacted(self) -> None:
         """Free disk space by deleting the compacted log entries now.
@@ -200,13 +192,10 @@ class LogStore:
                 with self._disk.transaction() as txn:
                     _delete_until(txn.cursor(self._entries), region, base_index, DELETIONS_MAX)
                     remaining = self._find_range(txn, region)
-                    self._tails.put(txn, ())
-                self._tails.on_committed()
                 self._ranges[region] = remaining
                 # Freed pages become reusable only after one more commit.
                 with self._disk.transaction() as txn:
-                    self._tails.put(txn, ())
-                self._tails.on_committed()
+                    _rewrite_hard_state(txn, region)
 
     def unused_bytes(self) -> int:
         """Return how many bytes can be written before the file has to grow."""
@@ -221,7 +210,6 @@ class LogStore:
         txn: "lmdb.Transaction[bytes]",
         write: LogWrite,
         cached: EntryRange | None,
-        tail: list[Row] | None,
     ) -> EntryRange:
         """Write one region's log changes in `txn`, and return the index range now on disk.
 
@@ -229,16 +217,11 @@ class LogStore:
             txn: The open write transaction.
             write: The changes.
             cached: The index range before the write, if known.
-            tail: If given, the LMDB rows written are appended to this list. The caller stores them
-                as a second copy, from which the write can be replayed after a crash (see tail.py).
         """
         # Keep a plain append at two LMDB calls: each call releases the GIL and must wait for it.
         region, hard_state, base, first_index, entries = write
         base_index, first_stored, last_index = cached or self._find_range(txn, region)
-        row = _hard_state_row(region, hard_state)
-        txn.put(*row)
-        if tail is not None:
-            tail.append(Row(*row, is_root=True))
+        txn.put(*_hard_state_row(region, hard_state))
         if base is not None:
             _put_base(txn, region, base)
             base_index = base.last_included_index
@@ -246,7 +229,7 @@ class LogStore:
         if first_index <= last_index:
             _delete_from(txn.cursor(self._entries), region, first_index)
         if entries:
-            self._append(txn.cursor(self._entries), write, tail)
+            self._append(txn.cursor(self._entries), write)
         if first_stored <= base_index:
             deletions = min(DELETIONS_MAX, DELETIONS_MIN + 2 * len(entries))
             _delete_until(txn.cursor(self._entries), region, base_index, deletions)
@@ -264,9 +247,7 @@ class LogStore:
         _ = cursor.last() if is_end else cursor.prev()
         return EntryRange(base_index, first_index, _KEY.unpack(cursor.key())[1])
 
-    def _append(
-        self, cursor: "lmdb.Cursor[bytes]", write: LogWrite, tail: list[Row] | None
-    ) -> None:
+    def _append(self, cursor: "lmdb.Cursor[bytes]", write: LogWrite) -> None:
         region, _, _, first_index, entries = write
         is_end = region >= self._last_region  # otherwise another region's entries follow
         self._last_region = max(region, self._last_region)
@@ -276,31 +257,18 @@ class LogStore:
             rows = [_encode_entry(region, index, entry) for index, entry in indexed]
             consumed, added = cursor.putmulti(rows, append=is_end)
             assert consumed == added == len(rows), "LMDB skipped an entry"
-            if tail is not None:
-                tail += [Row(*row, is_root=False) for row in rows]
-
-
-def _fits_tail(writes: Sequence[LogWrite], ranges: Mapping[int, EntryRange]) -> bool:
-    """Return whether the writes are all appends, and small enough to commit with one fsync.
-
-    A normal LMDB commit needs two. To skip one safely, the commit stores an extra copy of its rows,
-    the "tail", for crash recovery (see tail.py).
-    """
-    # An append may also delete compacted entries. The copy can omit those deletions, because later
-    # writes repeat them.
-    size = 0
-    for region, _, base, first_index, entries in writes:
-        on_disk = ranges.get(region)
-        if on_disk is None or base is not None or first_index <= on_disk.last_index:
-            return False
-        size += _ROOT_BYTES + _ENTRY_BYTES * len(entries)
-        for entry in entries:
-            size += len(entry.payload)
-    return size <= TAIL_BYTES_MAX
 
 
 def _hard_state_row(region: int, hard_state: HardState) -> tuple[bytes, bytes]:
     return _row(_root_key(b"hard_state", region), _HARD_STATE.pack(*hard_state))
+
+
+def _rewrite_hard_state(txn: "lmdb.Transaction[bytes]", region: int) -> None:
+    """Make a write that changes nothing, because LMDB does not commit an empty transaction."""
+    key = _root_key(b"hard_state", region)
+    value = txn.get(key)
+    assert value is not None
+    txn.put(key, value)
 
 
 def _put_base(txn: "lmdb.Transaction[bytes]", region: int, base: Snapshot) -> None:
@@ -423,8 +391,3 @@ def _decode_base(body: bytes | None) -> Snapshot:
 
 def _root_key(name: bytes, region: int) -> bytes:
     return name + region.to_bytes(8, "big")
-
-
-_ROOT_BYTES = row_size(Row(*_hard_state_row(0, _NO_HARD_STATE), is_root=True))
-_ENTRY_BYTES = row_size(Row(*_encode_entry(0, 1, Entry(1, NOOP, b"")), is_root=False))
-"""The bytes that a log entry adds to a write's recovery copy (tail.py), excluding its payload."""

@@ -14,7 +14,6 @@ from kvorum.storage import log as log_module
 from kvorum.storage.errors import StorageUnusable
 from kvorum.storage.lmdb_env import open_environment
 from kvorum.storage.log import LoadedLog, LogStore, LogWrite
-from kvorum.storage.tail import TAIL_BYTES_MAX
 from tests.storage.fakes import (
     EMPTY_LOG,
     IDENTITY,
@@ -222,45 +221,6 @@ def test_concurrent_writes_fail_an_assertion(environment, monkeypatch):
 
     with pytest.raises(AssertionError, match="two threads"):
         log.write(0, HARD_STATE, None, 1, ())
-
-
-def test_a_small_append_takes_one_sync(environment, monkeypatch):
-    """The first write, a write that replaces entries, and a compaction each take two syncs."""
-    log = LogStore(environment)
-    tail_sizes = record_tail_sizes(log, monkeypatch)
-
-    log.write(0, HARD_STATE, None, 1, commands(1, b"a"))
-    log.write(0, HARD_STATE, None, 2, commands(1, b"b"))
-    log.write(0, HARD_STATE, None, 2, commands(1, b"c"))
-    log.write(0, HARD_STATE, position(1), 3, commands(1, b"d"))
-    log.write(0, HARD_STATE, None, 4, ())
-
-    assert tail_sizes == [0, 2, 0, 0, 1]
-
-
-@pytest.mark.parametrize("payloads", [1, 3])
-def test_an_append_takes_one_sync_up_to_the_exact_tail_size(environment, monkeypatch, payloads):
-    log = LogStore(environment)
-    log.write(0, HARD_STATE, None, 1, commands(1, b"a"))
-    capacity = (
-        TAIL_BYTES_MAX - 53 - 36 * payloads
-    )  # minus the overhead of the hard state and the entries
-    share, rest = divmod(capacity, payloads)
-    fitting = commands(1, bytes(share + rest), *[bytes(share)] * (payloads - 1))
-    longer = commands(1, bytes(share + rest + 1), *[bytes(share)] * (payloads - 1))
-    tail_sizes = record_tail_sizes(log, monkeypatch)
-
-    log.write(0, HARD_STATE, None, 2, fitting)
-    log.write(0, HARD_STATE, None, 2 + payloads, longer)
-
-    assert tail_sizes == [1 + payloads, 0]
-
-
-def record_tail_sizes(log: LogStore, monkeypatch: pytest.MonkeyPatch) -> list[int]:
-    """Record the number of rows in the tail of each later write."""
-    tail_sizes: list[int] = []
-    monkeypatch.setattr(log._tails, "put", lambda _, rows: tail_sizes.append(len(rows)))
-    return tail_sizes
 
 
 def test_the_base_keeps_its_membership(environment):
