@@ -7,9 +7,8 @@ LogWriter thread (which writes the log to disk).
 import time
 
 from ..messages import local_codec
-from ..messages.local import Committed, Proposed, ReadIndexResponse, ToServer
+from ..messages.local import ToServer
 from ..messages.peer import PeerMessage
-from ..raft.state.record import LEADER
 from ..raftstore.store import Store
 from .bootstrap import MemberSearch
 from .host.logging import EventLog
@@ -48,54 +47,6 @@ _CLOCK = getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC)
 """Raft's clock keeps running while the machine is suspended, so that leases expire on time."""
 
 
-class ServerQueue:
-    """Batches the messages from the Raft thread to the KVServer thread.
-
-    Waking the KVServer thread costs about as much as handling a write. Messages are therefore held
-    until the next tick, or until one arrives that a client may be waiting for.
-
-    Only two kinds of message can wait: the notice of a proposal's log index, and committed entries
-    on a follower that is not serving linearizable reads (decision 0056).
-
-    Attributes:
-        messages: The queued messages, in order.
-        is_due: Whether they should be sent now.
-    """
-
-    def __init__(self, store: Store) -> None:
-        self.messages: list[ToServer] = []
-        self.is_due = False
-        self._peers = store.peers
-        self._has_readers = False  # a read index has been passed on since the last tick
-
-    def add(self, messages: list[ToServer]) -> None:
-        """Queue messages for the KVServer thread.
-
-        If a client may be waiting for one of them, set `is_due` so that they are sent without
-        delay.
-        """
-        self.messages += messages
-        for message in messages:
-            if type(message) is Committed:
-                self.is_due |= self._has_readers or self._peers[message.region].raft.role is LEADER
-            elif type(message) is not Proposed:
-                self.is_due = True
-                self._has_readers |= type(message) is ReadIndexResponse
-
-    def tick(self) -> None:
-        """Mark the queued messages as ready to send.
-
-        Non-urgent messages are held back to be sent in batches. This limits their delay to one
-        tick.
-        """
-        self.is_due, self._has_readers = bool(self.messages), False
-
-    def take(self) -> list[ToServer]:
-        """Remove and return the queued messages."""
-        messages, self.messages, self.is_due = self.messages, [], False
-        return messages
-
-
 class RaftActor(Actor):
     """Runs all of this node's Raft groups on one thread."""
 
@@ -117,7 +68,7 @@ class RaftActor(Actor):
         self._kvserver = local_router(context, INPROC_KVSERVER)
         self._log_writer = local_dealer(context, INPROC_LOGWRITER, b"raft")
         send_local(self._log_writer, [local_codec.encode([])])  # tells the LogWriter our address
-        self._to_kvserver = ServerQueue(store)
+        self._to_kvserver: list[ToServer] = []  # held until the KVServer's address is known
         self._has_kvserver = False
         self._logged_unreachable: set[int] = set()
         self._logged_foreign: set[int] = set()
@@ -142,7 +93,6 @@ class RaftActor(Actor):
         while self._tick_due_ns <= now_ns:
             self._tick_due_ns += self._tick_ns
             self._store.tick()
-            self._to_kvserver.tick()
         super().begin_turn(has_messages=has_messages)
 
     def tick(self) -> None:
@@ -170,10 +120,10 @@ class RaftActor(Actor):
             self._send_to_peers(to_peers)
         if to_log_writer:
             send_local(self._log_writer, [local_codec.encode(to_log_writer)])
-        if to_kvserver:
-            self._to_kvserver.add(to_kvserver)
-        if self._to_kvserver.is_due and self._has_kvserver:
-            send_local(self._kvserver, [KVSERVER, local_codec.encode(self._to_kvserver.take())])
+        self._to_kvserver += to_kvserver
+        if self._to_kvserver and self._has_kvserver:
+            send_local(self._kvserver, [KVSERVER, local_codec.encode(self._to_kvserver)])
+            self._to_kvserver.clear()
         if requests_join:
             if not self._store.knows_members:
                 self._transport.add_seeds(self._search.poll())
@@ -182,7 +132,7 @@ class RaftActor(Actor):
 
     def wait_ms(self) -> int:
         """Return how long the thread may sleep before a Raft timer could expire."""
-        idle_ticks = 0 if self._to_kvserver.messages else self._store.idle_ticks()
+        idle_ticks = self._store.idle_ticks()
         wait_ns = self._tick_due_ns + idle_ticks * self._tick_ns - time.clock_gettime_ns(_CLOCK)
         return min(max(0, wait_ns // 1_000_000 + 1), super().wait_ms())
 
