@@ -15,7 +15,7 @@ from msgspec import Struct
 
 from ...messages.payload import PAYLOAD_BYTES_MAX, REQUESTS_MAX, LogRequest
 from ..fair_queue import FairQueue
-from .batch_delay import COMMIT_MS_MAX, BatchDelay
+from .batch_delay import BatchDelay
 from .host import WriteBudget
 
 BATCH_MS_MAX = 50
@@ -116,7 +116,7 @@ class Proposals:
         if self._in_flight:
             return self.queue.size > 0 and now_ms - self._proposed_at_ms >= BATCH_MS_MAX
         if self._answered:
-            commit_ms = min(now_ms - self._proposed_at_ms, COMMIT_MS_MAX)
+            commit_ms = now_ms - self._proposed_at_ms
             self.delay.start(self._answered, self._count_by_client, now_ms, commit_ms)
             self._answered = set()
         if not self.queue.size:

@@ -3,13 +3,9 @@
 import pytest
 
 from kvorum.kv.region.batch_delay import (
-    CLIENTS_PER_MS,
-    DELAY_MS,
-    FEW_MISSING_SHARE,
+    DELAY_MS_MAX,
     LARGE_BATCH_BYTES,
-    MISSING_SHARE_MAX,
-    SKIPPED_MAX,
-    SLOW_CLIENTS_MAX,
+    SLOW_MS,
     BatchDelay,
 )
 
@@ -100,16 +96,6 @@ def test_a_one_off_client_is_not_waited_for(batches):
     assert not batches.is_delayed
 
 
-def test_one_client_in_twenty_may_be_missing(batches):
-    *clients, slow = many(round(1 / MISSING_SHARE_MAX))
-    batches.commit_long_ago(*clients, slow)
-    batches.commit(*clients, slow)
-    batches.send(*clients[1:])
-    assert batches.is_delayed
-    batches.send(clients[0])
-    assert not batches.is_delayed
-
-
 def test_requests_of_other_clients_do_not_end_the_delay(batches):
     batches.commit_long_ago(*many(3))
     batches.send(b"x")
@@ -132,23 +118,6 @@ def test_a_batch_is_proposed_after_a_millisecond_without_requests(batches):
     assert batches.delayed_ms() == 1
 
 
-def test_many_clients_are_given_more_time(batches):
-    clients = many(4 * CLIENTS_PER_MS - 1)
-    batches.commit_long_ago(*clients)
-    batches.send(b"x")
-    batches.commit(*clients)
-    assert batches.delayed_ms() == 4 + 1
-
-
-def test_the_last_few_of_many_clients_are_not_given_more_time(batches):
-    count = 4 * CLIENTS_PER_MS
-    clients = many(count)
-    batches.commit_long_ago(*clients)
-    batches.commit(*clients)
-    batches.send(*clients[round(count * FEW_MISSING_SHARE) :])
-    assert batches.delayed_ms() == 1
-
-
 def test_steady_requests_extend_the_delay_up_to_a_limit(batches):
     clients = many(64)
     batches.commit_long_ago(*clients)
@@ -158,13 +127,13 @@ def test_steady_requests_extend_the_delay_up_to_a_limit(batches):
     while batches.is_delayed:
         batches.now_ms += 1
         batches.send(clients.pop())
-    assert batches.now_ms - started_ms == DELAY_MS
+    assert batches.now_ms - started_ms == DELAY_MS_MAX
 
 
 def test_a_late_request_is_not_delayed(batches):
     batches.commit_long_ago(*many(2))
     batches.commit(*many(2))
-    batches.now_ms += 2
+    batches.now_ms += DELAY_MS_MAX
     batches.send(b"0")
     assert not batches.is_delayed
 
@@ -188,44 +157,10 @@ def delays_among(batches, count):
     return delayed
 
 
-def test_a_slow_client_is_waited_for_with_exponential_backoff(batches):
-    batches.commit_long_ago(b"quick", b"another", b"slow")
-    assert delays_among(batches, 11) == 4  # batches 1, 3, 6 and 11 wait
-    delays_among(batches, 1_000)
-    assert delays_among(batches, 10 * (SKIPPED_MAX + 1)) == 10
-
-
-def test_a_client_that_is_fast_again_is_waited_for_each_time(batches):
-    batches.commit_long_ago(b"quick", b"another", b"slow")
-    delays_among(batches, 1_000)
-    delayed_batches = 0
-    for _ in range(SKIPPED_MAX + 10):
-        batches.send(b"quick", b"another")
-        batches.commit(b"quick", b"another", b"slow")
-        delayed_batches += batches.is_delayed
-        batches.send(b"slow")
-        assert not batches.is_delayed
-    assert delayed_batches >= 10
-
-
-def test_the_record_of_slow_clients_is_bounded(batches):
-    clients = many(SLOW_CLIENTS_MAX)
-    batches.commit_long_ago(*clients, b"last")
-    batches.commit(*clients)
-    batches.send(b"x")
-    assert batches.delayed_ms() > 0
-    batches.send(b"x")
-    batches.commit(*clients)
-    assert not batches.is_delayed, "all are remembered as slow"
-
-    batches.commit_long_ago(b"another", b"last")
-    batches.send(b"another")
-    batches.commit(b"another", b"last")
-    assert batches.delayed_ms() > 0
-    batches.commit_long_ago(*clients)
-    batches.send(b"x")
-    batches.commit(*clients)
-    assert batches.is_delayed
+def test_a_slow_client_is_waited_for_only_now_and_then(batches):
+    assert delays_among(batches, 50) == 1
+    batches.now_ms += SLOW_MS
+    assert delays_among(batches, 50) == 1
 
 
 @pytest.mark.parametrize(("commit_ms", "is_waiting"), [(1, False), (8, True)])
