@@ -6,12 +6,15 @@ takes effect at its revision, and they are included in snapshots and backups.
 
 import hashlib
 import hmac
-from typing import Any, NamedTuple
+from typing import NamedTuple, TypeVar
 
 import msgpack
+import msgspec
 
 from .codec import CodecError
 from .packing import pack
+
+T = TypeVar("T")
 
 USERS = b"kvorum.users"
 """The name of the space that holds users and roles."""
@@ -60,11 +63,7 @@ def encode_user(user: User) -> bytes:
 
 def decode_user(value: bytes) -> User:
     """Decode a stored user, or raise CodecError if the record is malformed."""
-    salt, digests, roles = _array(_unpack(value), 3)
-    items = (*_array(digests), *_array(roles))
-    if type(salt) is not str or not all(type(item) is bytes for item in items):
-        raise CodecError("malformed user record")
-    return User(salt, digests, roles)
+    return _decode(value, User)
 
 
 def encode_role(permissions: tuple[Permission, ...]) -> bytes:
@@ -74,14 +73,9 @@ def encode_role(permissions: tuple[Permission, ...]) -> bytes:
 
 def decode_role(value: bytes) -> tuple[Permission, ...]:
     """Decode a stored role, or raise CodecError if the record is malformed."""
-    permissions = []
-    for fields in _array(_unpack(value)):
-        actions, space, start, end = _array(fields, len(Permission._fields))
-        has_valid_space = space is None or type(space) is bytes
-        if not (type(actions) is int and has_valid_space and type(start) is type(end) is bytes):
-            raise CodecError("malformed permission")
-        permissions.append(Permission(actions, space, start, end))
-    return tuple(permissions)
+    # With the defaults of `Permission`, a truncated record would grant access to all keys.
+    rows = _decode(value, list[tuple[int, bytes | None, bytes, bytes]])
+    return tuple(map(Permission._make, rows))
 
 
 def password_secret(password: str, salt: str) -> bytes:
@@ -111,14 +105,8 @@ def matches_any(secret: bytes, digests: tuple[bytes, ...]) -> bool:
     return True in matches
 
 
-def _unpack(value: bytes) -> object:
+def _decode(value: bytes, kind: type[T]) -> T:
     try:
-        return msgpack.unpackb(value, use_list=False)
-    except ValueError as error:
-        raise CodecError("a user or role record is not valid msgpack") from error
-
-
-def _array(value: object, length: int | None = None) -> tuple[Any, ...]:
-    if type(value) is not tuple or length not in (None, len(value)):
-        raise CodecError("a user or role record has the wrong shape")
-    return value
+        return msgspec.convert(msgpack.unpackb(value), kind, builtin_types=(bytes,))
+    except (ValueError, msgspec.ValidationError) as error:
+        raise CodecError(f"malformed user or role record: {error}") from error
