@@ -6,7 +6,6 @@ crashes in the middle of an entry applies it again from the start.
 """
 
 from collections.abc import Collection, Sequence
-from dataclasses import dataclass
 from types import GeneratorType
 from typing import Any
 
@@ -116,20 +115,6 @@ class LeaderSettings(Struct, frozen=True):
     peer_flags: PeerFlags = ()
 
 
-@dataclass(slots=True)
-class LeaderHints:
-    """Actions that applied commands ask the leader to take. They are kept only in memory.
-
-    Attributes:
-        transfer_to: The node to which leadership should be transferred.
-        scanned_revision: A revision that a paginated scan is still reading, and that should
-            therefore not be compacted yet.
-    """
-
-    transfer_to: int | None = None
-    scanned_revision: int | None = None
-
-
 class StateMachine:
     """The replicated state of one region.
 
@@ -180,7 +165,8 @@ class StateMachine:
         self.sessions = Sessions(session_idle_ms)
         self.hashes = HashChain(scrub_interval_ms, self.applied_index)
         self.operations_executed = 0
-        self._hints = LeaderHints()
+        self._transfer_to: int | None = None
+        self._scanned_revision: int | None = None
         self._queued_puts: list[KeyWrite] = []
         self._queued_space = DEFAULT_SPACE
         if meta:
@@ -378,7 +364,7 @@ class StateMachine:
 
         Return None if no applied command has requested a transfer.
         """
-        target, self._hints.transfer_to = self._hints.transfer_to, None
+        target, self._transfer_to = self._transfer_to, None
         return target
 
     def take_unfinished_scan(self) -> int | None:
@@ -387,12 +373,12 @@ class StateMachine:
         The leader uses this to delay compaction. The result is None if no scan has reported a
         revision since the last call.
         """
-        revision, self._hints.scanned_revision = self._hints.scanned_revision, None
+        revision, self._scanned_revision = self._scanned_revision, None
         return revision
 
     def on_unfinished_scan(self, revision: int) -> None:
         """Record that a paginated scan still needs `revision`, so that compaction is delayed."""
-        self._hints.scanned_revision = min(revision, self._hints.scanned_revision or revision)
+        self._scanned_revision = min(revision, self._scanned_revision or revision)
 
     def apply(self, log_index: int, entry: Entry) -> list[Response]:
         """Apply the next log entry without pausing, and return one response per request in it."""
@@ -560,7 +546,7 @@ class StateMachine:
 
         The request is kept only in memory, until `take_leader_transfer` returns it.
         """
-        self._hints.transfer_to = node
+        self._transfer_to = node
 
     def _open(self, request: SessionOpen) -> SessionOpened | ErrorResponse:
         quota = 0 if request.user == OPERATOR else self.settings.quotas.sessions_per_user
