@@ -179,8 +179,7 @@ class Sessions:
             size = _size(batch)
             session.result_bytes -= size
             self.result_bytes -= size
-        if count:
-            del session.results[:count]
+        del session.results[:count]
 
     def advance(self, elapsed_ms: int) -> None:
         """Advance the clock by the time that a log entry records, and expire idle sessions."""

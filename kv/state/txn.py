@@ -295,13 +295,10 @@ class WriteTxn(ReadView):
 
     def check_space_quota(self, bytes_max: int) -> None:
         """Reject this transaction if its writes have grown a keyspace beyond `bytes_max` bytes."""
+        dropped = [self.machine.keyspaces[database] for database in self.dropped_databases]
         for keyspace, counter in self.written.items():
             is_over = counter is _KEYS and keyspace.live_bytes > bytes_max
-            if is_over and keyspace in map(
-                self.machine.keyspaces.__getitem__, self.dropped_databases
-            ):
-                continue
-            if is_over and keyspace.growth_in(self.revision + 1) > 0:
+            if is_over and keyspace not in dropped and keyspace.growth_in(self.revision + 1) > 0:
                 raise Rejected(ErrorCode.SPACE_QUOTA_EXCEEDED, bytes_max)
 
     def _index_position(self) -> Position:
