@@ -51,7 +51,6 @@ class SentRequest(Struct):
 
     consistency: int
     calls: list[ReadCall]
-    abandoned: int = 0  # how many of its calls have timed out
     values: dict[int, Any] | None = None  # by position, if the response comes in several parts
 
     def add_part(self, response: ReadResponse) -> Sequence[Any]:
@@ -192,10 +191,8 @@ class ReadQueue:
         self.due = NEVER
         completed: list[Completion] = []
         for request_id, request in list(self._sent.items()):
-            expired = self._expire_calls(request.calls, now, code)
-            completed += expired
-            request.abandoned += len(expired)
-            if request.abandoned == len(request.calls):
+            completed += self._expire_calls(request.calls, now, code)
+            if all(call.token is None for call in request.calls):
                 self._remove(request_id)
         for calls in self._unsent.values():
             completed += self._expire_calls(calls, now, code)

@@ -264,8 +264,7 @@ class RegionSession:
         return completed + self._writer.take_completed() if self._writer.completed else completed
 
     def _expire(self, now: float) -> None:
-        if now >= self.writes.due:
-            self._completed += self.writes.expire(now, self._writer.flow_control.code)
+        self._completed += self.writes.expire(now, self._writer.flow_control.code)
         for queue in (self.reads, self.watches):
             self._completed += queue.expire(now, self._read_flow_control.code)
 
