@@ -19,7 +19,7 @@ from ...messages.client import (
     Welcome,
     WriteResponse,
 )
-from ...messages.client_codec import request_bytes_max
+from ...messages.client_codec import REQUEST_HEADER_BYTES, request_bytes_max
 from ...messages.codec import CodecError
 from ...messages.errors import ErrorCode
 from ...messages.peer import SYSTEM_REGION
@@ -453,10 +453,9 @@ class Router:
         if limits != self.limits:
             self._set_limits(limits)
             # A server closes the connection of an oversized request instead of responding.
+            size_max = request_bytes_max(limits.value_bytes_max) - REQUEST_HEADER_BYTES
             for session in self._id_ranges.values():
-                self._completed += session.fail_oversized_writes(
-                    request_bytes_max(limits.value_bytes_max)
-                )
+                self._completed += session.writes.abandon_larger_than(size_max)
 
     def _set_limits(self, limits: SizeLimits) -> None:
         self.limits = limits

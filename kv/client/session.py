@@ -27,7 +27,6 @@ from ...messages.client import (
     Welcome,
     WriteResponse,
 )
-from ...messages.client_codec import REQUEST_HEADER_BYTES
 from ...messages.errors import ErrorCode
 from .flow_control import FlowControl
 from .login import Authenticator
@@ -180,10 +179,6 @@ class RegionSession:
     def endpoints(self) -> tuple[str, ...]:
         """All known servers."""
         return tuple(self._selector.endpoints)
-
-    def fail_oversized_writes(self, size: int) -> list[Completion]:
-        """Fail the pending writes that would not fit into a request of `size` bytes."""
-        return self.writes.abandon_larger_than(size - REQUEST_HEADER_BYTES)
 
     def fail_all(self, code: ErrorCode) -> list[Completion]:
         """Complete every pending call with this error."""
