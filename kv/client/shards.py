@@ -231,7 +231,6 @@ class ShardRouter:
             if any(route.region == region for route in routes.all):
                 routes.unreachable.add(region)
                 if not routes.is_listing and now >= routes.list_at:
-                    routes.is_listing = True
                     self._list(_Listing(space, routes.has_failed), now)
 
     def turn(self, now: float) -> None:
@@ -241,7 +240,6 @@ class ShardRouter:
             if not (routes.unconfirmed_errors or any(route.held for route in routes.all)):
                 del self.stalled[space]
             elif not routes.is_listing and now >= routes.list_at:
-                routes.is_listing = True
                 self._list(_Listing(space, routes.has_failed), now)
 
     def due(self, now: float) -> float:
@@ -381,6 +379,7 @@ class ShardRouter:
             call.token = None
 
     def _list(self, listing: _Listing, now: float) -> None:
+        self._spaces[listing.space].is_listing = True
         command = ListRegions(Name(listing.space), max(listing.records, default=0))
         timeout_s = LIST_TIMEOUT_S if listing.is_stale else LINEARIZABLE_LIST_S
         read = ReadCall(listing, encode(command), now + timeout_s)
@@ -397,7 +396,6 @@ class ShardRouter:
         spaces, rows, has_more = outcome.value
         listing.records |= {record.id: record for record in map(decode_record, rows)}
         if has_more:
-            routes.is_listing = True
             self._list(listing, now)
             return
         if listing.is_stale and max(listing.records, default=0) < routes.newest_region:
