@@ -163,10 +163,10 @@ class StatusPoller:
         now = time.monotonic()
         if "status" in node.in_flight or now - node.polled_at < self.interval_s:
             return
-        wants_counters = self._with_counters and now - node.counted_at >= COUNTERS_INTERVAL_S
-        node.on_poll(now, with_counters=wants_counters)
+        node.polled_at = now
         self._send(node, "members", MembersRequest)
-        if wants_counters:
+        if self._with_counters and now - node.counted_at >= COUNTERS_INTERVAL_S:
+            node.counted_at = now
             self._send(node, "counters", CountersRequest)
         self._send(node, "status", StatusRequest)  # last, so that its report includes the others
 
@@ -201,11 +201,6 @@ class _PolledNode:
         self.has_served_read = self.has_rejected_secret = False
         self._members: tuple[ListedMember, ...] = ()
         self._counters: Mapping[str, int] = {}
-
-    def on_poll(self, now: float, *, with_counters: bool) -> None:
-        self.polled_at = now
-        if with_counters:
-            self.counted_at = now
 
     def on_outcome(self, kind: str, outcome: Outcome) -> None:
         self.in_flight.discard(kind)
