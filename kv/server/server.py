@@ -164,20 +164,18 @@ class Server:
         """Handle a frame from a client. Refuse it and return False if it is malformed."""
         try:
             request = decode_request(frame)
-            if not isinstance(request, _RegionRequest):
-                if isinstance(request, Login):
-                    response = self._admission.log_in(client, request, self.timers.now_ms)
-                    self._outbox.replies.append((client, response))
-                elif isinstance(request, BootstrapRequest):  # the cluster already exists
-                    self.system.replica.refuse(client, 0, request.request_id, ErrorCode.BAD_REQUEST)
+            if isinstance(request, _RegionRequest):
+                if region := self.regions.get(request.region):
+                    self._on_region_request(region, client, request, len(frame))
                 else:
-                    self._admin.on_request(client, request)
-                return True
-            region = self.regions.get(request.region)
-            if region is None:
-                self._refuse_unknown_region(client, request)
-                return True
-            self._on_region_request(region, client, request, len(frame))
+                    self._refuse_unknown_region(client, request)
+            elif isinstance(request, Login):
+                response = self._admission.log_in(client, request, self.timers.now_ms)
+                self._outbox.replies.append((client, response))
+            elif isinstance(request, BootstrapRequest):  # the cluster already exists
+                self.system.replica.refuse(client, 0, request.request_id, ErrorCode.BAD_REQUEST)
+            else:
+                self._admin.on_request(client, request)
         except CodecError:
             self.bad_frames += 1
             self.system.replica.refuse(client, 0, 0, ErrorCode.BAD_REQUEST)
