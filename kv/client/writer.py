@@ -14,9 +14,7 @@ from ...messages.client import (
     WriteResponse,
 )
 from ...messages.errors import ErrorCode
-from .flow_control import (
-    FlowControl,
-)
+from .flow_control import FlowControl
 from .outcomes import NEVER, Completion
 from .write_queue import Bounds, WriteQueue
 

@@ -4,15 +4,7 @@ from collections.abc import Callable, Iterable
 from operator import itemgetter
 from typing import Literal, NamedTuple
 
-from ...messages.history import (
-    CREATE_REVISION,
-    KEY,
-    MOD_REVISION,
-    VALUE,
-    KeyRange,
-    Row,
-    rows_bytes,
-)
+from ...messages.history import CREATE_REVISION, KEY, MOD_REVISION, VALUE, KeyRange, Row, rows_bytes
 from .command import STEP_BYTES, Bound, KeyReader, Sliced, SpaceName, View
 
 PAGE_KEYS = 1_000

@@ -6,13 +6,7 @@ from operator import itemgetter
 from typing import NamedTuple
 
 from ...messages.codec import INTEGER_MAX
-from ...messages.history import (
-    MOD_REVISION,
-    VERSION,
-    Row,
-    rows_bytes,
-    split_position,
-)
+from ...messages.history import MOD_REVISION, VERSION, Row, rows_bytes, split_position
 from .command import Bound, SpaceName, View
 
 PAGE_EVENTS, PAGE_BYTES = 1_000, 524_288

@@ -342,9 +342,8 @@ class Watches:
             return 0
         self._messages.setdefault(client, []).append(MessageBuilder(connection.check_id))
         for watch in list(connection.watches.values()):
-            if (
-                watch.state is WatchState.BLOCKED
-            ):  # its credit may have been lost, so have it reopened
+            if watch.state is WatchState.BLOCKED:
+                # Its credit may have been lost, so have it reopened.
                 self.close(client, watch.id)
                 continue
             if watch.state is WatchState.IDLE:

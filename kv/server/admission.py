@@ -205,9 +205,8 @@ class Admission:
     def log_in(self, client: bytes, request: Login, now_ms: int) -> LoginResponse | ErrorResponse:
         """Authenticate a connection, or return the user's salt if the request has no secret."""
         name, request_id = request.user.encode(), request.request_id
-        if (
-            self._regions[SYSTEM_REGION].replica.is_joining and name != OPERATOR
-        ):  # it may not know the user
+        # A joining node may not know the user.
+        if self._regions[SYSTEM_REGION].replica.is_joining and name != OPERATOR:
             return ErrorResponse(0, request_id, ErrorCode.OVERLOADED, "")
         if not request.secret:
             return LoginResponse(request_id, "", self._salt(name))

@@ -8,13 +8,7 @@ same log entries, they hash the next few stored keys, cycling through the whole 
 from bisect import bisect_right
 from collections.abc import Mapping
 
-from ...messages.history import (
-    KEY,
-    VALUE,
-    KeyRange,
-    Position,
-    Row,
-)
+from ...messages.history import KEY, VALUE, KeyRange, Position, Row
 from ...messages.meta import extend_hash
 from ..commands.command import Sliced
 from .keyspace import Keyspace

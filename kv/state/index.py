@@ -13,13 +13,7 @@ and sent in snapshots like any other. It counts its own revisions, which clients
 from collections.abc import Callable
 from struct import Struct
 
-from ...messages.history import (
-    KEY,
-    LATEST,
-    KeyRange,
-    Position,
-    Row,
-)
+from ...messages.history import KEY, LATEST, KeyRange, Position, Row
 from ...messages.meta import EXPIRY_KEY
 from ..commands.command import Attachment, Sliced
 from .keyspace import Keyspace

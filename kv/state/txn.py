@@ -24,14 +24,7 @@ from ...messages.history import (
     Record,
     position_of,
 )
-from ...messages.meta import (
-    DEFAULT_SPACE,
-    INDEX_DATABASE,
-    Alarm,
-    BackupRecord,
-    Space,
-    expiry_key,
-)
+from ...messages.meta import DEFAULT_SPACE, INDEX_DATABASE, Alarm, BackupRecord, Space, expiry_key
 from ...messages.regions import RegionCatalog, ShardedSpace
 from ..auth import Guard
 from ..commands.command import (

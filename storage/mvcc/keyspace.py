@@ -557,7 +557,7 @@ class Keyspace:
         within it. Several changes to a key in one revision form a single event. With `previous`,
         the result also has the version of the key that each event replaced.
         """
-        if since >= before:  # the first check of each long poll of an up-to-date watch
+        if since >= before:  # the watch is up to date
             return EventChunk([], [], None, 20)
         self._loads = 0
         versions, resume = self._versions_from(since)

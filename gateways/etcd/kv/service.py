@@ -4,15 +4,7 @@ import asyncio
 from collections.abc import AsyncGenerator, AsyncIterator
 from contextlib import suppress
 
-from ....client import (
-    Compacted,
-    Consistency,
-    FutureRevision,
-    KvorumError,
-    Page,
-    WithRevision,
-    op,
-)
+from ....client import Compacted, Consistency, FutureRevision, KvorumError, Page, WithRevision, op
 from ..calls import CallFailed, Context, StatusCode
 from ..composite import Composite, Part, Response, encode_items
 from ..protobuf import etcdserverpb_pb2 as pb

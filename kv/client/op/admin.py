@@ -6,12 +6,7 @@ from typing import Any
 from ....messages.client import VALUE_BYTES_LIMIT
 from ....messages.codec import INTEGER_MAX
 from ....messages.meta import Alarm, BackupRecord
-from ....messages.regions import (
-    REPLICAS_MAX,
-    SEPARATOR_BYTES_MAX,
-    decode_record,
-    decode_space,
-)
+from ....messages.regions import REPLICAS_MAX, SEPARATOR_BYTES_MAX, decode_record, decode_space
 from ...commands.alarms import ListAlarms, SetAlarm
 from ...commands.backups import GetBackupRecord, RecordBackup, RecordRestore
 from ...commands.command import Bound, Name, Signed

@@ -4,14 +4,8 @@ from functools import partial
 from typing import Any
 
 from ....messages.history import KeyRange
-from ....messages.regions import (
-    intersection,
-)
-from ...commands.scan import (
-    PAGE_KEYS,
-    PINNED,
-    Scan,
-)
+from ....messages.regions import intersection
+from ...commands.scan import PAGE_KEYS, PINNED, Scan
 from .requests import Request, page, range_beyond
 from .results import Item, Page, ScopedPage
 from .values import Consistency, Text, V, key_range

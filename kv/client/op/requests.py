@@ -16,20 +16,8 @@ from ...commands.get import Get, Lookup
 from ...commands.increment import Increment
 from ...commands.leases import Grant, ListLeases, Renew, Revoke, TimeToLive
 from ...commands.put import KEEP_LEASE, KEEP_VALUE, MUST_EXIST, Append, Put, PutWithOptions
-from ...commands.scan import (
-    KEYS_ONLY,
-    PAGE_KEYS,
-    REVERSE,
-    SORT_OPTIONS,
-    Count,
-    Scan,
-    SortOrder,
-)
-from ...commands.transaction import (
-    VALUE,
-    Compare,
-    Transaction,
-)
+from ...commands.scan import KEYS_ONLY, PAGE_KEYS, REVERSE, SORT_OPTIONS, Count, Scan, SortOrder
+from ...commands.transaction import VALUE, Compare, Transaction
 from ...commands.ttl import Clock, Expire, Ttl
 from ...commands.watch import NO_DELETES, NO_PUTS, NOW, PAGED, PREVIOUS, Changes
 from .compares import EQUAL, NOT_EQUAL, ValueCompare, missing, recode_compare

@@ -5,10 +5,7 @@ from typing import Any, Generic, NamedTuple
 
 from ....messages.client import Change
 from ....messages.history import KeyRange
-from ....messages.regions import (
-    RegionRecord,
-    ShardedSpace,
-)
+from ....messages.regions import RegionRecord, ShardedSpace
 from .values import BYTES, Codec, T, V, decode_value
 
 _new: Any = tuple.__new__  # twice as fast as calling a NamedTuple class
