@@ -282,7 +282,7 @@ class Watch(BaseWatch[V]):
         loop: WatchLoop,
         space: bytes,
         codec: Codec[V],
-        cursor: str | None,
+        cursor: str | None = None,
     ) -> None:
         super().__init__(loop, space, codec, cursor)
         self._transport = transport
@@ -439,10 +439,11 @@ class AsyncWatch(BaseWatch[V]):
         loop: WatchLoop,
         space: bytes,
         codec: Codec[V],
-        cursor: str | None,
+        cursor: str | None = None,
     ) -> None:
         super().__init__(loop, space, codec, cursor)
         self._transport = transport
+        self._task: asyncio.Task[None] | None = None
         self._connect()
         self._calls.advance()  # start now, not when the first event is requested
 
@@ -490,9 +491,9 @@ class AsyncWatch(BaseWatch[V]):
             except Exception as error:  # noqa: BLE001 - passed to the application
                 self._report(error, on_error)
 
-        task = asyncio.create_task(run(), name=THREAD_NAME)
-        _tasks.add(task)
-        task.add_done_callback(_tasks.discard)
+        self._task = asyncio.create_task(run(), name=THREAD_NAME)
+        _tasks.add(self._task)
+        self._task.add_done_callback(_tasks.discard)
         return self
 
     async def aclose(self) -> None:
