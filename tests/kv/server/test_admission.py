@@ -54,6 +54,8 @@ def node():
     role = encode_role((Permission(READ, None),))
     change(node, session, 3, op.in_space(USERS, op.put(ROLE_PREFIX + b"reader", role)))
     change(node, session, 4, op.in_space(USERS, op.put(AUTH_ENABLED, b"")))
+    node.now_ms += 100  # the next batch no longer waits for this client
+    node.turn()
     return node
 
 
