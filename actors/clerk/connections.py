@@ -21,10 +21,10 @@ import zmq
 from ...kv.client.admin import NodeRequest
 from ...kv.client.explain import cross_shard_advice, ranges_of, show_crossing
 from ...kv.client.login import Credentials
+from ...kv.client.observer import Observer
 from ...kv.client.op import Request, to_seconds
 from ...kv.client.outcomes import NEVER, Completion, Failed, Unknown
 from ...kv.client.router import Router
-from ...kv.client.session import Observer
 from ...kv.client.writer import CALLS_MAX
 from ...kv.commands.command import Command
 from ...kv.commands.validate import SizeLimits

@@ -14,6 +14,7 @@ from ...messages.peer import SYSTEM_REGION
 from ..commands import COMMANDS, OPCODE, OPCODES, SUBJECT, Cost, revision_of
 from ..commands.leases import Renew
 from ..commands.scan import Count, Scan
+from ..unique import Unique
 from .outcomes import NEVER, Completion, Failed, Outcome, Token, new_ok, rejected
 from .stream import Stream
 
@@ -32,7 +33,7 @@ _RANGE_OPCODES = OPCODES[Scan], OPCODES[Count]
 _SINGLE_KEY_OPCODES = {opcode for opcode, spec in COMMANDS.items() if spec.single_key}
 
 
-class ReadCall(Struct, eq=False):
+class ReadCall(Unique):
     """One pending read.
 
     `token` identifies the caller that waits for the result. The token becomes None when the caller

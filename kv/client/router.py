@@ -28,9 +28,10 @@ from ..commands.validate import SizeLimits, Validator
 from .admin import NodeCalls, NodeRequest
 from .follow_up import PARTIAL_OPCODES, FollowedCall, follow_up, is_complete
 from .login import Authenticator, Credentials
+from .observer import Observer
 from .outcomes import NEVER, Completion, Failed, Ok, Outcome, Token, Unknown
 from .reads import ReadCall
-from .session import Observer, Outgoing, RegionSession, SharedState
+from .session import Outgoing, RegionSession, SharedState
 from .shards import ROUTED_TOKENS, RoutedCall, ShardRouter, named_space
 from .subscriptions import CHECK_INTERVAL_S
 

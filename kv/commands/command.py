@@ -9,7 +9,6 @@ each chunk. The node can then do other work before it resumes the command (decis
 
 from collections.abc import Generator, Iterator, Mapping
 from contextlib import AbstractContextManager
-from types import GeneratorType
 from typing import TYPE_CHECKING, Any, NamedTuple, NewType, Protocol, TypeVar
 
 from ...messages.errors import ErrorCode
@@ -363,7 +362,8 @@ def execute(command: Command, context: View) -> Sliced[Any]:
     The generator yields whenever a long command pauses to let the node do other work.
     """
     result = command.apply(context)
-    return (yield from result) if type(result) is GeneratorType else result
+    # A compiled generator is not a `GeneratorType`.
+    return (yield from result) if hasattr(result, "__next__") else result
 
 
 def complete(computation: Sliced[T]) -> T:

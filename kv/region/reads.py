@@ -1,7 +1,6 @@
 """Serves reads at the requested consistency, without going through the log."""
 
 from collections.abc import Iterator
-from types import GeneratorType
 from typing import Any, NamedTuple
 
 from ...messages.access import USERS
@@ -112,7 +111,7 @@ class Reads:
                 if machine.shard and (code := machine.read_error(operation)):
                     raise Rejected(code)  # noqa: TRY301 - like the command's own errors
                 value = decode(operation).apply(view)
-                if type(value) is GeneratorType:  # such a command is alone in its request
+                if hasattr(value, "__next__"):  # such a command is alone in its request
                     return self._continue(client, LongRead(request.request_id, value, machine))
                 if type(value) is not bytes:
                     value = _wire_format(value)

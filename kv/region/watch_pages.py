@@ -4,13 +4,12 @@ from bisect import bisect_left
 from collections.abc import Sequence
 from itertools import zip_longest
 
-from msgspec import Struct
-
 from ...messages.client import Change, WatchEvents, WatchUpdate
 from ...messages.history import rows_bytes
 from ..commands.command import STEP_BYTES, Bound
 from ..commands.watch import PAGE_BYTES, Changes
 from ..state.txn import ReadView
+from ..unique import Unique
 
 CHANGE_OVERHEAD_BYTES = 64
 """The credit that a change uses in addition to its keys and values."""
@@ -18,7 +17,7 @@ CHANGE_OVERHEAD_BYTES = 64
 _UNBOUNDED = Bound(b"")
 
 
-class EventPage(Struct, eq=False):
+class EventPage(Unique):
     """The changes that follow a watch's position, and the position after them."""
 
     revision: int

@@ -6,10 +6,9 @@ crashes in the middle of an entry applies it again from the start.
 """
 
 from collections.abc import Collection, Sequence
-from types import GeneratorType
 from typing import Any
 
-from msgspec import Struct, field
+from msgspec import Struct
 
 from ...messages.access import OPERATOR, USERS, WRITE
 from ...messages.client import (
@@ -161,6 +160,7 @@ class StateMachine:
         self.settings = LeaderSettings()
         self.catalog = Catalog()
         self.shard: Shard | None = None
+        self.is_sealed = False
         self.deadlines = index.DeadlineBounds()
         self.sessions = Sessions(session_idle_ms)
         self.hashes = HashChain(scrub_interval_ms, self.applied_index)
@@ -173,7 +173,6 @@ class StateMachine:
             self._restore(decode_meta(meta), session_idle_ms, scrub_interval_ms)
         else:
             self.leases = LeaseTable(keyspaces[INDEX_DATABASE])
-        self.is_sealed = self.shard is not None and self.shard.sealed_index > 0
         self.auth = Authorizer(self._read_users_space)
 
     def _restore(self, meta: Meta, session_idle_ms: int, scrub_interval_ms: int) -> None:
@@ -187,6 +186,7 @@ class StateMachine:
         self.compacted, self._history_start = meta.compacted, meta.history_start
         self._deleted_below = meta.history_start
         self.shard = meta.shard
+        self.is_sealed = self.shard is not None and self.shard.sealed_index > 0
         default = () if meta.shard else (DEFAULT_SPACE,)
         spaces = {space.name: space for space in (*default, *meta.spaces)}
         self.catalog = Catalog(
@@ -598,6 +598,7 @@ class StateMachine:
         first_revision = self.revision + 1
         count = self._queue_puts(operations, user)
         results: list[Result] = []
+        value: object
         is_plain = True  # each write took the next revision, and returned nothing
         if count < len(operations):
             results = [Result(first_revision + each, _OK, None) for each in range(count)]
@@ -630,7 +631,7 @@ class StateMachine:
         txn = WriteTxn(self, self.auth.guard(user), self.sessions.clock_ms, user)
         try:
             value = decode(operation).apply(txn)
-            if type(value) is GeneratorType:
+            if hasattr(value, "__next__"):
                 value = yield from value
             if space_bytes_max := self.settings.quotas.bytes_per_space:
                 txn.check_space_quota(space_bytes_max)
@@ -735,7 +736,7 @@ class EntryBudget(Struct):
 
     total: int = 0
     _beyond_limit: int = 0
-    _by_session: dict[int, int] = field(default_factory=dict)
+    _by_session: dict[int, int] = {}  # msgspec copies it for each instance
 
     def spend(self, session_id: int, steps: int) -> None:
         if self.total >= ENTRY_STEPS_MAX:

@@ -409,8 +409,11 @@ class SpaceReader:
 class SpaceWriter(SpaceReader):
     """Reads and writes one keyspace's keys in a transaction, checking the user's permissions."""
 
-    __slots__ = ()
-    _view: WriteTxn
+    __slots__ = ("_txn",)
+
+    def __init__(self, txn: WriteTxn, space: Space) -> None:
+        super().__init__(txn, space)
+        self._txn = txn
 
     @property
     def offset(self) -> int:
@@ -418,14 +421,14 @@ class SpaceWriter(SpaceReader):
 
     @property
     def value_bytes_max(self) -> int:
-        return min(self._space.value_bytes_max, self._view.machine.settings.value_bytes_max)
+        return min(self._space.value_bytes_max, self._txn.machine.settings.value_bytes_max)
 
     def size(self, key: bytes) -> int:
         self._check_writable(key)
         return self._keyspace.size(key)
 
     def put(self, key: bytes, value: bytes, expiry: int = 0) -> None:
-        txn = self._view
+        txn = self._txn
         if self._guard is not None or txn.catalog.alarms:
             self._check_may_add_data(key)
         if len(value) > self._space.value_bytes_max:
@@ -440,7 +443,7 @@ class SpaceWriter(SpaceReader):
     def append(self, key: bytes, value: bytes) -> None:
         self._check_may_add_data(key)
         self._keyspace.append(self.revision + 1, key, value)
-        self._view.appended += ((self._keyspace, key),)
+        self._txn.appended += ((self._keyspace, key),)
         self._on_written()
 
     def delete(self, key: bytes) -> bool:
@@ -468,14 +471,14 @@ class SpaceWriter(SpaceReader):
         return Chunk(rows, rest, work + 4 * len(expiring))
 
     def _on_written(self) -> None:
-        self._view.written[self._keyspace] = _USERS if self._space.name == USERS else _KEYS
+        self._txn.written[self._keyspace] = _USERS if self._space.name == USERS else _KEYS
 
     def _reindex(self, key: bytes, old_expiry: int, expiry: int) -> None:
         """Update the internal index of leases and TTLs after a key's lease or TTL has changed.
 
         An expiry is a lease ID if positive, a negated deadline if negative, and 0 for neither.
         """
-        txn = self._view
+        txn = self._txn
         if old_expiry:
             txn.write_index(expiry_key(old_expiry, self._space.id, key), None)
         if expiry:
@@ -490,7 +493,7 @@ class SpaceWriter(SpaceReader):
     def _check_may_add_data(self, key: bytes) -> None:
         self._check_writable(key)
         if self._space.name != USERS:  # operators must be able to manage users during an alarm
-            self._view.check_quota()
+            self._txn.check_quota()
 
 
 class LeaseWriter:
