@@ -7,6 +7,7 @@ PYTHON ?= $(shell for python in /usr/bin/python3 python3.11 python3; do \
 WORKERS ?= auto
 SEEDS ?= 300
 FROM ?= 0
+TESTS ?= tests/cluster
 
 BIN := .venv/bin
 NODES := .venv/.nodes
@@ -16,7 +17,7 @@ PYTEST := $(BIN)/python -m pytest --numprocesses=$(WORKERS) --dist=worksteal
 NEEDED := Kvorum needs Python 3.11 or newer with its venv module: \
 	install python3.11 and python3.11-venv, or choose another one with make PYTHON=...
 
-.PHONY: help env up test sim lint coverage docs check clean
+.PHONY: help env up test sim lint coverage docs check wheel check-compiled clean
 
 help:
 	@echo 'make up        Install into .venv and run a three-node cluster'
@@ -27,6 +28,8 @@ help:
 	@echo 'make coverage  Check that the tests cover every branch of Raft and the messages'
 	@echo 'make docs      Build the documentation site into build/site'
 	@echo 'make check     Run lint, docs, test and coverage, then the slow tests (what CI runs)'
+	@echo 'make wheel     Build a compiled wheel into build/wheel; needs a C compiler'
+	@echo 'make check-compiled  Run the torture and the cluster tests on that wheel'
 	@echo 'make clean     Remove .venv and the caches'
 
 env: $(TOOLS)
@@ -71,6 +74,15 @@ docs: env
 # Simulations and mutants run inside pytest, so that its summary is the last line of output.
 check: lint docs test coverage
 	@$(PYTEST) --slow -m slow --seeds=$(SEEDS)
+
+wheel: $(NODES)
+	@rm -rf build/wheel
+	COMPILE_KVORUM=1 $(BIN)/python -m pip wheel --quiet --no-deps --wheel-dir build/wheel .
+
+# With WHEEL=FILE, tests that wheel instead of building one.
+check-compiled: env $(if $(WHEEL),,wheel)
+	@$(BIN)/python -m tests.compiled $(or $(WHEEL),build/wheel/*.whl) \
+		--numprocesses=$(WORKERS) --dist=worksteal $(TESTS)
 
 clean:
 	rm -rf .venv .coverage .hypothesis .mypy_cache .pytest_cache .ruff_cache build

@@ -10,8 +10,7 @@ from io import TextIOWrapper
 
 import click
 
-from ... import __version__
-from ..commands import CONTEXT_SETTINGS, Group, completion_command, run
+from ..commands import CONTEXT_SETTINGS, VERSION, Group, completion_command, run
 from . import admin, endpoint, leases, locks, reads, repl, transfer, txn, watch, writes
 
 interrupt.raise_on_interrupt()
@@ -44,7 +43,7 @@ interrupt.raise_on_interrupt()
     context_settings=CONTEXT_SETTINGS,
     epilog="Run `clerk COMMAND --help` for options, examples and exit codes.",
 )
-@click.version_option(__version__, message="kvorum %(version)s")
+@click.version_option(VERSION, message="kvorum %(version)s")
 def root() -> None:
     """Read and write the keys of a Kvorum cluster.
 

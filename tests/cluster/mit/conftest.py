@@ -2,10 +2,17 @@
 
 import pytest
 
-from kvorum.kv.client.selector import ServerSelector
+from kvorum.actors.clerk import connections
+from kvorum.messages.client import MemberList
+from kvorum.messages.client_codec import decode_reply
 
 
 @pytest.fixture(autouse=True)
 def disable_member_discovery(monkeypatch):
     """Disable member discovery, through which a minority's client would find the majority."""
-    monkeypatch.setattr(ServerSelector, "learn", lambda *_: None)
+
+    def without_members(frame):
+        reply = decode_reply(frame)
+        return reply._replace(members=()) if isinstance(reply, MemberList) else reply
+
+    monkeypatch.setattr(connections, "decode_reply", without_members)
