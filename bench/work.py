@@ -18,10 +18,10 @@ from types import CodeType, FrameType
 from typing import Any, NamedTuple
 
 from ..client import Request, op
-from ..kv.client.outcomes import NEVER, Completion, Ok
-from ..kv.client.reads import ReadCall
-from ..kv.client.router import Router
-from ..kv.client.watch import WatchLoop
+from ..kv.clerk.outcomes import NEVER, Completion, Ok
+from ..kv.clerk.reads import ReadCall
+from ..kv.clerk.router import Router
+from ..kv.clerk.watch import WatchLoop
 from ..kv.commands import encode
 from ..kv.region.host import LargeReply, Limits
 from ..kv.region.replica import RegionSetup

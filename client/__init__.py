@@ -7,9 +7,9 @@ from ..actors.clerk.connections import Target
 from ..actors.clerk.threaded import PendingCall
 from ..actors.net.curve import Encryption, NoPublicKey
 from ..actors.net.keys import read_key
-from ..kv.client import op
-from ..kv.client.login import Credentials
-from ..kv.client.op import (
+from ..kv.clerk import op
+from ..kv.clerk.login import Credentials
+from ..kv.clerk.op import (
     Codec,
     Consistency,
     Event,

@@ -9,9 +9,9 @@ from functools import partial
 from typing import Any, TypeVar
 
 from ..actors.clerk.connections import Target
-from ..kv.client import op
-from ..kv.client.admin import NodeRequest
-from ..kv.client.op import Consistency, Request, Text
+from ..kv.clerk import op
+from ..kv.clerk.admin import NodeRequest
+from ..kv.clerk.op import Consistency, Request, Text
 from ..kv.commands.regions import MovePeer, RecoverRegion, SetRegionLeader, SplitRegion
 from ..messages.access import (
     AUTH_ENABLED,

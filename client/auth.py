@@ -3,7 +3,7 @@
 import secrets
 from typing import Literal, NamedTuple
 
-from ..kv.client.op import Text, key_range, to_bytes
+from ..kv.clerk.op import Text, key_range, to_bytes
 from ..messages.access import ADMIN, PASSWORD_BYTES, READ, SALT_DIGITS, WRITE, Permission
 
 SECRET_BYTES = PASSWORD_BYTES + 8

@@ -13,11 +13,11 @@ from typing import Any, Generic, Literal, Self, SupportsIndex, TypeVar, overload
 
 from ..actors.clerk.connections import Target
 from ..actors.clerk.threaded import PendingCall, Transport
-from ..kv.client import op
-from ..kv.client.login import Credentials
-from ..kv.client.op import UNSET, Codec, Consistency, Duration, Item, Request, Text, V
-from ..kv.client.txn import TxnBuffer
-from ..kv.client.watch import WatchLoop
+from ..kv.clerk import op
+from ..kv.clerk.login import Credentials
+from ..kv.clerk.op import UNSET, Codec, Consistency, Duration, Item, Request, Text, V
+from ..kv.clerk.txn import TxnBuffer
+from ..kv.clerk.watch import WatchLoop
 from ..kv.commands.command import Name
 from ..kv.commands.get import Get
 from ..kv.commands.leases import PAGE_LEASES

@@ -6,7 +6,7 @@ from typing import Any
 
 import msgpack
 
-from ..kv.client.op import BYTES, Codec
+from ..kv.clerk.op import BYTES, Codec
 
 
 def _encode_text(value: str | bytes) -> bytes:

@@ -3,10 +3,10 @@
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Any
 
-from ..kv.client.explain import BATCH_ADVICE, ranges_of, show_crossing, show_key, show_ranges
-from ..kv.client.op import DecodeError
-from ..kv.client.outcomes import Failed, Unknown
-from ..kv.client.router import Router
+from ..kv.clerk.explain import BATCH_ADVICE, ranges_of, show_crossing, show_key, show_ranges
+from ..kv.clerk.op import DecodeError
+from ..kv.clerk.outcomes import Failed, Unknown
+from ..kv.clerk.router import Router
 from ..kv.commands.command import Command
 from ..kv.commands.leases import Renew
 from ..kv.commands.members import SetLearner, SetMember

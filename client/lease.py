@@ -12,7 +12,7 @@ from typing import Any, Self
 
 from ..actors.clerk.aio import AsyncTransport
 from ..actors.clerk.threaded import Transport
-from ..kv.client import op
+from ..kv.clerk import op
 from .errors import KvorumError, LeaseExpired
 from .hints import LEASE_METHODS, AttributeHints
 

@@ -3,8 +3,8 @@
 from asyncio import Future
 from collections.abc import Callable
 
-from ..kv.client.op import Request, WatchResponse
-from ..kv.client.stream import Batch, Stream
+from ..kv.clerk.op import Request, WatchResponse
+from ..kv.clerk.stream import Batch, Stream
 from ..kv.commands.watch import Changes
 from .async_clerk import AsyncClerk
 

@@ -2,7 +2,7 @@
 
 from collections.abc import Iterable
 
-from ..kv.client.op import Request, SpaceInfo
+from ..kv.clerk.op import Request, SpaceInfo
 from ..kv.commands.regions import CreateShardedSpace
 from ..kv.commands.spaces import CreateSpace
 from ..messages.meta import DEFAULT_SPACE

@@ -17,8 +17,8 @@ from ..actors.host.members_file import read_members_file
 from ..actors.net.curve import configured_encryption, encryption_with_key
 from ..actors.net.keys import read_key
 from ..config import LAUNCHER_RECORD, Config, ConfigError, load
-from ..kv.client.login import Credentials
-from ..kv.client.op import space_name
+from ..kv.clerk.login import Credentials
+from ..kv.clerk.op import space_name
 from ..messages.access import operator_secret
 from .errors import make_error
 

@@ -4,10 +4,10 @@
 from typing import Any, Generic, Self, TypeVar, overload
 
 from ..actors.clerk.threaded import Transport
-from ..kv.client import op
-from ..kv.client.op import UNSET, Codec, Duration, Text, V
-from ..kv.client.outcomes import rejected
-from ..kv.client.txn import Steps, TxnBuffer
+from ..kv.clerk import op
+from ..kv.clerk.op import UNSET, Codec, Duration, Text, V
+from ..kv.clerk.outcomes import rejected
+from ..kv.clerk.txn import Steps, TxnBuffer
 from ..kv.commands.command import Rejected
 from ..kv.commands.validate import SizeLimits
 from .errors import (

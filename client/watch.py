@@ -1,6 +1,6 @@
 """`Watch` and `AsyncWatch`: blocking and asyncio iterators over the changes to a range of keys.
 
-They do the I/O for the sans-IO logic in kv/client/watch.py.
+They do the I/O for the sans-IO logic in kv/clerk/watch.py.
 """
 
 import asyncio
@@ -22,10 +22,10 @@ from typing import Any, Generic, Self
 
 from ..actors.clerk.aio import AsyncTransport
 from ..actors.clerk.threaded import Transport
-from ..kv.client import op
-from ..kv.client.op import BYTES, Codec, Event, V, WatchResponse
-from ..kv.client.stream import Stream
-from ..kv.client.watch import Position, WatchCall, WatchLoop
+from ..kv.clerk import op
+from ..kv.clerk.op import BYTES, Codec, Event, V, WatchResponse
+from ..kv.clerk.stream import Stream
+from ..kv.clerk.watch import Position, WatchCall, WatchLoop
 from .errors import ClerkClosed, Compacted, CrossShard, DecodeError
 
 logger = logging.getLogger("kvorum")

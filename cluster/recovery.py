@@ -9,7 +9,7 @@ from ..actors.net.keys import make_key, read_key
 from ..actors.net.member_key import create_member_key
 from ..client.revisions import fresh_revision
 from ..config import ConfigError
-from ..kv.client.op import set_member
+from ..kv.clerk.op import set_member
 from ..kv.commands import encode
 from ..kv.commands.compact import RaiseRevision
 from ..kv.commands.regions import RecoverRegion

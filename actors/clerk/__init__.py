@@ -1,4 +1,4 @@
-"""The client's network I/O, in a threaded and an asyncio variant.
+"""The Clerk actor's network I/O, in a threaded and an asyncio variant.
 
-Both connect the sans-IO client logic in `kv/client` to ZeroMQ sockets.
+Both connect the sans-IO client logic in `kv/clerk` to ZeroMQ sockets.
 """

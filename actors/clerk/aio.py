@@ -15,12 +15,12 @@ from contextlib import suppress
 from functools import partial
 from typing import Any, TypeVar
 
-from ...kv.client.admin import NodeRequest
-from ...kv.client.op import Request, to_seconds
-from ...kv.client.outcomes import NEVER, Completion, Failed, Ok
-from ...kv.client.reads import ReadCall
-from ...kv.client.router import Router
-from ...kv.client.stream import Stream
+from ...kv.clerk.admin import NodeRequest
+from ...kv.clerk.op import Request, to_seconds
+from ...kv.clerk.outcomes import NEVER, Completion, Failed, Ok
+from ...kv.clerk.reads import ReadCall
+from ...kv.clerk.router import Router
+from ...kv.clerk.stream import Stream
 from ...kv.commands import encode
 from ...kv.commands.validate import SizeLimits
 from ...messages.client import WAIT

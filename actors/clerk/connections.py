@@ -18,14 +18,14 @@ from typing import Any, NamedTuple
 
 import zmq
 
-from ...kv.client.admin import NodeRequest
-from ...kv.client.explain import cross_shard_advice, ranges_of, show_crossing
-from ...kv.client.login import Credentials
-from ...kv.client.observer import Observer
-from ...kv.client.op import Request, to_seconds
-from ...kv.client.outcomes import NEVER, Completion, Failed, Unknown
-from ...kv.client.router import Router
-from ...kv.client.writer import CALLS_MAX
+from ...kv.clerk.admin import NodeRequest
+from ...kv.clerk.explain import cross_shard_advice, ranges_of, show_crossing
+from ...kv.clerk.login import Credentials
+from ...kv.clerk.observer import Observer
+from ...kv.clerk.op import Request, to_seconds
+from ...kv.clerk.outcomes import NEVER, Completion, Failed, Unknown
+from ...kv.clerk.router import Router
+from ...kv.clerk.writer import CALLS_MAX
 from ...kv.commands.command import Command
 from ...kv.commands.validate import SizeLimits
 from ...messages.client_codec import REPLY_BYTES_MAX, decode_reply, encode

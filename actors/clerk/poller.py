@@ -8,9 +8,9 @@ from functools import partial
 from types import MappingProxyType
 from typing import Any, NamedTuple
 
-from ...kv.client import op
-from ...kv.client.admin import NodeRequest
-from ...kv.client.outcomes import NEVER, Completion, Failed, Ok, Outcome
+from ...kv.clerk import op
+from ...kv.clerk.admin import NodeRequest
+from ...kv.clerk.outcomes import NEVER, Completion, Failed, Ok, Outcome
 from ...kv.commands import encode
 from ...messages.client import (
     LINEARIZABLE,

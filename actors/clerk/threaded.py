@@ -20,13 +20,13 @@ from functools import partial
 from queue import Empty, SimpleQueue
 from typing import Any, Generic, Protocol, TypeVar
 
-from ...kv.client.admin import NodeRequest
-from ...kv.client.op import Request, to_seconds
-from ...kv.client.outcomes import Completion, Failed, Ok
-from ...kv.client.reads import ReadCall
-from ...kv.client.router import Router
-from ...kv.client.stream import Stream
-from ...kv.client.writer import ACKNOWLEDGE_S
+from ...kv.clerk.admin import NodeRequest
+from ...kv.clerk.op import Request, to_seconds
+from ...kv.clerk.outcomes import Completion, Failed, Ok
+from ...kv.clerk.reads import ReadCall
+from ...kv.clerk.router import Router
+from ...kv.clerk.stream import Stream
+from ...kv.clerk.writer import ACKNOWLEDGE_S
 from ...kv.commands import encode
 from ...kv.commands.validate import SizeLimits
 from ...messages.client import WAIT

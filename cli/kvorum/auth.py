@@ -15,7 +15,7 @@ from ...client.auth import ACCESS_BITS
 from ...client.clerk import Clerk
 from ...cluster.handle import Selector
 from ...config import ConfigError
-from ...kv.client.op import key_range
+from ...kv.clerk.op import key_range
 from ...messages.access import ADMIN, Permission
 from ..commands import Group
 from ..files import FILE, STANDARD_STREAM

@@ -3,8 +3,8 @@
 from collections.abc import AsyncIterator
 from typing import Generic
 
-from ...kv.client import op
-from ...kv.client.op import Item, Text, V, WithRevision
+from ...kv.clerk import op
+from ...kv.clerk.op import Item, Text, V, WithRevision
 from ..errors import LeaseExpired
 from .async_base import AsyncClerkLike, AsyncSpaceCheck, check_clerk, wait_for_change
 from .async_lock import AsyncLock

@@ -9,8 +9,8 @@ import threading
 import time
 from typing import Any, Self
 
-from ...kv.client import op
-from ...kv.client.op import Text
+from ...kv.clerk import op
+from ...kv.clerk.op import Text
 from ..errors import KvorumError, LeaseExpired, UsageError
 from ..lease import AsyncLease
 from .async_base import (

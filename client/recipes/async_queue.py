@@ -11,8 +11,8 @@ from contextlib import suppress
 from itertools import pairwise
 from typing import Any, Generic, Self
 
-from ...kv.client import op
-from ...kv.client.op import Request, Text, V
+from ...kv.clerk import op
+from ...kv.clerk.op import Request, Text, V
 from ..errors import Compacted, LeaseExpired, NotApplied, OutcomeUnknown, UsageError
 from ..hints import AttributeHints
 from ..lease import AsyncLease

@@ -8,8 +8,8 @@ from contextlib import suppress
 from typing import Any, Literal, Protocol, TypeVar
 
 from ...actors.clerk.connections import Target
-from ...kv.client import op
-from ...kv.client.op import Codec, Request, Text, V
+from ...kv.clerk import op
+from ...kv.clerk.op import Codec, Request, Text, V
 from ...kv.commands.transaction import Compare
 from ..admin import Admin
 from ..errors import Compacted, KvorumError, NotApplied, UsageError

@@ -10,8 +10,8 @@ from collections.abc import ItemsView, Iterator, Mapping, ValuesView
 from contextlib import suppress
 from typing import Any, NamedTuple, Self
 
-from ...kv.client import op
-from ...kv.client.op import Event, Text, V
+from ...kv.clerk import op
+from ...kv.clerk.op import Event, Text, V
 from ..errors import (
     ClerkClosed,
     Compacted,

@@ -4,8 +4,8 @@
 from collections.abc import Iterator
 from typing import Generic
 
-from ...kv.client import op
-from ...kv.client.op import Item, Text, V, WithRevision
+from ...kv.clerk import op
+from ...kv.clerk.op import Item, Text, V, WithRevision
 from ..errors import LeaseExpired
 from .base import ClerkLike, SpaceCheck, check_clerk, wait_for_change
 from .lock import Lock

@@ -12,8 +12,8 @@ from dataclasses import dataclass
 from math import inf
 from typing import Any
 
-from ...kv.client.follow_up import follow_up, is_complete
-from ...kv.client.outcomes import Failed, Ok, Outcome, Unknown
+from ...kv.clerk.follow_up import follow_up, is_complete
+from ...kv.clerk.outcomes import Failed, Ok, Outcome, Unknown
 from ...kv.commands import decode, encode, is_write
 from ...kv.commands.command import Key, Rejected, Value
 from ...kv.commands.delete import Delete

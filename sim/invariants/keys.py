@@ -10,9 +10,9 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
-from ...kv.client.follow_up import is_complete
-from ...kv.client.outcomes import Failed, Ok, Outcome, Unknown
-from ...kv.client.shards import named_space
+from ...kv.clerk.follow_up import is_complete
+from ...kv.clerk.outcomes import Failed, Ok, Outcome, Unknown
+from ...kv.clerk.shards import named_space
 from ...kv.commands import encode, is_write
 from ...kv.commands.delete import DeleteRange
 from ...kv.commands.spans import spans_of

@@ -9,10 +9,10 @@ from contextlib import suppress
 from functools import cache
 from typing import Any, get_type_hints
 
-from ...kv.client.op import Request, in_space, previous
-from ...kv.client.outcomes import NEVER, REJECTED, Ok, Outcome
-from ...kv.client.reads import ReadCall
-from ...kv.client.watch import WatchCall
+from ...kv.clerk.op import Request, in_space, previous
+from ...kv.clerk.outcomes import NEVER, REJECTED, Ok, Outcome
+from ...kv.clerk.reads import ReadCall
+from ...kv.clerk.watch import WatchCall
 from ...kv.commands import COMMANDS, Kind
 from ...kv.commands import encode as encode_operation
 from ...kv.commands.alarms import ListAlarms, SetAlarm

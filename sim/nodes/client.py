@@ -5,11 +5,11 @@ from collections.abc import Callable
 from math import ceil
 from random import Random
 
-from ...kv.client.login import Credentials
-from ...kv.client.outcomes import NEVER, Outcome, Token
-from ...kv.client.reads import ReadCall
-from ...kv.client.router import Router
-from ...kv.client.watch import WatchCall
+from ...kv.clerk.login import Credentials
+from ...kv.clerk.outcomes import NEVER, Outcome, Token
+from ...kv.clerk.reads import ReadCall
+from ...kv.clerk.router import Router
+from ...kv.clerk.watch import WatchCall
 from ...messages.client import ClientReply
 from ...messages.client_codec import decode_reply, encode
 from .node import Environment, endpoints

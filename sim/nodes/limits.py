@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from types import ModuleType
 
-from ...kv.client import stream, subscriptions
+from ...kv.clerk import stream, subscriptions
 from ...kv.commands import scan, transaction, watch
 from ...kv.region import proposals
 from ...kv.state import leases, machine

@@ -2,11 +2,11 @@
 
 from functools import partial
 
-from ...kv.client.op import Event, make_events
-from ...kv.client.outcomes import Failed, Ok, Outcome
-from ...kv.client.reads import ReadCall
-from ...kv.client.stream import Stream
-from ...kv.client.watch import WatchCall, WatchLoop
+from ...kv.clerk.op import Event, make_events
+from ...kv.clerk.outcomes import Failed, Ok, Outcome
+from ...kv.clerk.reads import ReadCall
+from ...kv.clerk.stream import Stream
+from ...kv.clerk.watch import WatchCall, WatchLoop
 from ...messages.errors import ErrorCode
 from ..invariants.watches import WatchReport, check_watch
 from ..swarm import units_until

@@ -4,13 +4,13 @@ from collections.abc import Callable
 from functools import partial
 from typing import Any, NamedTuple
 
-from ...kv.client import op
-from ...kv.client.login import Credentials
-from ...kv.client.outcomes import NEVER, Ok, Outcome, Token
-from ...kv.client.reads import ReadCall
-from ...kv.client.router import Router
-from ...kv.client.shards import RoutedCall
-from ...kv.client.watch import WatchCall
+from ...kv.clerk import op
+from ...kv.clerk.login import Credentials
+from ...kv.clerk.outcomes import NEVER, Ok, Outcome, Token
+from ...kv.clerk.reads import ReadCall
+from ...kv.clerk.router import Router
+from ...kv.clerk.shards import RoutedCall
+from ...kv.clerk.watch import WatchCall
 from ...kv.commands import is_write
 from ...kv.commands.command import Command
 from ...kv.placement.placement import FRESH_REPORTS

@@ -2,8 +2,8 @@
 
 from collections.abc import Callable, Iterator, Sequence
 
-from ...kv.client import op
-from ...kv.client.outcomes import Ok
+from ...kv.clerk import op
+from ...kv.clerk.outcomes import Ok
 from ...messages.peer import SYSTEM_REGION
 from ...messages.regions import RegionRecord, RegionState
 from ..invariants.keys import SPACE, ShardCall

@@ -2,7 +2,7 @@
 
 from collections.abc import Collection
 
-from ...kv.client import op
+from ...kv.clerk import op
 from ...kv.commands.command import Key, Name
 from ...kv.commands.regions import CreateShardedSpace, MovePeer, SetRegionLeader, SplitRegion
 from ...messages import access

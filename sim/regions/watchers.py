@@ -1,8 +1,8 @@
 """Simulated applications that watch the sharded space through the production `WatchLoop`."""
 
-from ...kv.client.op import Event
-from ...kv.client.outcomes import Failed
-from ...kv.client.watch import WatchCall, WatchLoop
+from ...kv.clerk.op import Event
+from ...kv.clerk.outcomes import Failed
+from ...kv.clerk.watch import WatchCall, WatchLoop
 from ...messages.errors import ErrorCode
 from ..invariants.keys import SPACE
 from ..invariants.shards import CatalogInvariants

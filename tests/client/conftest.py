@@ -11,7 +11,7 @@ from kvorum import AsyncClerk, Clerk, Cluster, Credentials, op
 from kvorum.actors.clerk.aio import AsyncRunner
 from kvorum.actors.clerk.threaded import Runner
 from kvorum.actors.net.keys import read_key
-from kvorum.kv.client.router import Router
+from kvorum.kv.clerk.router import Router
 from kvorum.messages.access import operator_secret
 from kvorum.messages.client import BatchResult, WriteRequest, WriteResponse
 from tests.cluster.harness.raw_clerk import RawClerk

@@ -11,7 +11,7 @@ import pytest
 from kvorum import AsyncClerk, BatchFailed, ClerkClosed, TooLarge, Unavailable, op
 from kvorum.actors.clerk.aio import Batcher
 from kvorum.actors.clerk.connections import Connections
-from kvorum.kv.client.op import Consistency, Item, TxnResult
+from kvorum.kv.clerk.op import Consistency, Item, TxnResult
 from tests.client.conftest import async_runner_of, results_kept, run_in_fork
 from tests.cluster.harness.cluster import until
 

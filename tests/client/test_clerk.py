@@ -30,7 +30,7 @@ from kvorum import (
 )
 from kvorum.actors.clerk import threaded
 from kvorum.actors.clerk.threaded import Runner
-from kvorum.kv.client.op import Item
+from kvorum.kv.clerk.op import Item
 from tests.client.conftest import results_kept, run_in_fork, runner_of
 from tests.cluster.harness.cluster import until
 

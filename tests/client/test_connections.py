@@ -9,7 +9,7 @@ import pytest
 
 from kvorum.actors.clerk.connections import WRITABLE, Connections
 from kvorum.client import Target
-from kvorum.kv.client.reads import ReadCall
+from kvorum.kv.clerk.reads import ReadCall
 from kvorum.kv.commands import encode
 from kvorum.kv.commands.command import Key
 from kvorum.kv.commands.get import Get

@@ -11,8 +11,8 @@ from queue import SimpleQueue
 import pytest
 
 from kvorum import ClerkClosed, Compacted, Event
-from kvorum.kv.client.outcomes import NEVER
-from kvorum.kv.client.stream import CREDIT_BYTES
+from kvorum.kv.clerk.outcomes import NEVER
+from kvorum.kv.clerk.stream import CREDIT_BYTES
 from tests.client.conftest import run_in_fork
 from tests.cluster.harness.cluster import until
 
@@ -297,7 +297,7 @@ def test_an_interrupted_poll_loses_no_event(clerk, monkeypatch):
     with clerk.watch(key="interrupted") as watch:
         clerk.put("interrupted", "1")
         with monkeypatch.context() as patch:
-            patch.setattr("kvorum.kv.client.watch.make_events", interrupt)
+            patch.setattr("kvorum.kv.clerk.watch.make_events", interrupt)
             with pytest.raises(KeyboardInterrupt):
                 watch.poll(DEADLINE_S)
         clerk.put("interrupted", "2")

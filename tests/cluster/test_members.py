@@ -16,7 +16,7 @@ from kvorum import Clerk, Compacted, MembershipRejected, PermissionDenied, op
 from kvorum.cli.kvorum import main as launcher
 from kvorum.cluster import changes
 from kvorum.cluster import members as members_module
-from kvorum.kv.client.op import raise_revision
+from kvorum.kv.clerk.op import raise_revision
 from tests.cluster.harness.cluster import until
 from tests.cluster.harness.turnover import TurnoverLoad
 from tests.ports import reserve_base_port

@@ -15,7 +15,7 @@ from kvorum.cli.kvorum import main as launcher
 from kvorum.cluster.bootstrap import bootstrap_new_nodes
 from kvorum.cluster.logs import log_path
 from kvorum.config import NodeAddress, load, local_nodes
-from kvorum.kv.client.login import Credentials
+from kvorum.kv.clerk.login import Credentials
 from kvorum.messages.access import operator_secret
 from tests.etcd import gateways
 from tests.etcd.gateways import Flags

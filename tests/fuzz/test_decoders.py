@@ -40,7 +40,7 @@ from kvorum.gateways.etcd.transport.grpc import framed, parse_timeout, read_mess
 from kvorum.gateways.etcd.transport.http2 import PREFACE, Http2Connection, Http2Error
 from kvorum.gateways.etcd.transport.json_api import _messages
 from kvorum.kv import commands
-from kvorum.kv.client import op
+from kvorum.kv.clerk import op
 from kvorum.messages import client_codec
 from kvorum.messages.access import (
     Permission,

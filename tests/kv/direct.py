@@ -6,11 +6,11 @@ from random import Random
 from typing import Any, TypeVar
 
 from kvorum.client.errors import make_error
-from kvorum.kv.client import op
-from kvorum.kv.client.op import Request
-from kvorum.kv.client.outcomes import NEVER, Ok, Outcome
-from kvorum.kv.client.reads import ReadCall
-from kvorum.kv.client.router import Router
+from kvorum.kv.clerk import op
+from kvorum.kv.clerk.op import Request
+from kvorum.kv.clerk.outcomes import NEVER, Ok, Outcome
+from kvorum.kv.clerk.reads import ReadCall
+from kvorum.kv.clerk.router import Router
 from kvorum.kv.commands import encode as encode_command
 from kvorum.kv.commands.validate import SizeLimits
 from kvorum.messages.client import ClientRequest

@@ -3,8 +3,8 @@
 from collections.abc import Mapping
 from typing import TypeVar
 
-from kvorum.kv.client.follow_up import follow_up
-from kvorum.kv.client.op import Request, put
+from kvorum.kv.clerk.follow_up import follow_up
+from kvorum.kv.clerk.op import Request, put
 from kvorum.kv.commands import encode, is_write
 from kvorum.kv.commands.command import Rejected
 from kvorum.messages.errors import ErrorCode

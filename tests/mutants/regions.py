@@ -36,7 +36,7 @@ MUTANTS = (
     Mutant(
         "write-in-doubt-resubmitted",
         "exactly once",
-        "kv/client/shards.py",
+        "kv/clerk/shards.py",
         "if isinstance(outcome, Failed) and call.token is not None:",
         "if call.token is not None:",
         "A child executes a write that its dropped parent has already executed.",
@@ -72,7 +72,7 @@ MUTANTS = (
     Mutant(
         "route-replaced-before-it-drains",
         "write order",
-        "kv/client/routes.py",
+        "kv/clerk/routes.py",
         "route.is_closed and not route.writes",
         "route.is_closed",
         "A write reaches a child before an earlier one that is still sent to the parent.",

@@ -12,7 +12,7 @@ from contextlib import suppress
 from typing import TypeVar
 
 from kvorum import Clerk, LeaseExpired, op
-from kvorum.kv.client.op import Request
+from kvorum.kv.clerk.op import Request
 
 T = TypeVar("T")
 

@@ -4,7 +4,7 @@ from collections import Counter
 
 import pytest
 
-from kvorum.kv.client.outcomes import Failed, Ok
+from kvorum.kv.clerk.outcomes import Failed, Ok
 from kvorum.kv.commands.command import Key, Value
 from kvorum.kv.commands.put import Append, Put
 from kvorum.messages.client import Result, WriteRequest

@@ -8,8 +8,8 @@ from typing import Any
 
 import pytest
 
-from kvorum.kv.client.router import Router
-from kvorum.kv.client.subscriptions import Subscriptions
+from kvorum.kv.clerk.router import Router
+from kvorum.kv.clerk.subscriptions import Subscriptions
 from kvorum.kv.commands.command import Key, Value
 from kvorum.kv.commands.members import SetMember
 from kvorum.kv.commands.put import Put

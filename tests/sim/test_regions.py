@@ -8,11 +8,11 @@ from typing import Any
 
 import pytest
 
-from kvorum.kv.client import op
-from kvorum.kv.client.outcomes import Failed, Ok, Unknown
-from kvorum.kv.client.router import Router
-from kvorum.kv.client.routes import Routes
-from kvorum.kv.client.watch import WatchLoop
+from kvorum.kv.clerk import op
+from kvorum.kv.clerk.outcomes import Failed, Ok, Unknown
+from kvorum.kv.clerk.router import Router
+from kvorum.kv.clerk.routes import Routes
+from kvorum.kv.clerk.watch import WatchLoop
 from kvorum.kv.commands import encode
 from kvorum.kv.commands.command import Key, Name
 from kvorum.kv.commands.members import RemoveMember

@@ -8,8 +8,8 @@ from typing import Any, Protocol, TypeVar
 
 from ....client import op
 from ....client.raw_watch import RawWatch
-from ....kv.client.op.results import make_events
-from ....kv.client.stream import Batch
+from ....kv.clerk.op.results import make_events
+from ....kv.clerk.stream import Batch
 from ..calls import CallFailed
 from ..composite import Composite, encode_events
 from ..kv import ranges

@@ -7,7 +7,7 @@ from itertools import count, cycle, islice
 from typing import Any, Self
 
 from kvorum import Clerk, Compacted, Event, KvorumError, op
-from kvorum.kv.client.op import Request, WatchResponse, key_range
+from kvorum.kv.clerk.op import Request, WatchResponse, key_range
 from kvorum.kv.commands import encode
 from kvorum.kv.commands.watch import Changes
 from kvorum.messages.client import OpenWatch, WatchEvents

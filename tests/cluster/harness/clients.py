@@ -13,7 +13,7 @@ from typing import ClassVar, NamedTuple
 
 from kvorum import Clerk, KvorumError, NotApplied, OutcomeUnknown, op
 from kvorum.actors.net.keys import client_port_keys
-from kvorum.kv.client.op import Request
+from kvorum.kv.clerk.op import Request
 from kvorum.kv.commands.command import Key, Signed, Value
 from kvorum.kv.commands.get import Get
 from kvorum.kv.commands.increment import Increment

@@ -14,8 +14,8 @@ from typing import Any
 
 from kvorum.client.clerk import Clerk
 from kvorum.cluster.testing import Cluster
-from kvorum.kv.client import op
-from kvorum.kv.client.op import Request
+from kvorum.kv.clerk import op
+from kvorum.kv.clerk.op import Request
 
 LONG_TTL_S, SHORT_TTL_S = 3_600, 10
 PHASE_S = 5.0

@@ -2,7 +2,7 @@
 
 import pytest
 
-from kvorum.kv.client import op
+from kvorum.kv.clerk import op
 from kvorum.kv.commands import COMMANDS, FEATURE_LEVEL, LARGE_RESULTS_MAX, decode, encode, regions
 from kvorum.kv.commands.command import Key, Name, Noop
 from kvorum.kv.commands.validate import SizeLimits, UnknownOperation, Validator

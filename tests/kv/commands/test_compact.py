@@ -4,7 +4,7 @@ from typing import Any
 
 import pytest
 
-from kvorum.kv.client.op import Request, changes, compact, get, put, raise_revision, txn
+from kvorum.kv.clerk.op import Request, changes, compact, get, put, raise_revision, txn
 from kvorum.kv.commands.command import Rejected
 from kvorum.kv.commands.compact import REVISION_MAX
 from kvorum.messages.errors import ErrorCode

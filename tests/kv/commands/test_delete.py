@@ -1,6 +1,6 @@
 """The Delete and DeleteRange commands."""
 
-from kvorum.kv.client.op import delete, delete_prefix, delete_range
+from kvorum.kv.clerk.op import delete, delete_prefix, delete_range
 from tests.kv.requests import do, fill, values_of
 
 

@@ -2,7 +2,7 @@
 
 import pytest
 
-from kvorum.kv.client.op import Item, compact, delete, get, lookup
+from kvorum.kv.clerk.op import Item, compact, delete, get, lookup
 from kvorum.kv.commands.command import Rejected
 from kvorum.messages.errors import ErrorCode
 from tests.kv.requests import do, fill

@@ -2,7 +2,7 @@
 
 import pytest
 
-from kvorum.kv.client.op import increment
+from kvorum.kv.clerk.op import increment
 from kvorum.kv.commands.command import Rejected
 from kvorum.messages.codec import INTEGER_MAX
 from kvorum.messages.errors import ErrorCode

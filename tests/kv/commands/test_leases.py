@@ -4,7 +4,7 @@ from functools import partial
 
 import pytest
 
-from kvorum.kv.client.op import (
+from kvorum.kv.clerk.op import (
     Request,
     append,
     create_space,

@@ -2,7 +2,7 @@
 
 import pytest
 
-from kvorum.kv.client.op import append, put
+from kvorum.kv.clerk.op import append, put
 from kvorum.kv.commands.command import Rejected
 from kvorum.messages.client import VALUE_BYTES_LIMIT
 from kvorum.messages.errors import ErrorCode

@@ -2,7 +2,7 @@
 
 import pytest
 
-from kvorum.kv.client import op
+from kvorum.kv.clerk import op
 from kvorum.kv.commands import FEATURE_LEVEL, encode
 from kvorum.kv.region.compaction import CHECKPOINTS, AutoCompaction
 from kvorum.kv.region.region import ACTIVE_TIMER_MS

@@ -3,7 +3,7 @@
 import pytest
 
 from kvorum import op
-from kvorum.kv.client.flow_control import WINDOW_INITIAL
+from kvorum.kv.clerk.flow_control import WINDOW_INITIAL
 from kvorum.kv.commands import encode
 from kvorum.kv.region import renewals
 from kvorum.kv.state import machine

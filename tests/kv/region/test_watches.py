@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from kvorum.kv.client.op import (
+from kvorum.kv.clerk.op import (
     Request,
     changes,
     compact,

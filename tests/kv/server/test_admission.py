@@ -2,7 +2,7 @@
 
 import pytest
 
-from kvorum.kv.client import op
+from kvorum.kv.clerk import op
 from kvorum.kv.commands import encode
 from kvorum.kv.server.admission import FAILED_LOGINS_MAX
 from kvorum.messages.access import (

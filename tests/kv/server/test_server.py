@@ -2,7 +2,7 @@
 
 import pytest
 
-from kvorum.kv.client.op import (
+from kvorum.kv.clerk.op import (
     Request,
     compact,
     create_space,
@@ -15,9 +15,9 @@ from kvorum.kv.client.op import (
     set_member,
     transfer_leadership,
 )
-from kvorum.kv.client.op import get as get_key
-from kvorum.kv.client.op import put as put_key
-from kvorum.kv.client.op import txn as transaction
+from kvorum.kv.clerk.op import get as get_key
+from kvorum.kv.clerk.op import put as put_key
+from kvorum.kv.clerk.op import txn as transaction
 from kvorum.kv.commands import COMMANDS, FEATURE_LEVEL
 from kvorum.kv.commands import encode as encode_operation
 from kvorum.kv.commands.command import Key, Value

@@ -7,8 +7,8 @@ import pytest
 from kvorum import QuotaExceeded
 from kvorum.client.errors import make_error
 from kvorum.gateways.etcd.services.errors import to_etcd_error
-from kvorum.kv.client import op
-from kvorum.kv.client.outcomes import rejected
+from kvorum.kv.clerk import op
+from kvorum.kv.clerk.outcomes import rejected
 from kvorum.kv.commands import encode
 from kvorum.kv.commands.validate import SizeLimits
 from kvorum.kv.region import host, proposals

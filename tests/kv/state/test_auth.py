@@ -9,8 +9,8 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 
 from kvorum.kv.auth import Guard
-from kvorum.kv.client import op
-from kvorum.kv.client.op import Request
+from kvorum.kv.clerk import op
+from kvorum.kv.clerk.op import Request
 from kvorum.kv.commands import encode
 from kvorum.kv.state.leases import ALLOCATED_ID_MAX
 from kvorum.kv.state.machine import StateMachine

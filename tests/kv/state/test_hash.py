@@ -6,7 +6,7 @@ import pytest
 from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
-from kvorum.kv.client import op
+from kvorum.kv.clerk import op
 from kvorum.kv.commands import FEATURE_LEVEL, encode
 from kvorum.kv.region.replica import load_machine
 from kvorum.kv.state import hash as hash_chain

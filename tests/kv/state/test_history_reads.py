@@ -4,7 +4,7 @@ from random import Random
 
 import pytest
 
-from kvorum.kv.client import op
+from kvorum.kv.clerk import op
 from kvorum.kv.commands import FEATURE_LEVEL, encode
 from kvorum.kv.state.machine import StateMachine
 from kvorum.kv.state.txn import WriteTxn

@@ -4,7 +4,7 @@ from random import Random
 
 import pytest
 
-from kvorum.kv.client.op import (
+from kvorum.kv.clerk.op import (
     Paginator,
     Request,
     compact,
@@ -14,7 +14,7 @@ from kvorum.kv.client.op import (
     remove_member,
     set_member,
 )
-from kvorum.kv.client.op import txn as transaction
+from kvorum.kv.clerk.op import txn as transaction
 from kvorum.kv.commands import FEATURE_LEVEL, encode
 from kvorum.kv.commands.alarms import SetAlarm
 from kvorum.kv.commands.command import Bound, Key, Name, Noop, Rejected, Signed, Value

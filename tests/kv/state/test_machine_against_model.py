@@ -10,7 +10,7 @@ from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, precondition, rule
 
-from kvorum.kv.client.follow_up import follow_up
+from kvorum.kv.clerk.follow_up import follow_up
 from kvorum.kv.commands import FEATURE_LEVEL, decode, encode, is_write, scan, transaction, watch
 from kvorum.kv.commands import leases as lease_commands
 from kvorum.kv.commands.command import Rejected, View, complete, execute

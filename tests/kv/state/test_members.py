@@ -3,7 +3,7 @@
 import pytest
 from msgspec.structs import replace
 
-from kvorum.kv.client.op import Request, remove_member, set_learner, set_member, set_outage
+from kvorum.kv.clerk.op import Request, remove_member, set_learner, set_member, set_outage
 from kvorum.kv.commands import encode
 from kvorum.kv.commands.regions import CancelMove, MovePeer
 from kvorum.kv.state.machine import StateMachine

@@ -2,7 +2,7 @@
 
 import pytest
 
-from kvorum.kv.client import op
+from kvorum.kv.clerk import op
 from kvorum.kv.state import machine as machine_module
 from kvorum.kv.state import sessions
 from kvorum.kv.state.sessions import CLOCK_UPDATES, RESULT_OVERHEAD_BYTES, SESSION_IDLE_MS

@@ -7,10 +7,10 @@ import pytest
 
 from kvorum import Clerk
 from kvorum.client.errors import make_error
-from kvorum.kv.client.op import Request
-from kvorum.kv.client.outcomes import Completion, Ok
-from kvorum.kv.client.reads import ReadCall
-from kvorum.kv.client.router import Router
+from kvorum.kv.clerk.op import Request
+from kvorum.kv.clerk.outcomes import Completion, Ok
+from kvorum.kv.clerk.reads import ReadCall
+from kvorum.kv.clerk.router import Router
 from kvorum.kv.commands import encode as encode_command
 from kvorum.kv.region.host import Limits
 from kvorum.messages.client_codec import decode_reply, encode

@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from kvorum import Clerk, Cluster, Compacted, FutureRevision, TooLarge, op
-from kvorum.kv.client.op import Request
+from kvorum.kv.clerk.op import Request
 from kvorum.kv.commands.validate import LIST_LENGTH_MAX
 
 
@@ -222,7 +222,7 @@ def test_v3_range_request(clerk):
 
 def test_v3_range_stream_count(clerk, monkeypatch):
     """A scan over several pages returns as many keys as count."""
-    monkeypatch.setattr("kvorum.kv.client.op.pagination.PAGE_KEYS", 3)
+    monkeypatch.setattr("kvorum.kv.clerk.op.pagination.PAGE_KEYS", 3)
     fill(clerk, "abcdefgh")
 
     assert len(list(clerk.scan())) == clerk.count() == 8
@@ -231,7 +231,7 @@ def test_v3_range_stream_count(clerk, monkeypatch):
 
 def test_v3_range_stream_partial_then_compacted(clerk, monkeypatch):
     """A scan fails if its revision is compacted between two pages."""
-    monkeypatch.setattr("kvorum.kv.client.op.pagination.PAGE_KEYS", 1)
+    monkeypatch.setattr("kvorum.kv.clerk.op.pagination.PAGE_KEYS", 1)
     fill(clerk, "abc")
     items = clerk.scan()
     assert next(items).key == b"a"
@@ -244,7 +244,7 @@ def test_v3_range_stream_partial_then_compacted(clerk, monkeypatch):
 
 def test_v3_range_stream_write_between_chunks(clerk, monkeypatch):
     """A scan does not see writes made after its first page."""
-    monkeypatch.setattr("kvorum.kv.client.op.pagination.PAGE_KEYS", 1)
+    monkeypatch.setattr("kvorum.kv.clerk.op.pagination.PAGE_KEYS", 1)
     fill(clerk, "ac")
     items = clerk.scan()
     seen = [next(items)]

@@ -44,7 +44,7 @@ def test_raw_scan_after_raw_delete_1(filled):
 
 def test_iter_with_raw_delete_1(filled, monkeypatch):
     """A running scan still sees a key that is deleted after it began."""
-    monkeypatch.setattr("kvorum.kv.client.op.pagination.PAGE_KEYS", 1)
+    monkeypatch.setattr("kvorum.kv.clerk.op.pagination.PAGE_KEYS", 1)
     items = filled.scan()
     assert next(items).key == b"a"
     filled.delete("b")

@@ -5,7 +5,7 @@ from typing import Any
 import pytest
 
 from kvorum import Compacted, OutcomeUnknown, op
-from kvorum.kv.client.outcomes import Unknown
+from kvorum.kv.clerk.outcomes import Unknown
 from kvorum.kv.commands import leases, scan, transaction, watch
 from kvorum.kv.commands.command import Rejected
 from kvorum.messages.client import KEY_BYTES_LIMIT, WAIT, OpenWatch, ReadRequest

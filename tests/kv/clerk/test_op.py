@@ -5,7 +5,7 @@ from typing import Any
 import pytest
 
 from kvorum import op
-from kvorum.kv.client.op import Item, Request
+from kvorum.kv.clerk.op import Item, Request
 from kvorum.kv.commands import encode
 from kvorum.kv.commands.transaction import Compare
 from kvorum.kv.commands.validate import SizeLimits, Validator

@@ -1,6 +1,6 @@
 """The routing table of a sharded space."""
 
-from kvorum.kv.client.routes import Routes
+from kvorum.kv.clerk.routes import Routes
 from kvorum.kv.state.regions import CatalogEditor
 from kvorum.messages.peer import Membership
 from kvorum.messages.regions import NO_REGIONS, RegionState, ShardedSpace, Sharding

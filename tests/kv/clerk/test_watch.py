@@ -4,12 +4,12 @@ from typing import Any
 
 import pytest
 
-from kvorum.kv.client.op import Event, LargeRevision, WatchResponse
-from kvorum.kv.client.outcomes import NEVER
-from kvorum.kv.client.reads import ReadCall
-from kvorum.kv.client.stream import CREDIT_BYTES
-from kvorum.kv.client.subscriptions import CHECK_INTERVAL_S
-from kvorum.kv.client.watch import WatchLoop
+from kvorum.kv.clerk.op import Event, LargeRevision, WatchResponse
+from kvorum.kv.clerk.outcomes import NEVER
+from kvorum.kv.clerk.reads import ReadCall
+from kvorum.kv.clerk.stream import CREDIT_BYTES
+from kvorum.kv.clerk.subscriptions import CHECK_INTERVAL_S
+from kvorum.kv.clerk.watch import WatchLoop
 from kvorum.kv.commands import decode, encode
 from kvorum.messages.client import (
     WAIT,
@@ -21,7 +21,7 @@ from kvorum.messages.client import (
     WatchUpdate,
 )
 from kvorum.messages.errors import ErrorCode
-from tests.kv.client.test_router import Harness
+from tests.kv.clerk.test_router import Harness
 
 
 class Watching(Harness):

@@ -4,9 +4,9 @@ from random import Random
 
 import pytest
 
-from kvorum.kv.client.op import count
-from kvorum.kv.client.outcomes import NEVER, Failed, Ok
-from kvorum.kv.client.reads import ReadCall, ReadQueue
+from kvorum.kv.clerk.op import count
+from kvorum.kv.clerk.outcomes import NEVER, Failed, Ok
+from kvorum.kv.clerk.reads import ReadCall, ReadQueue
 from kvorum.kv.commands import encode
 from kvorum.kv.commands.command import Key
 from kvorum.kv.commands.get import Get

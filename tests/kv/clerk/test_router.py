@@ -4,13 +4,13 @@ from random import Random
 
 import pytest
 
-from kvorum.kv.client.admin import NodeRequest
-from kvorum.kv.client.outcomes import NEVER, Completion, Failed, Ok, Unknown
-from kvorum.kv.client.reads import ReadCall
-from kvorum.kv.client.router import Router
-from kvorum.kv.client.selector import Action, ServerSelector
-from kvorum.kv.client.session import MEMBERS_S
-from kvorum.kv.client.writer import ACKNOWLEDGE_S, SESSION_BITS
+from kvorum.kv.clerk.admin import NodeRequest
+from kvorum.kv.clerk.outcomes import NEVER, Completion, Failed, Ok, Unknown
+from kvorum.kv.clerk.reads import ReadCall
+from kvorum.kv.clerk.router import Router
+from kvorum.kv.clerk.selector import Action, ServerSelector
+from kvorum.kv.clerk.session import MEMBERS_S
+from kvorum.kv.clerk.writer import ACKNOWLEDGE_S, SESSION_BITS
 from kvorum.kv.commands import encode
 from kvorum.kv.commands.command import Key, Value
 from kvorum.kv.commands.get import Get
@@ -40,7 +40,7 @@ from kvorum.messages.client import (
     WriteResponse,
 )
 from kvorum.messages.errors import ErrorCode
-from tests.kv.client.simulation import Simulation, check
+from tests.kv.clerk.simulation import Simulation, check
 
 
 def heal_and_settle(simulation):

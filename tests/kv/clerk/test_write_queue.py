@@ -2,9 +2,9 @@
 
 import pytest
 
-from kvorum.kv.client.op import create, delete_prefix, previous, put
-from kvorum.kv.client.outcomes import NEVER, Failed, Ok, Unknown
-from kvorum.kv.client.write_queue import (
+from kvorum.kv.clerk.op import create, delete_prefix, previous, put
+from kvorum.kv.clerk.outcomes import NEVER, Failed, Ok, Unknown
+from kvorum.kv.clerk.write_queue import (
     NOOP,
     REQUEST_BYTES,
     TRANSMISSIONS_MAX,

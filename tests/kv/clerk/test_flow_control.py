@@ -2,7 +2,7 @@
 
 from random import Random
 
-from kvorum.kv.client.flow_control import WINDOW_MAX, FlowControl
+from kvorum.kv.clerk.flow_control import WINDOW_MAX, FlowControl
 from kvorum.messages.errors import ErrorCode
 
 

@@ -2,9 +2,9 @@
 
 from random import Random
 
-from kvorum.kv.client.login import Credentials
-from kvorum.kv.client.outcomes import Failed, Ok
-from kvorum.kv.client.router import Router
+from kvorum.kv.clerk.login import Credentials
+from kvorum.kv.clerk.outcomes import Failed, Ok
+from kvorum.kv.clerk.router import Router
 from kvorum.messages.access import password_secret
 from kvorum.messages.client import (
     ErrorResponse,
@@ -15,7 +15,7 @@ from kvorum.messages.client import (
     ReadResponse,
 )
 from kvorum.messages.errors import ErrorCode
-from tests.kv.client.test_router import Harness
+from tests.kv.clerk.test_router import Harness
 
 
 def unauthenticated_client(credentials: Credentials | None) -> tuple[Harness, str, ReadRequest]:

@@ -1,1 +1,0 @@
-"""The sans-IO core of the client: request builders, routing, retries and the watch loop."""
