@@ -20,10 +20,8 @@ import ngh2
 from kvorum.cluster.testing import Cluster
 from kvorum.gateways.etcd.protobuf.etcdserverpb_pb2 import PutRequest, RangeRequest
 from kvorum.gateways.etcd.transport.grpc import framed, length_prefix
-from tests.cluster.stress.isolation import WARM_UP_S, Progress, main, measure_calls
+from tests.cluster.stress.isolation import WARM_UP_S, Progress, is_isolated, main, measure_calls
 from tests.gateways.etcd.test_gateway import free_port, standalone
-
-SLOWDOWN_MAX, TOLERATED_MS = 20, 100
 
 PUT = framed(PutRequest(key=b"greedy", value=bytes(100)))
 LARGE_PUT = framed(PutRequest(key=b"large", value=bytes(2**20)))
@@ -129,9 +127,7 @@ def run(name: str, nodes: int, seconds: float) -> bool:
             attacker.join()
     columns = [f"{call} {each.next_to(idle[call])}" for call, each in attacked.items()]
     print(f"{name:12}", *columns, f"attacker {rate:,.0f}/s", sep=" | ")
-    return all(
-        attacked[call].p90 <= max(SLOWDOWN_MAX * idle[call].p90, TOLERATED_MS) for call in idle
-    )
+    return is_isolated(idle, attacked)
 
 
 if __name__ == "__main__":

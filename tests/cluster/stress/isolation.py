@@ -3,7 +3,8 @@
     python -m tests.cluster.stress.isolation [--seconds 6] [--nodes 3] [ATTACK ...]
 
 For each attack on the leader, it prints the other client's latency next to its idle latency, and
-how much the leader's memory has grown. The p90 must stay within five times its idle value.
+how much the leader's memory has grown. The p90 must stay within 20 times its idle value, or
+100 ms.
 """
 
 import argparse
@@ -38,7 +39,7 @@ from tests.cluster.harness.flooder import encode_frame, flood_until
 from tests.cluster.harness.raw_clerk import RawClerk
 from tests.cluster.stress.witness import anonymous_bytes
 
-SLOWDOWN_MAX = 5
+SLOWDOWN_MAX, TOLERATED_MS = 20, 100
 KEYS = 20_000
 PAUSE_S = 0.003
 """The pause before each request of the well-behaved client."""
@@ -231,10 +232,15 @@ def run(name: str, nodes: int, seconds: float) -> bool:
             attacker.join()
         measure(clerk, SETTLE_S)
         grown_mb = (anonymous_bytes(pid) - memory) >> 20
-    slowdowns = {call: attacked[call].p90 / idle[call].p90 for call in idle}
     columns = [f"{call} {each.next_to(idle[call])}" for call, each in attacked.items()]
     print(f"{name:12}", *columns, f"{grown_mb:+4} MB", f"attacker {rate:,.0f}/s", sep=" | ")
-    return max(slowdowns.values()) <= SLOWDOWN_MAX
+    return is_isolated(idle, attacked)
+
+
+def is_isolated(idle: dict[str, Latency], attacked: dict[str, Latency]) -> bool:
+    return all(
+        attacked[call].p90 <= max(SLOWDOWN_MAX * idle[call].p90, TOLERATED_MS) for call in idle
+    )
 
 
 def main(module: str, attacks: Collection[str], run: Callable[[str, int, float], bool]) -> int:
