@@ -171,20 +171,12 @@ class Transport:
 
     def submit(self, request: Request[T]) -> Future[T]:
         """Send a request, and return a future for its result."""
-        future, _ = self.open(request, None)
+        future, _ = self._submit(request, None)
         return future
 
-    def open(
-        self, request: Request[T], stream: Stream | None
-    ) -> tuple[Future[T], Callable[[], None]]:
-        """Like `submit`, but with a watch's stream; see `AsyncTransport.open`."""
-        runner = self._current_runner(request)
-        future = _FutureCall(request)
-        read = runner.submit(future, stream)
-        if read is not None and request.consistency == WAIT:
-            future.add_done_callback(lambda _: runner.cancel_if_cancelled(future, read))
-        runner.ensure_running()
-        return future, partial(runner.resume, future, read)
+    def open(self, request: Request[T], stream: Stream) -> tuple[Future[T], Callable[[], None]]:
+        """Open a watch's stream; see `AsyncTransport.open`."""
+        return self._submit(request, stream)
 
     def check_may_block(self) -> None:
         """Raise RuntimeError if called from a future's callback.
@@ -200,6 +192,17 @@ class Transport:
             self.is_closed = True
         if self._runner is not None:
             self._runner.close()
+
+    def _submit(
+        self, request: Request[T], stream: Stream | None
+    ) -> tuple[Future[T], Callable[[], None]]:
+        runner = self._current_runner(request)
+        future = _FutureCall(request)
+        read = runner.submit(future, stream)
+        if read is not None and request.consistency == WAIT:
+            future.add_done_callback(lambda _: runner.cancel_if_cancelled(future, read))
+        runner.ensure_running()
+        return future, partial(runner.resume, future, read)
 
     def _current_runner(self, request: AnyRequest) -> "Runner":
         runner = self._runner
