@@ -11,16 +11,16 @@ from kvorum.bench.work import ROWS, Work, measure
 TOLERANCE = 1.1
 
 BUDGETS = {
-    "put-1": Work(calls=816, written_bytes=2_045),
-    "put-1000": Work(calls=67, written_bytes=2_077),
-    "txn-1": Work(calls=923, written_bytes=2_168),
-    "txn-1000": Work(calls=178, written_bytes=2_200),
-    "get-1": Work(calls=309, written_bytes=0),
-    "get-1000": Work(calls=42, written_bytes=0),
-    "scan-1": Work(calls=406, written_bytes=0),
-    "scan-1000": Work(calls=0.7, written_bytes=0),
-    "watch-1": Work(calls=1_203, written_bytes=2_168),
-    "watch-100": Work(calls=131, written_bytes=22),
+    "put-1": Work(calls=519, written_bytes=2_051),
+    "put-1000": Work(calls=35.2, written_bytes=2_077),
+    "txn-1": Work(calls=589, written_bytes=2_174),
+    "txn-1000": Work(calls=102.1, written_bytes=2_200),
+    "get-1": Work(calls=200, written_bytes=0),
+    "get-1000": Work(calls=27.6, written_bytes=0),
+    "scan-1": Work(calls=291, written_bytes=0),
+    "scan-1000": Work(calls=0.55, written_bytes=0),
+    "watch-1": Work(calls=753, written_bytes=2_174),
+    "watch-100": Work(calls=73, written_bytes=22),
 }
 """Recorded with Python 3.11 and pages of 4 KiB. Later versions inline comprehensions."""
 
