@@ -289,6 +289,8 @@ class SimulatedClerk(ClientProcess):
                 self._calls.check_read(operation, range(floor, reply.revision + 1), value)
         elif isinstance(reply, WatchEvents):
             self._timeline.stats["watch updates"] += 1
+            splits = sum(update.offset > 0 for update in reply.updates)
+            self._timeline.stats["revisions split between responses"] += splits
 
     def _check_session_rate(self) -> None:
         """Check that the client does not retry OpenSession in a tight loop."""
