@@ -387,7 +387,16 @@ class Node:
         )
         return KVServerActor(
             self._context,
-            Server(info, limits, flush_at, [system, *regions], time.monotonic(), probe, store),
+            Server(
+                info,
+                limits,
+                flush_at,
+                [system, *regions],
+                time.monotonic(),
+                probe,
+                store,
+                time.time,
+            ),
             config.listen_address(address, "client"),
             port_keys(config, address, self._key),
             config.raft.transfer_timeout_ms / 1000,

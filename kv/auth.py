@@ -30,6 +30,7 @@ from .commands import COMMANDS, OPCODES, Kind
 from .commands.command import Command, Rejected
 from .commands.delete import DeleteRange
 from .commands.increment import Increment
+from .commands.move import MoveFirst
 from .commands.put import PutWithOptions
 from .commands.scan import Count, Scan
 from .commands.transaction import Transaction
@@ -88,6 +89,10 @@ class Guard:
         action = WRITE if spec.kind is Kind.WRITE else READ
         if isinstance(command, DeleteRange | Scan | Count):
             return self.allows(action, command.space or b"", command.start, command.end)
+        if type(command) is MoveFirst:
+            source = command.space or b"", command.start, command.end
+            may_take = self.allows(READ, *source) and self.allows(WRITE, *source)
+            return may_take and self.allows_key(WRITE, command.space or b"", command.target)
         if not spec.single_key:
             return not spec.needs_admin
         space, key = fields.space or b"", fields.key

@@ -11,7 +11,7 @@ from ...messages.client import RENEW, STALE, Operation, ReadRequest, ReadRespons
 from ...messages.client_codec import OPERATIONS_MAX
 from ...messages.errors import ErrorCode
 from ...messages.peer import SYSTEM_REGION
-from ..commands import COMMANDS, OPCODE, OPCODES, SUBJECT, Cost, revision_of
+from ..commands import COMMANDS, OPCODE, OPCODES, SUBJECT, TRANSACTION, Cost, revision_of
 from ..commands.leases import Renew
 from ..commands.scan import Count, Scan
 from ..unique import Unique
@@ -28,7 +28,9 @@ This keeps the number of leases per request below the server's limit.
 """
 
 _RENEW = OPCODES[Renew]
-_HEAVY_OPCODES = {opcode for opcode, spec in COMMANDS.items() if spec.cost is Cost.HEAVY}
+_HEAVY_OPCODES = {TRANSACTION} | {
+    opcode for opcode, spec in COMMANDS.items() if spec.cost is Cost.HEAVY
+}
 _RANGE_OPCODES = OPCODES[Scan], OPCODES[Count]
 _SINGLE_KEY_OPCODES = {opcode for opcode, spec in COMMANDS.items() if spec.single_key}
 
@@ -247,4 +249,6 @@ def _array_outcome(operation: Operation, value: tuple[Any, ...], revision: int) 
     # revision would miss those changes, so report the revision that was read.
     if operation[OPCODE] in _RANGE_OPCODES and not revision_of(operation):
         revision = fields[0]
+    elif operation[OPCODE] == TRANSACTION:
+        revision, fields = fields[0], fields[1:]
     return new_ok((fields, revision))

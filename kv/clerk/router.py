@@ -23,7 +23,7 @@ from ...messages.client_codec import REQUEST_HEADER_BYTES, request_bytes_max
 from ...messages.codec import CodecError
 from ...messages.errors import ErrorCode
 from ...messages.peer import SYSTEM_REGION
-from ..commands import OPCODE, SPACE, encode, is_write
+from ..commands import OPCODE, SPACE, encode
 from ..commands.validate import SizeLimits, Validator
 from .admin import NodeCalls, NodeRequest
 from .follow_up import PARTIAL_OPCODES, FollowedCall, follow_up, is_complete
@@ -361,7 +361,7 @@ class Router:
         """
         if not isinstance(outcome, Ok):
             # If the results of a transaction cannot be fetched, it has still been applied.
-            return Unknown(outcome.code) if call.reads and is_write(call.operation) else outcome
+            return Unknown(outcome.code) if call.reads and call.read is None else outcome
         reads, value = call.reads, outcome.value
         if reads is None:
             if is_complete(call.operation, value):

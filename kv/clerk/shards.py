@@ -43,7 +43,14 @@ from ..commands.scan import (
     Scan,
     without_values,
 )
-from ..commands.spans import COMPACT, RANGE_OPCODES, SINGLE_KEY_OPCODES, sharding_error, spans_of
+from ..commands.spans import (
+    COMPACT,
+    MOVE_FIRST,
+    RANGE_OPCODES,
+    SINGLE_KEY_OPCODES,
+    sharding_error,
+    spans_of,
+)
 from ..commands.watch import Changes
 from .outcomes import NEVER, Failed, Ok, Outcome, Token, Unknown
 from .reads import ReadCall
@@ -59,7 +66,7 @@ LINEARIZABLE_LIST_S = 1.0
 _REROUTED = {ErrorCode.SHARDED, ErrorCode.REGION_SEALED, ErrorCode.REGION_GONE}
 _MISROUTED = {ErrorCode.WRONG_REGION, ErrorCode.CROSS_SHARD}
 _TRANSIENT = {ErrorCode.UNAVAILABLE, ErrorCode.OVERLOADED, ErrorCode.QUEUE_FULL}
-_KEYED_OPCODES = RANGE_OPCODES | SINGLE_KEY_OPCODES
+_SPACE_OPCODES = RANGE_OPCODES | SINGLE_KEY_OPCODES | {COMPACT, MOVE_FIRST}
 _SPACE = itemgetter(SPACE)
 _REVISION_SORTS = SORT_OPTIONS["create_revision"] | SORT_OPTIONS["mod_revision"]
 
@@ -69,7 +76,7 @@ def named_space(operation: Operation) -> bytes | None:
 
     The operation must already be validated.
     """
-    if operation[OPCODE] in _KEYED_OPCODES or operation[OPCODE] == COMPACT:
+    if operation[OPCODE] in _SPACE_OPCODES:
         space: bytes | None = operation[SPACE]
         return space
     if operation[OPCODE] == TRANSACTION:

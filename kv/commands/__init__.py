@@ -19,6 +19,7 @@ from .get import Get, Lookup
 from .increment import Increment
 from .leases import Grant, ListLeases, Renew, Revoke, TimeToLive
 from .members import MoveLeader, RemoveMember, SetLearner, SetMember, SetOutage
+from .move import MoveFirst
 from .put import Append, Put, PutWithOptions
 from .regions import (
     AdvanceRegion,
@@ -38,7 +39,7 @@ from .regions import (
 from .scan import Count, Scan
 from .spaces import CreateSpace, DropSpace, ListSpaces
 from .transaction import UNCHANGED, Compare, Transaction
-from .ttl import Clock, Expire, Ttl
+from .ttl import Clock, Expire, Ttl, WallClock
 from .watch import Changes
 
 FEATURE_LEVEL = 1
@@ -137,6 +138,8 @@ COMMANDS: dict[int, Spec] = {
     46: Spec(GetBackupRecord, Kind.READ, on_full_disk=True),
     47: Spec(SetOutage, Kind.WRITE, on_full_disk=True, needs_admin=True),
     48: Spec(CancelMove, Kind.WRITE, on_full_disk=True, needs_admin=True),
+    49: Spec(MoveFirst, Kind.WRITE, Cost.HEAVY, adds_data=True),
+    50: Spec(WallClock, Kind.READ, on_full_disk=True),
 }
 """All commands by opcode. Opcodes are part of the wire and log formats: never reuse one."""
 

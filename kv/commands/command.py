@@ -7,7 +7,7 @@ A command that may visit any number of keys implements `apply` as a generator, w
 each chunk. The node can then do other work before it resumes the command (decision 0050).
 """
 
-from collections.abc import Generator, Iterator, Mapping
+from collections.abc import Callable, Generator, Iterator, Mapping
 from contextlib import AbstractContextManager
 from typing import TYPE_CHECKING, Any, NamedTuple, NewType, Protocol, TypeVar
 
@@ -244,6 +244,9 @@ class View(Protocol):
     replicas. The costs that a command yields when it pauses may differ between replicas.
     """
 
+    wall_clock: Callable[[], float]
+    """Returns this node's Unix time. It differs between replicas, so a write must not call it."""
+
     @property
     def revision(self) -> int:
         """The revision of the last committed change."""
@@ -277,6 +280,12 @@ class View(Protocol):
     def keys(self, space: bytes | None) -> KeyReader:
         """Return the keys of a keyspace, or reject the command if the keyspace does not exist."""
 
+    def authorize(self, command: "Command") -> None:
+        """Reject the command unless the user has the permissions that it needs.
+
+        For a transaction, both branches are checked, including the one that does not run.
+        """
+
     def lease_ids(self, after: int, limit: int) -> Sliced[list[int]]:
         """Return the first `limit` lease IDs above `after`, in ascending order."""
 
@@ -298,12 +307,6 @@ class Txn(View, Protocol):
 
     def leases(self) -> Leases:
         """Return the interface for granting, renewing and revoking leases in this transaction."""
-
-    def authorize(self, command: "Command") -> None:
-        """Reject the command unless the user has the permissions that it needs.
-
-        For a transaction, both branches are checked, including the one that does not run.
-        """
 
     def admin(self) -> AdminActions:
         """Return the interface for administrative operations.

@@ -11,16 +11,17 @@ from . import COMMANDS, OPCODE, OPCODES, TRANSACTION, decode
 from .command import Noop
 from .compact import Compact
 from .delete import DeleteRange
+from .move import MoveFirst
 from .put import PutWithOptions
 from .scan import Count, Scan
-from .ttl import Clock
+from .ttl import Clock, WallClock
 from .watch import Changes
 
 RANGE_OPCODES = frozenset(OPCODES[command] for command in (DeleteRange, Scan, Count, Changes))
 SINGLE_KEY_OPCODES = frozenset(opcode for opcode, spec in COMMANDS.items() if spec.single_key)
-COMPACT = OPCODES[Compact]
+COMPACT, MOVE_FIRST = OPCODES[Compact], OPCODES[MoveFirst]
 
-_KEYLESS_OPCODES = OPCODES[Noop], OPCODES[Clock]
+_KEYLESS_OPCODES = OPCODES[Noop], OPCODES[Clock], OPCODES[WallClock]
 _PUT_WITH_OPTIONS, _DELETE_RANGE = OPCODES[PutWithOptions], OPCODES[DeleteRange]
 
 
@@ -51,6 +52,9 @@ def spans_of(operation: Operation) -> Iterator[Span]:
         yield Span(command.space or b"", (command.key, command.key + b"\0"), has_lease)
     elif opcode in RANGE_OPCODES:
         yield Span(command.space or b"", (command.start, command.end))
+    elif opcode == MOVE_FIRST:
+        yield Span(command.space or b"", (command.start, command.end))
+        yield Span(command.space or b"", (command.target, command.target + b"\0"))
     elif opcode == COMPACT:
         yield Span(command.space or b"", (b"", b""))
     elif opcode not in _KEYLESS_OPCODES:
@@ -64,7 +68,7 @@ def sharding_error(operation: Operation, space: bytes, sharding: Sharding) -> Er
     Being in the same region is not enough, because a later split could separate them.
     """
     shard: KeyRange | None = None
-    needs_one_shard = operation[OPCODE] in (TRANSACTION, COMPACT)
+    needs_one_shard = operation[OPCODE] in (TRANSACTION, COMPACT, MOVE_FIRST)
     for span in spans_of(operation):
         if span.has_lease:
             return ErrorCode.LEASE_UNSUPPORTED

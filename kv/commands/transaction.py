@@ -7,7 +7,16 @@ from typing import Any, NamedTuple
 from ...messages import history
 from ...messages.errors import ErrorCode
 from ...messages.history import KeyRange, Record, Row, split_position
-from .command import STEP_BYTES, Command, Keys, Rejected, Sliced, Txn, approximate_size, execute
+from .command import (
+    STEP_BYTES,
+    Command,
+    KeyReader,
+    Rejected,
+    Sliced,
+    View,
+    approximate_size,
+    execute,
+)
 from .get import Get, Lookup
 from .put import Append, Put, PutWithOptions
 from .scan import Scan
@@ -64,7 +73,7 @@ class Compare(NamedTuple):
         """
         raise TypeError("a compare has no truth value; pass each compare separately in `when`")
 
-    def holds(self, txn: Txn) -> Sliced[bool]:
+    def holds(self, txn: View) -> Sliced[bool]:
         """Evaluate the condition."""
         target, _, start, end, operand, space = self
         keys = txn.keys(space)
@@ -87,7 +96,7 @@ class Compare(NamedTuple):
         row = _MISSING if record is None else (self.start, *record)
         return RELATIONS[self.relation](_OPERANDS[self.target](row), self.operand)
 
-    def _holds_for_range(self, txn: Txn, keys: Keys) -> Sliced[bool]:
+    def _holds_for_range(self, txn: View, keys: KeyReader) -> Sliced[bool]:
         relation, operand_of = RELATIONS[self.relation], _OPERANDS[self.target]
         rest: KeyRange | None = self.start, self.end
         is_empty = True
@@ -102,7 +111,7 @@ class Compare(NamedTuple):
         return not is_empty or self.holds_for(None)
 
 
-def _is_unchanged(keys: Keys, key_range: KeyRange, since: int) -> Sliced[bool]:
+def _is_unchanged(keys: KeyReader, key_range: KeyRange, since: int) -> Sliced[bool]:
     offset = 0
     while True:
         chunk = keys.events(key_range, since, offset, previous=False)
@@ -117,7 +126,8 @@ class Transaction(NamedTuple):
     """Run `then` if all compares hold, and `otherwise` if not. Returns (succeeded, results).
 
     All writes share one revision. As in etcd, every compare is evaluated before the first command
-    runs, including the compares of nested transactions.
+    runs, including the compares of nested transactions. A transaction without writes may be sent as
+    a read, which bypasses the log.
 
     If a read's result is too large for the response, it is replaced by None, and the client must
     fetch it separately. The returned tuple then has a third element, which lists each such read as
@@ -128,13 +138,13 @@ class Transaction(NamedTuple):
     then: tuple[Command, ...]
     otherwise: tuple[Command, ...]
 
-    def apply(self, txn: Txn) -> Sliced[tuple[Any, ...]]:
+    def apply(self, txn: View) -> Sliced[tuple[Any, ...]]:
         txn.authorize(self)
         branch = yield from self._choose_branch(txn)
         result, _ = yield from branch.run(txn, 0)
         return result
 
-    def _choose_branch(self, txn: Txn) -> Sliced["_Branch"]:
+    def _choose_branch(self, txn: View) -> Sliced["_Branch"]:
         succeeded = True
         for compare in self.compares:
             succeeded = yield from compare.holds(txn)
@@ -154,7 +164,7 @@ class _Branch(NamedTuple):
     succeeded: bool
     commands: list[Any]  # a nested transaction is represented by its own branch
 
-    def run(self, txn: Txn, size: int) -> Sliced[tuple[tuple[Any, ...], int]]:
+    def run(self, txn: View, size: int) -> Sliced[tuple[tuple[Any, ...], int]]:
         """Run the commands in this branch of a transaction, and return `(result, new size)`.
 
         `size` is the approximate total, in bytes, of the transaction's results so far, and is used
@@ -188,7 +198,7 @@ class _Branch(NamedTuple):
         return (self.succeeded, tuple(results)), size
 
 
-def _position_of_read(command: Command, txn: Txn) -> tuple[int, int] | None:
+def _position_of_read(command: Command, txn: View) -> tuple[int, int] | None:
     """Return the (revision, offset) at which a read in a transaction saw the keys.
 
     If the read's result is too large for the response, the client uses this to fetch it separately.

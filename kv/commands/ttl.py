@@ -51,3 +51,10 @@ class Clock(NamedTuple):
 
     def apply(self, view: View) -> int:
         return view.now_ms
+
+
+class WallClock(NamedTuple):
+    """Return the serving node's Unix time in milliseconds. It can never be part of a log entry."""
+
+    def apply(self, view: View) -> int:
+        return int(view.wall_clock() * 1000)

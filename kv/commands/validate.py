@@ -23,6 +23,7 @@ from .command import (
 from .leases import LeaseIds
 from .members import RemoveMember, SetLearner, SetMember, SetOutage
 from .transaction import RELATIONS, UNCHANGED, VALUE, Compare
+from .ttl import WallClock
 
 LIST_LENGTH_MAX = 1_024
 """The length limit for a transaction's compares, each of its branches, and a Renew's lease IDs."""
@@ -33,7 +34,9 @@ NESTING_MAX = 16
 _MEMBER_CHANGES = {OPCODES[each] for each in (SetMember, SetLearner, RemoveMember, SetOutage)}
 _COSTLY = {TRANSACTION} | {code for code, spec in COMMANDS.items() if spec.cost is not Cost.LIGHT}
 _WRITES = {opcode for opcode, spec in COMMANDS.items() if spec.kind is Kind.WRITE}
-_NESTABLE = {opcode for opcode, spec in COMMANDS.items() if spec.kind is not Kind.WATCH}
+_READS = {TRANSACTION} | (COMMANDS.keys() - _WRITES)
+_WATCHES = {opcode for opcode, spec in COMMANDS.items() if spec.kind is Kind.WATCH}
+_DETERMINISTIC = COMMANDS.keys() - {OPCODES[WallClock]}
 _NO_TEXT = (bytes,)  # otherwise msgspec accepts base64 text in place of bytes
 
 
@@ -101,7 +104,8 @@ class Validator:
         self._reads = reads
         self._limits = limits
         self._txn_bytes_max = request_bytes_max(limits.value_bytes_max) - REQUEST_HEADER_BYTES
-        self._allowed = COMMANDS.keys() - _WRITES if reads else _WRITES
+        self._allowed = _READS if reads else _WRITES
+        self._nestable = (_READS if reads else _DETERMINISTIC) - _WATCHES
 
     def first_too_large(self, operations: tuple[Operation, ...], depth: int = 0) -> int | None:
         """Validate a request, and return the index of its first oversized operation, or None.
@@ -117,7 +121,7 @@ class Validator:
         """
         if not depth:
             self.changes_members = False
-        allowed, is_costly = _NESTABLE if depth else self._allowed, False
+        allowed, is_costly = self._nestable if depth else self._allowed, False
         for index, operation in enumerate(operations):
             opcode = operation[OPCODE]
             if opcode not in allowed:
@@ -134,14 +138,14 @@ class Validator:
                 self.changes_members = True
             is_costly = is_costly or opcode in _COSTLY
         if is_costly and not depth and len(operations) > 1:
-            _check_costs(operations)
+            _check_costs(operations, reads=self._reads)
         return None
 
     def _check_is_unknown_read(self, opcode: int, index: int) -> None:
         if opcode in COMMANDS:
             raise CodecError(
                 f"opcode {opcode} is misplaced: reads and writes need separate requests,"
-                " and a transaction cannot contain a watch"
+                " a transaction cannot contain a watch, and only a read-only one can read the time"
             )
         if not self._reads:
             raise UnknownOperation(opcode, index)
@@ -173,8 +177,8 @@ def _check_shape(operation: Operation) -> None:
         raise CodecError(f"an operation with opcode {opcode} is malformed: {error}") from None
 
 
-def _check_costs(operations: tuple[Operation, ...]) -> None:
-    costs = list(map(cost_of, operations))
+def _check_costs(operations: tuple[Operation, ...], *, reads: bool) -> None:
+    costs = [Cost.HEAVY] if reads else list(map(cost_of, operations))
     if Cost.HEAVY in costs:
         raise CodecError("a range operation or a large transaction must be sent in its own request")
     if costs.count(Cost.LARGE_RESULT) > LARGE_RESULTS_MAX:

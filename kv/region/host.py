@@ -212,3 +212,4 @@ class Host(NamedTuple):
     timers: Timers
     wake: Callable[[int], None]  # gives a region a turn
     is_flush_behind: Callable[[], bool]  # whether writes must wait until a flush frees memory
+    wall_clock: Callable[[], float]  # the Unix time, which only clients use

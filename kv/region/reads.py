@@ -7,7 +7,7 @@ from ...messages.access import USERS
 from ...messages.client import LEASE, RENEW, STALE, ReadRequest, ReadResponse
 from ...messages.errors import ErrorCode
 from ...messages.payload import UnsupportedFeatureLevel
-from ..commands import SPACE, decode, revision_of
+from ..commands import OPCODE, SPACE, TRANSACTION, decode, revision_of
 from ..commands.command import Rejected, Sliced, approximate_size
 from ..state.machine import StateMachine
 from .host import LARGE_BYTES, Host
@@ -112,6 +112,8 @@ class Reads:
                     raise Rejected(code)  # noqa: TRY301 - like the command's own errors
                 value = decode(operation).apply(view)
                 if hasattr(value, "__next__"):  # such a command is alone in its request
+                    if operation[OPCODE] == TRANSACTION:
+                        value = _with_revision(view.revision, value)
                     return self._continue(client, LongRead(request.request_id, value, machine))
                 if type(value) is not bytes:
                     value = _wire_format(value)
@@ -187,6 +189,12 @@ def split_values(values: tuple[Any, ...], size: int) -> Iterator[tuple[int, tupl
             offset, part_size = index, 0
         part_size += value_size
     yield offset, values[offset:], part_size
+
+
+def _with_revision(revision: int, transaction: Sliced[tuple[Any, ...]]) -> Sliced[tuple[Any, ...]]:
+    """Prepend the revision that a transaction reads, because the store may advance meanwhile."""
+    result = yield from transaction
+    return (revision, *result)
 
 
 def _wire_format(value: Any) -> Any:  # noqa: ANN401 - any command's result

@@ -237,7 +237,7 @@ class Replica:
         guard = self._host.system.machine.auth.guard(user)
         if user is None and guard is not None:  # a lagging node may have admitted the request
             return None
-        return ReadView(self.machine, guard, self.now_ms)
+        return ReadView(self.machine, guard, self.now_ms, self._host.wall_clock)
 
     def refuse(self, client: bytes, session: int, number: int, code: int) -> None:
         """Send a client an error response, including the leader's address if it is known.

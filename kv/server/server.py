@@ -4,7 +4,7 @@ In each turn, the actor passes in every message that has arrived and then calls 
 returns everything to send. Without messages, it waits until `timers.due_ms`.
 """
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from typing import Any, NamedTuple
 
 from ...messages.client import (
@@ -86,6 +86,7 @@ class Server:
         now_s: The current time on the clock that is passed to `tick`.
         probe: Reports process metrics, such as memory and disk usage.
         store: The storage for the regions of sharded spaces.
+        wall_clock: Returns the Unix time, for clients that ask for it.
 
     Attributes:
         timers: All periodic and delayed work. The actor may add its own.
@@ -101,6 +102,7 @@ class Server:
         now_s: float,
         probe: HostProbe | None = None,
         store: StoreSetup | None = None,
+        wall_clock: Callable[[], float] = float,
     ) -> None:
         self.regions: dict[int, Region] = {}
         self.limits = limits
@@ -133,6 +135,7 @@ class Server:
             self.timers,
             self._pending.setdefault,
             self._flush_policy.is_behind,
+            wall_clock,
         )
         system, *others = sorted(regions, key=lambda setup: setup.id)
         self.system = self.regions[SYSTEM_REGION] = Region(system, host)

@@ -66,12 +66,20 @@ class ReadView:
         machine: The state to read.
         guard: The user's permissions, or None if the user may do everything.
         now_ms: The time against which the remaining time of leases is reported.
+        wall_clock: Returns the node's Unix time. Without it, that time is 0.
     """
 
-    def __init__(self, machine: "StateMachine", guard: Guard | None, now_ms: int) -> None:
+    def __init__(
+        self,
+        machine: "StateMachine",
+        guard: Guard | None,
+        now_ms: int,
+        wall_clock: Callable[[], float] = float,
+    ) -> None:
         self.machine = machine
         self.guard = guard
         self.now_ms = now_ms
+        self.wall_clock = wall_clock
         self.catalog = machine.catalog
         self.revision = machine.revision
         self.users_revision = machine.users_revision
@@ -118,6 +126,10 @@ class ReadView:
     def lease(self, lease: int) -> Lease | None:
         """Return a lease's state, or None if it does not exist."""
         return self.machine.leases.get(lease)
+
+    def authorize(self, command: Command) -> None:
+        if self.guard is not None and not self.guard.allows_command(command):
+            raise Rejected(ErrorCode.PERMISSION_DENIED)
 
     def lease_ids(self, after: int, limit: int) -> Sliced[list[int]]:
         _, end = index.LEASES
@@ -222,10 +234,6 @@ class WriteTxn(ReadView):
             self.defer(self._leases.commit)
         return self._leases
 
-    def authorize(self, command: Command) -> None:
-        if self.guard is not None and not self.guard.allows_command(command):
-            raise Rejected(ErrorCode.PERMISSION_DENIED)
-
     def admin(self) -> "AdminWriter":
         if self.guard is not None:
             raise Rejected(ErrorCode.PERMISSION_DENIED)
@@ -323,7 +331,11 @@ class SpaceReader:
     def get(self, key: bytes) -> bytes | None:
         if self._guard is not None:
             self._guard.check_key(READ, self._space.name, key)
-        value = self._keyspace.get(key, self._current)
+        view, machine = self._view, self._view.machine
+        is_current = (
+            view.revision == machine.revision and view.users_revision == machine.users_revision
+        )
+        value = self._keyspace.get(key, self._current if is_current else self._position(0, 0))
         if value:
             self._view.steps += len(value) // STEP_BYTES
         return value

@@ -15,12 +15,13 @@ from typing import Any
 from ...kv.clerk.follow_up import follow_up, is_complete
 from ...kv.clerk.outcomes import Failed, Ok, Outcome, Unknown
 from ...kv.commands import decode, encode, is_write
-from ...kv.commands.command import Key, Rejected, Value
+from ...kv.commands.command import Command, Key, Rejected, Value
 from ...kv.commands.delete import Delete
 from ...kv.commands.get import Get
 from ...kv.commands.increment import Increment
 from ...kv.commands.put import Append, Put
 from ...kv.commands.scan import Count, Scan
+from ...kv.commands.transaction import Transaction
 from ...kv.commands.watch import Changes
 from ...messages.client import Operation, Result, WriteRequest, WriteResponse
 from ...messages.errors import ErrorCode
@@ -47,15 +48,11 @@ class ClientCall:
     command: Any
     operation: Operation  # the encoded command; the clerk's requests contain this very object
     called: int
+    is_read: bool = False
     is_stale: bool = False  # a read that may return any past state
     returned: float = NEVER
     outcome: Outcome | None = None
     executed: Result | None = None
-
-    @property
-    def is_read(self) -> bool:
-        """Whether the command is read-only."""
-        return not is_write(self.operation)
 
     def __str__(self) -> str:
         return f"{self.clerk} #{self.number} [{self.called}, {self.returned}] {self.command}"[:160]
@@ -85,13 +82,17 @@ class ClientCalls:
         self._promised_ms: dict[tuple[int, int], int] = {}
         self._expired_ms: dict[tuple[int, int], int] = {}
 
-    def begin(self, clerk: str, command: Any, *, stale: bool = False) -> ClientCall:  # noqa: ANN401
+    def begin(
+        self, clerk: str, command: Command, *, stale: bool = False, as_read: bool = False
+    ) -> ClientCall:
         """Record that a clerk has started a call, and return the record.
 
-        Set `stale` for a read that is allowed to return outdated data.
+        Set `stale` for a read that is allowed to return outdated data, and `as_read` for a
+        transaction that is sent as a read.
         """
         operation = encode(command)
-        call = ClientCall(clerk, len(self._calls) + 1, command, operation, self._next_time(), stale)
+        number, is_read = len(self._calls) + 1, as_read or not is_write(operation)
+        call = ClientCall(clerk, number, command, operation, self._next_time(), is_read, stale)
         self._calls.append(call)
         self.pending.add(call)
         self._by_operation[id(operation)] = call
@@ -219,12 +220,24 @@ class ClientCalls:
         responded.
         """
         command: Any = decode(operation)
+        if type(command) is Transaction:
+            self._check_read_transaction(operation, revisions, *value)
+            return
         is_sliced = type(command) in (Scan, Count)
         for revision in reversed(revisions) if is_sliced else ():
             with suppress(AssertionError, Rejected):
                 self._check_read_at(operation, revision, value)
                 return
         self._check_read_at(operation, revisions[-1], value)
+
+    def _check_read_transaction(
+        self, operation: Operation, revisions: range, code: int, revision: int, *result: object
+    ) -> None:
+        if code != ErrorCode.COMPACTED:  # while it was paused
+            self._stats["transactions served as reads"] += 1
+            assert code == ErrorCode.OK and revision in revisions, f"read: {code} at {revision}"
+            expected = self.model.at(revision).read(operation)
+            assert result == expected, f"read: expected {expected} at {revision}, got {result}"
 
     def _check_read_at(self, operation: Operation, revision: int, value: Any) -> None:  # noqa: ANN401
         past = self.model.at(revision)

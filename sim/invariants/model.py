@@ -4,7 +4,7 @@ It implements the interfaces of kv/commands/command.py, so the production comman
 """
 
 from collections import Counter
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import contextmanager
 from copy import copy
 from typing import Any, Self
@@ -79,6 +79,7 @@ class Model:
         self.revision = 1
         self.compacted = self.history_start = 0
         self.enforces_retention = True
+        self.wall_clock: Callable[[], float] = float
         self.value_bytes_max = VALUE_BYTES_LIMIT
         self.quotas = NO_QUOTAS
         self.membership = Membership()

@@ -19,6 +19,7 @@ from ...kv.commands.alarms import ListAlarms, SetAlarm
 from ...kv.commands.backups import GetBackupRecord, RecordBackup, RecordRestore
 from ...kv.commands.command import Bound, Command, Key, Name, Noop, Signed, SpaceName, Value
 from ...kv.commands.delete import Delete
+from ...kv.commands.get import Get
 from ...kv.commands.increment import Increment
 from ...kv.commands.leases import Grant, LeaseIds, ListLeases, Renew, TimeToLive
 from ...kv.commands.members import MoveLeader, RemoveMember, SetLearner, SetMember, SetOutage
@@ -26,7 +27,7 @@ from ...kv.commands.put import Append, Put
 from ...kv.commands.regions import ListRegions
 from ...kv.commands.scan import Scan
 from ...kv.commands.transaction import MOD_REVISION, UNCHANGED, VALUE, VERSION, Compare, Transaction
-from ...kv.commands.ttl import Clock, Ttl
+from ...kv.commands.ttl import Clock, Ttl, WallClock
 from ...kv.commands.watch import Changes
 from ...kv.state.sessions import SESSION_IDLE_MS
 from ...messages.client import (
@@ -67,7 +68,7 @@ UNSHARDED_COMMANDS = [
 ]
 """The commands that work without a sharded space. sim/regions/ covers the other commands."""
 
-UNVERSIONED_READS = (TimeToLive, ListLeases, ListAlarms, Ttl, Clock)
+UNVERSIONED_READS = (TimeToLive, ListLeases, ListAlarms, Ttl, Clock, WallClock)
 """Read commands whose results can change without a new revision, such as a remaining TTL.
 
 The simulation sends these commands only inside transactions. Outside a transaction, a read is
@@ -87,7 +88,7 @@ READ_COMMANDS = [
 TRANSACTION_COMMANDS = [
     spec.command
     for spec in UNSHARDED_COMMANDS
-    if spec.command not in (Noop, Transaction, Changes, *OPERATOR_COMMANDS)
+    if spec.command not in (Noop, Transaction, Changes, WallClock, *OPERATOR_COMMANDS)
 ]
 SINGLE_KEY_COMMANDS = [spec.command for spec in COMMANDS.values() if spec.single_key]
 """The commands that access one key. Clients batch a transaction that uses only these commands."""
@@ -131,6 +132,12 @@ class CommandGenerator:
             with suppress(ValueError):  # RaiseRevision cannot be limited to a space
                 return in_space(self._random.choice(SPACES), Request(command)).command
         return command
+
+    def read_transaction(self, key: bytes) -> Transaction:
+        """Return a transaction that reads `key` after a scan, during which it may be paused."""
+        compare = Compare(VERSION, self._random.randrange(4), key, key + b"\0", 1)
+        reads = Scan(Bound(b""), Bound(b""), 0, 10, 0), Get(Key(key))
+        return Transaction((compare,), reads, reads[::-1])
 
     def _simple(self, command_type: type[Command], key: bytes) -> Command:
         return command_type(*[self._field(name, kind, key) for name, kind in _fields(command_type)])
@@ -224,12 +231,18 @@ class SimulatedClerk(ClientProcess):
     def call_random(
         self, command_type: type[Command], key: bytes, consistency: int = LINEARIZABLE
     ) -> ClientCall:
-        """Submit a random command of this type."""
+        """Submit a random command of this type. A scan may become a read-only transaction."""
+        if command_type is Scan and self._timeline.random.random() < 0.5:
+            return self.call(self._commands.read_transaction(key), consistency, as_read=True)
         return self.call(self._commands.draw(command_type, key), consistency)
 
-    def call(self, command: Command, consistency: int = LINEARIZABLE) -> ClientCall:
+    def call(
+        self, command: Command, consistency: int = LINEARIZABLE, *, as_read: bool = False
+    ) -> ClientCall:
         """Submit a command, and return the record that will hold its outcome."""
-        call = self._calls.begin(self.name, command, stale=consistency in (STALE, WAIT))
+        call = self._calls.begin(
+            self.name, command, stale=consistency in (STALE, WAIT), as_read=as_read
+        )
         self._timeline.note(0, "calls:", call)
         deadline = self._deadline()
         if call.is_read:

@@ -15,10 +15,11 @@ from ...commands.delete import Delete, DeleteRange
 from ...commands.get import Get, Lookup
 from ...commands.increment import Increment
 from ...commands.leases import Grant, ListLeases, Renew, Revoke, TimeToLive
+from ...commands.move import MoveFirst
 from ...commands.put import KEEP_LEASE, KEEP_VALUE, MUST_EXIST, Append, Put, PutWithOptions
 from ...commands.scan import KEYS_ONLY, PAGE_KEYS, REVERSE, SORT_OPTIONS, Count, Scan, SortOrder
 from ...commands.transaction import VALUE, Compare, Transaction
-from ...commands.ttl import Clock, Expire, Ttl
+from ...commands.ttl import Clock, Expire, Ttl, WallClock
 from ...commands.watch import NO_DELETES, NO_PUTS, NOW, PAGED, PREVIOUS, Changes
 from .compares import EQUAL, NOT_EQUAL, ValueCompare, missing, recode_compare
 from .results import (
@@ -383,6 +384,17 @@ def delete_prefix(prefix: Text, *, timeout: float | None = None) -> Request[int]
     return delete_range(*key_range(to_bytes(prefix)), timeout=timeout)
 
 
+def move_first(
+    start: Text, end: Text, target: Text, *, timeout: float | None = None
+) -> Request[bytes]:
+    """Rename the first key in `[start, end)` to `target`, which then has no TTL or lease.
+
+    The result is the old name, or `b""` if the range is empty.
+    """
+    command = MoveFirst(Bound(to_bytes(start)), Bound(to_bytes(end)), encode_key(target))
+    return Request(command, timeout)
+
+
 # TTLs
 
 
@@ -421,6 +433,17 @@ def clock(
     return Request(Clock(), timeout, consistency_code(consistency))
 
 
+def wall_clock(
+    *, consistency: Consistency = "linearizable", timeout: float | None = None
+) -> Request[int]:
+    """Read the serving node's Unix time, in milliseconds. That node is normally the leader.
+
+    Unlike `clock`, it keeps running while the cluster is down, and it may jump. A transaction can
+    contain this request only if it is sent as a read.
+    """
+    return Request(WallClock(), timeout, consistency_code(consistency))
+
+
 # Transactions
 
 
@@ -429,11 +452,15 @@ def txn(
     then: Iterable[Request[Any]] = (),
     otherwise: Iterable[Request[Any]] = (),
     *,
+    consistency: Consistency | None = None,
     timeout: float | None = None,
 ) -> Request[TxnResult]:
     """Atomically run `then` if all compares in `when` hold, and `otherwise` if not.
 
     Transactions can be nested. The `timeout` and `consistency` of the inner requests are ignored.
+
+    With a `consistency`, the transaction must not contain writes, and is served like any other
+    read, without a log entry.
     """
     compares, branches = tuple(when), (tuple(then), tuple(otherwise))
     for compare in compares:
@@ -458,7 +485,8 @@ def txn(
         )
 
     commands = tuple(map(_COMMAND, branches[0])), tuple(map(_COMMAND, branches[1]))
-    return Request(Transaction(compares, *commands), timeout, None, parse, recode)
+    level = None if consistency is None else consistency_code(consistency)
+    return Request(Transaction(compares, *commands), timeout, level, parse, recode)
 
 
 def compare_and_set(

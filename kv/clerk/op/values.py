@@ -108,11 +108,13 @@ def to_seconds(duration: Duration, name: str) -> float:
     return duration
 
 
-def to_milliseconds(ttl: Duration) -> int:
+def to_milliseconds(ttl: Duration, name: str = "ttl") -> int:
     """Check a TTL and round it up to milliseconds."""
-    seconds = to_seconds(ttl, "ttl")
+    seconds = to_seconds(ttl, name)
     if not 0 < seconds <= TTL_S_MAX:
-        raise ValueError(f"ttl must be more than 0 and at most {TTL_S_MAX} seconds, not {seconds}")
+        raise ValueError(
+            f"{name} must be more than 0 and at most {TTL_S_MAX} seconds, not {seconds}"
+        )
     return math.ceil(seconds * 1000)
 
 

@@ -23,6 +23,8 @@ GOLDEN = [
     (op.in_space("s", op.put("k", "v")), (1, b"k", b"v", b"s")),
     (op.append("k", "v"), (2, b"k", b"v", None)),
     (op.delete("k"), (3, b"k", None)),
+    (op.move_first("a", "b", "k"), (49, b"a", b"b", b"k", None)),
+    (op.wall_clock(), (50,)),
     (op.increment("k", -5, ttl=1), (4, b"k", -5, 1_000, None)),
     (op.compact(7), (5, 7, None)),
     (op.create_space("s", history=7, value_bytes_max=8), (6, b"s", 7, 8)),
