@@ -65,12 +65,18 @@ if TYPE_CHECKING:
     )
     from .client.recipes.async_cache import AsyncCache
     from .client.recipes.async_election import AsyncElection
-    from .client.recipes.async_lock import AsyncLock
+    from .client.recipes.async_job_runner import AsyncRun
+    from .client.recipes.async_lock import AsyncLock, AsyncSemaphore
     from .client.recipes.async_queue import AsyncJob, AsyncQueue
+    from .client.recipes.async_scheduler import AsyncScheduler
     from .client.recipes.cache import Cache
     from .client.recipes.election import Election
-    from .client.recipes.lock import Lock
+    from .client.recipes.firings import Attempt, ScheduledJob
+    from .client.recipes.job_runner import Run
+    from .client.recipes.lock import Lock, Semaphore
     from .client.recipes.queue import Job, Queue
+    from .client.recipes.scheduler import Scheduler
+    from .client.recipes.tickets import DeadLetter, QueueCounts
     from .cluster.testing import Cluster, ClusterFailed
     from .config import ConfigError
 
@@ -87,8 +93,12 @@ __all__ = [
     "AsyncLock",
     "AsyncPipeline",
     "AsyncQueue",
+    "AsyncRun",
+    "AsyncScheduler",
+    "AsyncSemaphore",
     "AsyncTransaction",
     "AsyncWatch",
+    "Attempt",
     "BatchFailed",
     "Cache",
     "Clerk",
@@ -101,6 +111,7 @@ __all__ = [
     "Conflict",
     "Credentials",
     "CrossShard",
+    "DeadLetter",
     "DecodeError",
     "DiskFull",
     "Election",
@@ -125,9 +136,14 @@ __all__ = [
     "PermissionDenied",
     "Pipeline",
     "Queue",
+    "QueueCounts",
     "QuotaExceeded",
     "RegionBusy",
     "RegionInfo",
+    "Run",
+    "ScheduledJob",
+    "Scheduler",
+    "Semaphore",
     "TooLarge",
     "Transaction",
     "TransactionClosed",
@@ -145,14 +161,24 @@ _MODULES = {
     "AsyncJob": ".client.recipes.async_queue",
     "AsyncLock": ".client.recipes.async_lock",
     "AsyncQueue": ".client.recipes.async_queue",
+    "AsyncRun": ".client.recipes.async_job_runner",
+    "AsyncScheduler": ".client.recipes.async_scheduler",
+    "AsyncSemaphore": ".client.recipes.async_lock",
+    "Attempt": ".client.recipes.firings",
     "Cache": ".client.recipes.cache",
     "Cluster": ".cluster.testing",
     "ClusterFailed": ".cluster.testing",
     "ConfigError": ".config",
+    "DeadLetter": ".client.recipes.tickets",
     "Election": ".client.recipes.election",
     "Job": ".client.recipes.queue",
     "Lock": ".client.recipes.lock",
     "Queue": ".client.recipes.queue",
+    "QueueCounts": ".client.recipes.tickets",
+    "Run": ".client.recipes.job_runner",
+    "ScheduledJob": ".client.recipes.firings",
+    "Scheduler": ".client.recipes.scheduler",
+    "Semaphore": ".client.recipes.lock",
 }
 """Maps each public name to the module that defines it. Other names are in `kvorum.client`."""
 

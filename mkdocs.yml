@@ -87,6 +87,7 @@ nav:
       - Applications:
           - Use the Python client: client.md
           - Use locks, elections and queues: recipes.md
+          - Run scheduled jobs: scheduler.md
           - Shard a space: scaling.md
           - Serve etcd clients: etcd.md
       - Operations:

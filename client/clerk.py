@@ -42,8 +42,10 @@ from .lease import Lease
 from .link import Link, Linked, default_links
 from .recipes.cache import Cache
 from .recipes.election import Election
-from .recipes.lock import Lock
+from .recipes.lock import Lock, Semaphore
 from .recipes.queue import Queue
+from .recipes.scheduler import Scheduler
+from .recipes.tickets import Backoff, default_backoff
 from .spaces import check_same_options
 from .target import TIMEOUT_S, Endpoints, LoginArgument, resolve_target
 from .txn import Transaction
@@ -174,6 +176,7 @@ class Clerk(Linked, hints.ClerkHints, Generic[V]):
         self: "Clerk[bytes]",
         key: Text,
         *,
+        ttl: Duration | None = None,
         revision: int = 0,
         consistency: Consistency = "linearizable",
         timeout: float | None = None,
@@ -183,6 +186,7 @@ class Clerk(Linked, hints.ClerkHints, Generic[V]):
         self: "Clerk[str]",
         key: Text,
         *,
+        ttl: Duration | None = None,
         revision: int = 0,
         consistency: Consistency = "linearizable",
         timeout: float | None = None,
@@ -192,6 +196,7 @@ class Clerk(Linked, hints.ClerkHints, Generic[V]):
         self,
         key: Text,
         *,
+        ttl: Duration | None = None,
         revision: int = 0,
         consistency: Consistency = "linearizable",
         timeout: float | None = None,
@@ -202,6 +207,7 @@ class Clerk(Linked, hints.ClerkHints, Generic[V]):
         key: Text,
         default: T,
         *,
+        ttl: Duration | None = None,
         revision: int = 0,
         consistency: Consistency = "linearizable",
         timeout: float | None = None,
@@ -211,6 +217,7 @@ class Clerk(Linked, hints.ClerkHints, Generic[V]):
         key: Text,
         default: object = UNSET,
         *,
+        ttl: Duration | None = None,
         revision: int = 0,
         consistency: Consistency = "linearizable",
         timeout: float | None = None,
@@ -220,7 +227,20 @@ class Clerk(Linked, hints.ClerkHints, Generic[V]):
         A missing key yields `default` if it is given. Otherwise it yields the empty value: `b""`
         with the bytes codec, `""` with the text codec, and None with all others. Use
         `get(key, None)` to tell a missing key from an empty one.
+
+        With `ttl` (seconds or a timedelta), an existing key atomically gets that TTL, as with
+        `expire`. This keeps a session alive while it is used. The call is then a write.
+
+        Raises:
+            ValueError: `ttl` was combined with `revision` or `consistency`.
         """
+        if ttl is not None:
+            if revision or consistency != "linearizable":
+                raise ValueError(
+                    "a get with a ttl is a write, so it takes no revision or consistency"
+                )
+            renewal = self.txn(then=[op.expire(key, ttl), op.get(key, default)], timeout=timeout)
+            return renewal.results[-1]
         # The hot path: it builds the request directly, which saves a third of the client's time.
         command = Get(op.encode_key(key), revision, 0, Name(self._space) or None)
         level = op.consistency_code(consistency)
@@ -451,11 +471,23 @@ class Clerk(Linked, hints.ClerkHints, Generic[V]):
     def delete(
         self, key: Text, *, previous: Literal[True], timeout: float | None = None
     ) -> Item[V] | None: ...
-    def delete(self, key: Text, *, previous: bool = False, timeout: float | None = None) -> object:
+    @overload
+    def delete(self, key: Text, *others: Text, timeout: float | None = None) -> int: ...
+    def delete(
+        self, key: Text, *others: Text, previous: bool = False, timeout: float | None = None
+    ) -> object:
         """Delete a key, and return whether it existed.
 
         If `previous` is set, return the deleted `Item` instead, or None if the key did not exist.
+        With several keys, this is the same as `delete_many`.
+
+        Raises:
+            TypeError: `previous` was given with several keys.
         """
+        if others:
+            if previous:
+                raise TypeError("previous=True needs a single key")
+            return self.delete_many((key, *others), timeout=timeout)
         request: Request[Any] = op.delete(key, timeout=timeout)
         return self._call(op.previous(request) if previous else request)
 
@@ -588,6 +620,17 @@ class Clerk(Linked, hints.ClerkHints, Generic[V]):
         request = op.with_revision(op.put_many(items, ttl=ttl, lease=lease, timeout=timeout))
         result = self._call(request)
         return result.revision
+
+    def delete_many(self, keys: Iterable[Text], *, timeout: float | None = None) -> int:
+        """Atomically delete several keys, and return how many of them existed.
+
+        Raises:
+            TooLarge: There are more than 1,024 keys. If this need not be atomic, use `batch`.
+            TypeError: `keys` is a single key.
+        """
+        if isinstance(keys, str | bytes):
+            raise TypeError("delete_many takes a list of keys; use delete for a single key")
+        return (self.txn(then=map(op.delete, keys), timeout=timeout)).results.count(True)
 
     def delete_range(self, start: Text, end: Text, *, timeout: float | None = None) -> int:
         """Atomically delete all keys in `[start, end)`, and return how many there were.
@@ -877,11 +920,11 @@ class Clerk(Linked, hints.ClerkHints, Generic[V]):
 
     # Leases
 
-    def lease(self, ttl: Duration) -> Lease:
+    def lease(self, ttl: Duration, *, time_limit: Duration | None = None) -> Lease:
         """Grant a lease that the clerk renews in the background until it is revoked.
 
         If this process dies or stalls, the lease expires after `ttl` (seconds or a timedelta), and
-        its keys are deleted.
+        its keys are deleted. With `time_limit`, it also expires once it has existed that long.
 
         Example:
             >>> with db.lease(10) as lease:
@@ -890,7 +933,7 @@ class Clerk(Linked, hints.ClerkHints, Generic[V]):
         Raises:
             QuotaExceeded: The user owns too many leases, or a NOSPACE alarm is active.
         """
-        return self._link.lease_keeper.grant(ttl)
+        return self._link.lease_keeper.grant(ttl, time_limit)
 
     def grant(self, ttl: Duration, *, lease: int = 0, timeout: float | None = None) -> int:
         """Grant a lease that is not renewed automatically, and return its ID.
@@ -977,6 +1020,22 @@ class Clerk(Linked, hints.ClerkHints, Generic[V]):
         """
         return Lock(self, name, ttl=ttl, timeout=timeout)
 
+    def semaphore(
+        self, name: Text, limit: int, *, ttl: Duration = 10.0, timeout: float | None = None
+    ) -> Semaphore:
+        """Return a lock that up to `limit` clients can hold at once.
+
+        The other arguments are those of `lock`.
+
+        Example:
+            >>> with db.semaphore("exports", 3):
+            ...     export()
+
+        Raises:
+            ValueError: `limit` is not positive, or the name contains `//` or ends with `/`.
+        """
+        return Semaphore(self, name, limit, ttl=ttl, timeout=timeout)
+
     def election(
         self,
         name: Text,
@@ -1001,10 +1060,16 @@ class Clerk(Linked, hints.ClerkHints, Generic[V]):
         """
         return Election(self, name, value, ttl=ttl, timeout=timeout)
 
-    def queue(self, name: Text, *, ttl: Duration = 30.0) -> Queue[V]:
-        """Return a durable job queue.
-
-        A dead worker's job is redelivered after `ttl`, in seconds or as a timedelta.
+    def queue(
+        self,
+        name: Text,
+        *,
+        ttl: Duration = 30.0,
+        max_attempts: int | None = 10,
+        backoff: Backoff = default_backoff,
+        time_limit: Duration | None = None,
+    ) -> Queue[V]:
+        """Return a durable job queue. The options matter only in the processes that take jobs.
 
         Example:
             >>> db.queue("mails").put("to Ann")
@@ -1012,10 +1077,42 @@ class Clerk(Linked, hints.ClerkHints, Generic[V]):
             ...     with job:
             ...         send(job.value)
 
+        Args:
+            name: The queue's name. The queue stores its keys under the prefix `name//`.
+            ttl: How long a claim outlives a worker that has died, in seconds or as a timedelta.
+            max_attempts: A job becomes a dead letter when it has failed this often. None retries
+                forever.
+            backoff: The pause after the first failure, which then doubles up to an hour; or a
+                function from the number of failures to the pause. By default the pauses are 0, 1,
+                2, 4 and more seconds.
+            time_limit: An attempt fails when it has run this long. The worker is not interrupted,
+                but it can no longer complete the job.
+
+        Raises:
+            ValueError: An option is out of range, or the name contains `//` or ends with `/`.
+        """
+        return Queue(
+            self, name, ttl=ttl, max_attempts=max_attempts, backoff=backoff, time_limit=time_limit
+        )
+
+    def scheduler(self, name: Text = "scheduler", *, ttl: Duration = 10.0) -> Scheduler:
+        """Return a scheduler, which runs each firing of a job in one of the processes that have it.
+
+        Example:
+            >>> scheduler = db.scheduler()
+            >>> @scheduler.cron("0 3 * * *", timezone="Europe/Berlin")
+            ... def nightly_report(run): ...
+            >>> with scheduler:
+            ...     serve()
+
+        Args:
+            name: Schedulers with the same name share their jobs, under the prefix `name//`.
+            ttl: How long a claim outlives a process that has died, in seconds or as a timedelta.
+
         Raises:
             ValueError: The name contains `//` or ends with `/`.
         """
-        return Queue(self, name, ttl=ttl)
+        return Scheduler(self, name, ttl=ttl)
 
     def cache(self, prefix: Text = "") -> Cache[V]:
         """Return a local mapping of the keys with a prefix, which a watch keeps up to date.

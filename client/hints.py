@@ -16,6 +16,7 @@ CLERK_METHODS = {
     **dict.fromkeys(("setnx", "put_if_not_exists"), "use create(key, value)"),
     "getset": "use put(key, value, previous=True)",
     "replace": "use compare_and_set(key, expected, value)",
+    "getex": "use get(key, ttl=seconds)",
     "mget": "use get_many(keys)",
     "mset": "use put_many(mapping)",
     **dict.fromkeys(("incr", "incrby"), "use increment(key, amount)"),

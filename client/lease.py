@@ -8,7 +8,7 @@ import threading
 import time
 from collections.abc import Coroutine, Generator, Sequence
 from contextlib import suppress
-from typing import Any, Self
+from typing import Any, NamedTuple, Self
 
 from ..actors.clerk.aio import AsyncTransport
 from ..actors.clerk.threaded import Transport
@@ -24,6 +24,23 @@ RENEWALS_PER_TTL = 3
 RENEWAL_BATCH_MAX = 1_000
 
 
+class Terms(NamedTuple):
+    """A lease's TTL, and the times on the monotonic clock between which it is renewed."""
+
+    ttl: float
+    requested_at: float
+    last_renewal_at: float
+
+    @classmethod
+    def starting_now(cls, ttl: op.Duration, time_limit: op.Duration | None) -> Self:
+        """Stop renewing one TTL before the time limit, so that the cluster enforces it."""
+        limit = (
+            math.inf if time_limit is None else op.to_milliseconds(time_limit, "time_limit") / 1000
+        )
+        now, seconds = time.monotonic(), min(op.to_milliseconds(ttl) / 1000, limit)
+        return cls(seconds, now, now + (limit - seconds))
+
+
 class BaseLease(AttributeHints):
     """The state of a lease. Pass the lease itself wherever a lease ID is expected.
 
@@ -34,14 +51,15 @@ class BaseLease(AttributeHints):
 
     _hints = LEASE_METHODS
 
-    def __init__(self, lease_id: int, ttl: float, requested_at: float) -> None:
+    def __init__(self, lease_id: int, terms: Terms) -> None:
         self.id = lease_id
-        self.ttl = ttl
+        self.ttl = terms.ttl
         self._process = os.getpid()
         self._is_invalidated = False
         self._is_revoking = False  # stays set if the request fails, so that it can be retried
         self._was_reported_lost = False
-        self._valid_until = requested_at + ttl
+        self._valid_until = terms.requested_at + terms.ttl
+        self._last_renewal_at = terms.last_renewal_at
 
     @property
     def is_lost(self) -> bool:
@@ -102,7 +120,7 @@ class RenewalSchedule:
 
     def add(self, lease: BaseLease, requested_at: float) -> None:
         """Schedule a lease's next renewal, counted from when its grant or renewal was sent."""
-        self._renew_at[lease] = requested_at + lease.ttl / RENEWALS_PER_TTL
+        self._plan(lease, requested_at, lease.ttl / RENEWALS_PER_TTL)
 
     def remove(self, lease: BaseLease) -> None:
         """Stop renewing a lease, and make its `is_lost` property return True."""
@@ -154,16 +172,21 @@ class RenewalSchedule:
                 logger.warning("lease %d is lost: it could not be renewed: %s", lease.id, error)
                 del self._renew_at[lease]
             else:
-                self._renew_at[lease] = time.monotonic() + lease.ttl / 10
+                self._plan(lease, time.monotonic(), lease.ttl / 10)
+
+    def _plan(self, lease: BaseLease, now: float, delay: float) -> None:
+        last = lease._last_renewal_at  # noqa: SLF001
+        if now < last:
+            self._renew_at[lease] = min(now + delay, last)
+        else:
+            self._renew_at.pop(lease, None)
 
 
 class Lease(BaseLease):
     """A lease that is renewed in the background. Leaving its `with` block revokes it."""
 
-    def __init__(
-        self, keeper: "LeaseKeeper", lease_id: int, ttl: float, requested_at: float
-    ) -> None:
-        super().__init__(lease_id, ttl, requested_at)
+    def __init__(self, keeper: "LeaseKeeper", lease_id: int, terms: Terms) -> None:
+        super().__init__(lease_id, terms)
         self._keeper = keeper
 
     def revoke(self) -> bool:
@@ -205,14 +228,14 @@ class LeaseKeeper:
         self._transport = transport
         self._reset()
 
-    def grant(self, ttl: op.Duration) -> Lease:
+    def grant(self, ttl: op.Duration, time_limit: op.Duration | None) -> Lease:
         """Grant a lease for `ttl` (seconds or a timedelta), and start renewing it."""
         if self._process != os.getpid():
             self._reset()
-        requested_at, seconds = time.monotonic(), op.to_milliseconds(ttl) / 1000
-        lease = Lease(self, self._transport.call(op.grant(ttl)), seconds, requested_at)
+        terms = Terms.starting_now(ttl, time_limit)
+        lease = Lease(self, self._transport.call(op.grant(terms.ttl)), terms)
         with self._changed:
-            self._schedule.add(lease, requested_at)
+            self._schedule.add(lease, terms.requested_at)
             if not self._is_running:
                 self._is_running = True
                 threading.Thread(target=self._run, name="kvorum-leases", daemon=True).start()
@@ -263,8 +286,8 @@ class AsyncLease(BaseLease):
     It is renewed by the event loop that granted it, for as long as that loop runs.
     """
 
-    def __init__(self, keeper: "_Renewer", lease_id: int, ttl: float, requested_at: float) -> None:
-        super().__init__(lease_id, ttl, requested_at)
+    def __init__(self, keeper: "_Renewer", lease_id: int, terms: Terms) -> None:
+        super().__init__(lease_id, terms)
         self._keeper = keeper
 
     async def revoke(self) -> bool:
@@ -331,21 +354,21 @@ class AsyncLeaseKeeper:
         self._transport = transport
         self._renewers: dict[tuple[int, asyncio.AbstractEventLoop], _Renewer] = {}
 
-    def grant(self, ttl: op.Duration) -> AsyncLeaseGrant:
+    def grant(self, ttl: op.Duration, time_limit: op.Duration | None) -> AsyncLeaseGrant:
         """Grant a lease for `ttl` (seconds or a timedelta), and start renewing it."""
-        return AsyncLeaseGrant(self._grant(ttl))
+        return AsyncLeaseGrant(self._grant(ttl, time_limit))
 
-    async def _grant(self, ttl: op.Duration) -> AsyncLease:
-        requested_at, seconds = time.monotonic(), op.to_milliseconds(ttl) / 1000
-        lease_id = await self._transport.call(op.grant(ttl))
+    async def _grant(self, ttl: op.Duration, time_limit: op.Duration | None) -> AsyncLease:
+        terms = Terms.starting_now(ttl, time_limit)
+        lease_id = await self._transport.call(op.grant(terms.ttl))
         owner = os.getpid(), asyncio.get_running_loop()
         # Change a copy, because the event loops of other threads may be doing the same.
         renewers = {key: each for key, each in self._renewers.items() if each.is_running}
         if owner not in renewers:
             renewers[owner] = _Renewer(self._transport)
         self._renewers = renewers
-        lease = AsyncLease(renewers[owner], lease_id, seconds, requested_at)
-        renewers[owner].add(lease, requested_at)
+        lease = AsyncLease(renewers[owner], lease_id, terms)
+        renewers[owner].add(lease, terms.requested_at)
         return lease
 
 

@@ -21,6 +21,9 @@ TWINS = {
     "client/recipes/async_election.py": "client/recipes/election.py",
     "client/recipes/async_lock.py": "client/recipes/lock.py",
     "client/recipes/async_queue.py": "client/recipes/queue.py",
+    "client/recipes/async_job_store.py": "client/recipes/job_store.py",
+    "client/recipes/async_job_runner.py": "client/recipes/job_runner.py",
+    "client/recipes/async_scheduler.py": "client/recipes/scheduler.py",
 }
 
 SUBSTITUTIONS = [
@@ -31,7 +34,6 @@ SUBSTITUTIONS = [
     (r"asyncio\.sleep", "time.sleep"),
     (r"clerk\.aio\b", "clerk.threaded"),
     (r"\.async_(\w+) import", r".\1 import"),
-    (r"spawn_task", "spawn_thread"),
     (r"AsyncLeaseGrant", "Lease"),
     (r"\bAn `async with`", "A `with`"),
     (r"Awaitable\[(\w+)\]", r"\1"),

@@ -4,6 +4,7 @@ import math
 import time
 from collections.abc import Iterable
 from contextlib import suppress
+from traceback import format_exception_only
 from typing import Any, Literal, Protocol, TypeVar
 
 from ...actors.clerk.connections import Target
@@ -17,6 +18,11 @@ from ..lease import AsyncLease, AsyncLeaseGrant
 from ..watch import AsyncWatch
 
 T = TypeVar("T")
+
+ERROR_CHARACTERS_MAX = 500
+
+CLOCK_CHECK_S = 30.0
+"""The wall clock may jump, for example when a laptop wakes up, so no wait for it is longer."""
 
 
 class AsyncClerkLike(Protocol[V]):
@@ -35,7 +41,9 @@ class AsyncClerkLike(Protocol[V]):
     async def txn(
         self, when: Iterable[Compare] = (), then: Iterable[Request[Any]] = ()
     ) -> op.TxnResult: ...
-    def lease(self, ttl: op.Duration) -> AsyncLeaseGrant: ...
+    def lease(
+        self, ttl: op.Duration, *, time_limit: op.Duration | None = None
+    ) -> AsyncLeaseGrant: ...
     def watch(
         self,
         prefix: Text | None = None,
@@ -90,7 +98,7 @@ class AsyncLeaseHolder:
 
     @property
     def fence(self) -> Compare:
-        """A transaction condition that holds only while this client owns the lock or queue item.
+        """A transaction condition that holds only while this client owns the lock or job.
 
         Add it to the `when` list of a transaction. The writes in `then` are then skipped if this
         client has lost its ownership, for example during a long pause.
@@ -112,7 +120,7 @@ def check_clerk(clerk: object, recipe: str) -> None:
 
 
 class AsyncSpaceCheck:
-    """Checks that a lock, election, queue or cache is not used in a sharded keyspace.
+    """Checks that a recipe is not used in a sharded keyspace.
 
     These recipes need leases or a single revision counter. A sharded keyspace is spread over
     several Raft groups, and has neither.
@@ -139,7 +147,7 @@ class AsyncSpaceCheck:
 
 
 def key_prefix(name: Text, kind: bytes) -> bytes:
-    """Return the key prefix under which a named lock, election or queue stores its keys.
+    """Return the key prefix under which a named recipe stores its keys.
 
     Different names never share keys, even if one name is a prefix of the other.
 
@@ -152,9 +160,45 @@ def key_prefix(name: Text, kind: bytes) -> bytes:
     return b"%s//%s/" % (encoded, kind)
 
 
+def check_count(count: int, name: str) -> int:
+    """Return an argument, or raise ValueError unless it is a positive integer."""
+    if type(count) is not int or count < 1:
+        raise ValueError(f"{name} must be a positive integer, not {count!r}")
+    return count
+
+
+def check_limits(
+    ttl: op.Duration, max_attempts: int | None, time_limit: op.Duration | None
+) -> None:
+    """Check the options that queued and scheduled jobs share."""
+    op.to_milliseconds(ttl)
+    if max_attempts is not None:
+        check_count(max_attempts, "max_attempts")
+    if time_limit is not None:
+        op.to_milliseconds(time_limit, "time_limit")
+
+
+def describe_error(error: BaseException | str) -> str:
+    """Return a short description of a failure that is safe to store."""
+    text = error if isinstance(error, str) else format_exception_only(error)[0].strip()
+    return text[:ERROR_CHARACTERS_MAX].encode(errors="replace").decode()
+
+
 def deadline_after(timeout: float | None) -> float:
     """Convert a timeout in seconds to a deadline on the monotonic clock. None waits forever."""
     return math.inf if timeout is None else time.monotonic() + timeout
+
+
+def seconds_until(due_ms: float, now_ms: int) -> float:
+    """Return how long to wait for a time on the cluster's wall clock before reading it again."""
+    return min((due_ms + 1 - now_ms) / 1000, CLOCK_CHECK_S)
+
+
+async def read_together(clerk: AsyncClerkLike[Any], *reads: Request[Any]) -> tuple[int, list[Any]]:
+    """Return the current revision, and the results of several reads at that revision."""
+    request = op.with_revision(op.txn(then=reads, consistency="linearizable"))
+    revision, transaction = await clerk.call(request)
+    return revision, transaction.results
 
 
 async def wait_for_change(

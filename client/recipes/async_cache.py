@@ -22,7 +22,7 @@ from ..errors import (
 )
 from ..watch import AsyncWatch
 from .async_base import AsyncClerkLike, AsyncSpaceCheck, check_clerk
-from .background import spawn_task
+from .background import AsyncGroup
 
 logger = logging.getLogger("kvorum")
 
@@ -70,7 +70,7 @@ class _Mirror:
 
     async def start(self) -> Self:
         await self._load()
-        spawn_task(self._follow, "kvorum-cache")
+        AsyncGroup().spawn(self._follow, "kvorum-cache")
         return self
 
     async def refresh(self) -> None:

@@ -1,4 +1,4 @@
-"""A fair distributed lock with fencing tokens.
+"""A fair distributed lock with fencing tokens, and a semaphore.
 
 Each client creates a key attached to its lease, and the oldest key holds the lock. The key's create
 revision is both the client's position in the queue and its fencing token. A waiter watches only the
@@ -19,6 +19,7 @@ from .async_base import (
     AsyncSpaceCheck,
     abandon,
     check_clerk,
+    check_count,
     deadline_after,
     key_prefix,
     wait_for_change,
@@ -50,6 +51,7 @@ class AsyncLock(AsyncLeaseHolder):
         self._name = name
         self._prefix = key_prefix(name, b"lock")
         self._value = b""  # the value of this client's key, which an election publishes
+        self._holders_max = 1
         self._ttl = ttl
         self._timeout = timeout
         self._in_use = threading.Lock()  # held from the start of acquire until release
@@ -80,7 +82,7 @@ class AsyncLock(AsyncLeaseHolder):
             await self._space_check.run()
             lease = await self._clerk.lease(self._ttl)
             key = self._prefix + b"%016x" % lease.id
-            token = await self._wait_until_first(key, lease, deadline)
+            token = await self._wait_for_turn(key, lease, deadline)
         finally:
             if not token:
                 self._in_use.release()
@@ -106,6 +108,11 @@ class AsyncLock(AsyncLeaseHolder):
         if not await lease.revoke():
             raise LeaseExpired("the lock was lost before it was released", key=key)
 
+    async def locked(self) -> bool:
+        """Return whether a new `acquire` would have to wait, for this client or any other."""
+        await self._space_check.run()
+        return await self._clerk.call(op.count(self._prefix)) >= self._holders_max
+
     async def __aenter__(self) -> Self:
         await self.acquire()
         return self
@@ -125,8 +132,8 @@ class AsyncLock(AsyncLeaseHolder):
             state = f"{'lost' if self.is_lost else 'held'} token={self.token}"
         return f"<{type(self).__name__} {self._name!r} {state}>"
 
-    async def _wait_until_first(self, key: bytes, lease: AsyncLease, deadline: float) -> int:
-        """Join the queue of waiters, and wait until this client is first and so holds the lock.
+    async def _wait_for_turn(self, key: bytes, lease: AsyncLease, deadline: float) -> int:
+        """Join the queue of waiters, and wait until this client holds the lock.
 
         Return the fencing token, or 0 if the deadline passes before the lock is acquired.
         """
@@ -135,7 +142,11 @@ class AsyncLock(AsyncLeaseHolder):
             # The put fails if the lease has expired, so an expired waiter never gets the lock.
             join = op.put(key, self._value, lease=lease)
             newest = op.sort(
-                self._prefix, by="create_revision", max_create_revision=token, reverse=True, limit=2
+                self._prefix,
+                by="create_revision",
+                max_create_revision=token,
+                reverse=True,
+                limit=self._holders_max + 1,
             )
             revision, queue = (await self._clerk.txn(then=[join, newest])).results
             if not queue or queue[0].key != key:  # it was deleted, and the put has recreated it
@@ -145,8 +156,32 @@ class AsyncLock(AsyncLeaseHolder):
                 continue
             own, *older = queue
             token = int(own.create_revision)
-            if not older:
+            if len(older) < self._holders_max:
                 return token
-            predecessor = older[0].key, older[0].key + b"\0"
-            if not await wait_for_change(self._clerk, predecessor, revision, deadline, puts=False):
+            keys = [item.key for item in older]  # one of them must go, whatever older ones do
+            predecessors = min(keys), max(keys) + b"\0"
+            if not await wait_for_change(self._clerk, predecessors, revision, deadline, puts=False):
                 return 0
+
+
+class AsyncSemaphore(AsyncLock):
+    """A lock with up to `limit` holders at a time; see `AsyncClerk.semaphore`.
+
+    One instance holds one permit. Tokens increase in order of arrival, and several are valid at
+    once.
+    """
+
+    def __init__(
+        self,
+        clerk: AsyncClerkLike[Any],
+        name: Text,
+        limit: int,
+        *,
+        ttl: op.Duration = 10.0,
+        timeout: float | None = None,
+    ) -> None:
+        check_clerk(clerk, "semaphore")
+        super().__init__(clerk, name, ttl=ttl, timeout=timeout)
+        self._space_check = AsyncSpaceCheck(clerk, "semaphore")
+        self._prefix = key_prefix(name, b"semaphore")
+        self._holders_max = check_count(limit, "limit")

@@ -1,21 +1,95 @@
-"""Runs a recipe's background work in a task or on a thread."""
+"""Runs a recipe's background work in tasks or on threads."""
 
 import asyncio
+import inspect
 import threading
-from collections.abc import Callable, Coroutine
+import time
+from collections.abc import Awaitable, Callable, Coroutine
+from concurrent.futures import Future
+from contextvars import copy_context
 from typing import Any
 
 _tasks: set[asyncio.Task[None]] = set()
 """Keeps tasks alive, because an event loop holds only weak references."""
 
 
-def spawn_task(function: Callable[[], Coroutine[Any, Any, None]], name: str) -> None:
-    """Run a coroutine function on the current event loop."""
-    task = asyncio.create_task(function(), name=name)
-    _tasks.add(task)
-    task.add_done_callback(_tasks.discard)
+class AsyncGroup:
+    """A set of tasks on the current event loop."""
+
+    def __init__(self) -> None:
+        self._running: set[asyncio.Task[Any]] = set()
+
+    def spawn(self, function: Callable[[], Coroutine[Any, Any, None]], name: str) -> None:
+        task = asyncio.create_task(function(), name=name)
+        for tasks in _tasks, self._running:
+            tasks.add(task)
+            task.add_done_callback(tasks.discard)
+
+    async def join(self, deadline: float) -> bool:
+        """Wait for all tasks except the caller. Return False if the deadline passes first."""
+        while others := self._running - {asyncio.current_task()}:
+            if time.monotonic() >= deadline:
+                return False
+            await asyncio.wait(others, timeout=deadline - time.monotonic())
+        return True
+
+    @staticmethod
+    async def call(function: Callable[[], object]) -> None:
+        """Await a coroutine function, or run a blocking function on a thread of its own."""
+        future = Future[object]()
+
+        def run() -> None:
+            if future.set_running_or_notify_cancel():
+                try:
+                    future.set_result(function())
+                except StopIteration as error:  # which asyncio's futures refuse
+                    future.set_exception(RuntimeError(repr(error)))
+                except BaseException as error:  # noqa: BLE001 - raised in the task
+                    future.set_exception(error)
+
+        if inspect.iscoroutinefunction(function):
+            await function()
+            return
+        threading.Thread(target=copy_context().run, args=(run,), daemon=True).start()
+        if inspect.isawaitable(result := await asyncio.wrap_future(future)):
+            await result
 
 
-def spawn_thread(function: Callable[[], None], name: str) -> None:
-    """Run a function on a daemon thread."""
-    threading.Thread(target=function, name=name, daemon=True).start()
+class Group:
+    """A set of daemon threads."""
+
+    def __init__(self) -> None:
+        self._running: set[threading.Thread] = set()
+        self._changed = threading.Condition()
+
+    def spawn(self, function: Callable[[], None], name: str) -> None:
+        def run() -> None:
+            try:
+                function()
+            finally:
+                with self._changed:
+                    self._running.discard(thread)
+                    self._changed.notify_all()
+
+        thread = threading.Thread(target=run, name=name, daemon=True)
+        with self._changed:
+            thread.start()
+            self._running.add(thread)
+
+    def join(self, deadline: float) -> bool:
+        """Wait for all threads except the caller. Return False if the deadline passes first."""
+        timeout = min(deadline - time.monotonic(), threading.TIMEOUT_MAX / 2)
+        with self._changed:
+            return self._changed.wait_for(
+                lambda: self._running <= {threading.current_thread()}, timeout
+            )
+
+    @staticmethod
+    def call(function: Callable[[], object]) -> None:
+        """Call a blocking function, or run a coroutine function on an event loop of its own."""
+        if inspect.isawaitable(result := function()):
+            asyncio.run(_await(result))
+
+
+async def _await(awaitable: Awaitable[object]) -> None:
+    await awaitable

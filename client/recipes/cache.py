@@ -22,7 +22,7 @@ from ..errors import (
     UsageError,
 )
 from ..watch import Watch
-from .background import spawn_thread
+from .background import Group
 from .base import ClerkLike, SpaceCheck, check_clerk
 
 logger = logging.getLogger("kvorum")
@@ -71,7 +71,7 @@ class _Mirror:
 
     def start(self) -> Self:
         self._load()
-        spawn_thread(self._follow, "kvorum-cache")
+        Group().spawn(self._follow, "kvorum-cache")
         return self
 
     def refresh(self) -> None:

@@ -1,5 +1,5 @@
 # Generated from client/recipes/async_lock.py by `python -m tests.unasync`. Do not edit.
-"""A fair distributed lock with fencing tokens.
+"""A fair distributed lock with fencing tokens, and a semaphore.
 
 Each client creates a key attached to its lease, and the oldest key holds the lock. The key's create
 revision is both the client's position in the queue and its fencing token. A waiter watches only the
@@ -20,6 +20,7 @@ from .base import (
     SpaceCheck,
     abandon,
     check_clerk,
+    check_count,
     deadline_after,
     key_prefix,
     wait_for_change,
@@ -51,6 +52,7 @@ class Lock(LeaseHolder):
         self._name = name
         self._prefix = key_prefix(name, b"lock")
         self._value = b""  # the value of this client's key, which an election publishes
+        self._holders_max = 1
         self._ttl = ttl
         self._timeout = timeout
         self._in_use = threading.Lock()  # held from the start of acquire until release
@@ -81,7 +83,7 @@ class Lock(LeaseHolder):
             self._space_check.run()
             lease = self._clerk.lease(self._ttl)
             key = self._prefix + b"%016x" % lease.id
-            token = self._wait_until_first(key, lease, deadline)
+            token = self._wait_for_turn(key, lease, deadline)
         finally:
             if not token:
                 self._in_use.release()
@@ -107,6 +109,11 @@ class Lock(LeaseHolder):
         if not lease.revoke():
             raise LeaseExpired("the lock was lost before it was released", key=key)
 
+    def locked(self) -> bool:
+        """Return whether a new `acquire` would have to wait, for this client or any other."""
+        self._space_check.run()
+        return self._clerk.call(op.count(self._prefix)) >= self._holders_max
+
     def __enter__(self) -> Self:
         self.acquire()
         return self
@@ -126,8 +133,8 @@ class Lock(LeaseHolder):
             state = f"{'lost' if self.is_lost else 'held'} token={self.token}"
         return f"<{type(self).__name__} {self._name!r} {state}>"
 
-    def _wait_until_first(self, key: bytes, lease: Lease, deadline: float) -> int:
-        """Join the queue of waiters, and wait until this client is first and so holds the lock.
+    def _wait_for_turn(self, key: bytes, lease: Lease, deadline: float) -> int:
+        """Join the queue of waiters, and wait until this client holds the lock.
 
         Return the fencing token, or 0 if the deadline passes before the lock is acquired.
         """
@@ -136,7 +143,11 @@ class Lock(LeaseHolder):
             # The put fails if the lease has expired, so an expired waiter never gets the lock.
             join = op.put(key, self._value, lease=lease)
             newest = op.sort(
-                self._prefix, by="create_revision", max_create_revision=token, reverse=True, limit=2
+                self._prefix,
+                by="create_revision",
+                max_create_revision=token,
+                reverse=True,
+                limit=self._holders_max + 1,
             )
             revision, queue = (self._clerk.txn(then=[join, newest])).results
             if not queue or queue[0].key != key:  # it was deleted, and the put has recreated it
@@ -146,8 +157,32 @@ class Lock(LeaseHolder):
                 continue
             own, *older = queue
             token = int(own.create_revision)
-            if not older:
+            if len(older) < self._holders_max:
                 return token
-            predecessor = older[0].key, older[0].key + b"\0"
-            if not wait_for_change(self._clerk, predecessor, revision, deadline, puts=False):
+            keys = [item.key for item in older]  # one of them must go, whatever older ones do
+            predecessors = min(keys), max(keys) + b"\0"
+            if not wait_for_change(self._clerk, predecessors, revision, deadline, puts=False):
                 return 0
+
+
+class Semaphore(Lock):
+    """A lock with up to `limit` holders at a time; see `Clerk.semaphore`.
+
+    One instance holds one permit. Tokens increase in order of arrival, and several are valid at
+    once.
+    """
+
+    def __init__(
+        self,
+        clerk: ClerkLike[Any],
+        name: Text,
+        limit: int,
+        *,
+        ttl: op.Duration = 10.0,
+        timeout: float | None = None,
+    ) -> None:
+        check_clerk(clerk, "semaphore")
+        super().__init__(clerk, name, ttl=ttl, timeout=timeout)
+        self._space_check = SpaceCheck(clerk, "semaphore")
+        self._prefix = key_prefix(name, b"semaphore")
+        self._holders_max = check_count(limit, "limit")

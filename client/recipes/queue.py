@@ -1,20 +1,24 @@
 # Generated from client/recipes/async_queue.py by `python -m tests.unasync`. Do not edit.
-"""A durable job queue with at-least-once delivery.
+"""A durable job queue with at-least-once delivery. tickets.py describes its keys."""
 
-Each job is a key, and keys sort in the order of `put`. A worker claims a job by creating a second
-key right after it, attached to the worker's lease. If the worker dies, the claim expires.
-"""
-
-import random
+import math
 import secrets
 import time
+from collections.abc import Callable, Iterator
 from contextlib import suppress
-from itertools import pairwise
-from typing import Any, Generic, Self
+from typing import Any, Generic, NamedTuple, Self
 
 from ...kv.clerk import op
 from ...kv.clerk.op import Request, Text, V
-from ..errors import Compacted, LeaseExpired, NotApplied, OutcomeUnknown, UsageError
+from ..errors import (
+    Compacted,
+    DecodeError,
+    KvorumError,
+    LeaseExpired,
+    NotApplied,
+    OutcomeUnknown,
+    UsageError,
+)
 from ..hints import AttributeHints
 from ..lease import Lease
 from .base import (
@@ -23,24 +27,24 @@ from .base import (
     SpaceCheck,
     abandon,
     check_clerk,
+    check_limits,
     deadline_after,
+    describe_error,
     key_prefix,
+    read_together,
+    seconds_until,
     wait_for_change,
 )
+from .tickets import Backoff, DeadLetter, QueueCounts, Ticket, Tickets, default_backoff, delay_ms
 
-CLAIM_SUFFIX = b"/taken"
+RECOVERED_MAX = 100
+"""How many jobs of dead workers one request returns to the queue."""
 
-PAGE_KEYS = 100
-"""How many keys to read at once when looking for an unclaimed job."""
-
-CLAIMING_S_MIN = 0.25
-"""How long `take` competes for jobs even if its timeout is shorter.
-
-Otherwise `take(timeout=0)` would give up on a full queue after losing one claim.
-"""
+CLAIM_EXPIRED = "the worker died, lost its lease or exceeded the time limit"
 
 QUEUE_METHODS = {
     **dict.fromkeys(("get", "pop"), "use take(), read job.value, and then call job.done()"),
+    **dict.fromkeys(("qsize", "size", "empty"), "use length()"),
     "get_nowait": "use take(timeout=0)",
     **dict.fromkeys(("put_nowait", "push", "enqueue"), "use put(value)"),
     "task_done": "call done() on the job that take() returned",
@@ -51,14 +55,31 @@ QUEUE_METHODS = {
 class Job(LeaseHolder, Generic[V]):
     """A job that this worker has claimed from a queue.
 
-    Use it in a `with` block. The job is completed if the block ends normally, and requeued
-    if the block raises an exception or its own call of `done` has failed.
+    Use it in a `with` block. The job is completed if the block ends normally. The attempt
+    has failed if the block raises an exception, or its own call of `done` has failed. After a
+    cancellation or Ctrl-C, the job is requeued.
+
+    Attributes:
+        id: The job's ID, which is the same in all attempts.
+        attempt: 1, plus the number of attempts that have failed.
     """
 
-    def __init__(self, clerk: ClerkLike[V], key: bytes, value: bytes, lease: Lease) -> None:
-        super().__init__(clerk, key + CLAIM_SUFFIX, lease)
+    def __init__(
+        self,
+        clerk: ClerkLike[V],
+        tickets: Tickets,
+        ticket: Ticket,
+        value: bytes,
+        claim: bytes,
+        lease: Lease,
+    ) -> None:
+        super().__init__(clerk, claim, lease)
+        self.id = ticket.id
+        self.attempt = ticket.failures + 1
+        self._tickets = tickets
+        self._ticket = ticket
         self._codec = clerk.codec
-        self._job_key = key
+        self._job_key = tickets.value_key(ticket.id)
         self._value = value
         self._is_finished = False
         self._was_done_called = False
@@ -75,13 +96,13 @@ class Job(LeaseHolder, Generic[V]):
         The writes therefore happen exactly once per job, however many workers attempt it.
 
         Raises:
-            LeaseExpired: The claim was lost, so nothing was written. The job will be redelivered.
+            LeaseExpired: The claim was lost, so nothing was written and the attempt has failed.
             OutcomeUnknown: This call, or an earlier one, may have completed the job. It is safe to
                 call `done` again.
             UsageError: The job was already completed or requeued.
         """
         self._check_unfinished()
-        finish = [op.delete(self._job_key), op.revoke(self.lease)]
+        finish = [op.delete(self._job_key), *self._end_claim()]
         self._was_done_called = True
         self._unconfirmed_completions += 1
         try:
@@ -97,36 +118,72 @@ class Job(LeaseHolder, Generic[V]):
         self._is_finished = True
         self.lease.forget()
 
-    def requeue(self) -> None:
-        """Release the claim, so that any worker can take the job immediately.
+    def requeue(self, *, delay: op.Duration = 0) -> None:
+        """Return the job to the queue without counting this attempt.
+
+        Any worker can take it after `delay`, in seconds or as a timedelta. If the claim has been
+        lost, this does nothing.
 
         Raises:
             UsageError: The job was already completed or requeued.
         """
-        self._check_unfinished()
-        self._is_finished = True
-        self.lease.revoke()
+        wait_ms = delay_ms(delay)
+        self._release(lambda now_ms: self._tickets.enqueue(self._ticket, now_ms, wait_ms))
+
+    def fail(self, error: Exception | str = "") -> None:
+        """End this attempt. The job is retried after the backoff, or becomes a dead letter.
+
+        Raises:
+            UsageError: The job was already completed or requeued.
+        """
+        reason = describe_error(error)
+        self._release(lambda now_ms: self._tickets.fail(self._ticket, now_ms, reason))
 
     def __enter__(self) -> Self:
         return self
 
-    def __exit__(self, error_type: type[BaseException] | None, *_: object) -> None:
+    def __exit__(self, _type: object, error: BaseException | None, *_: object) -> None:
         try:
             # After a failed `done`, completing the job here would lose that call's writes.
-            if error_type is None and not (self._is_finished or self._was_done_called):
+            if error is None and not (self._is_finished or self._was_done_called):
                 self.done()
         finally:
             if not self._is_finished:
-                self._is_finished = True
-                abandon(self.lease)
+                with suppress(KvorumError):  # the claim expires instead
+                    if error is None or isinstance(error, Exception | SystemExit):
+                        self.fail(describe_error(error or "its completion failed"))
+                    else:
+                        self.requeue()
 
     def __repr__(self) -> str:
         state = "finished" if self._is_finished else "lost" if self.is_lost else "claimed"
         return f"<{type(self).__name__} {self._job_key!r} {state}>"
 
+    def _release(self, store_ticket: Callable[[int], Request[Any]]) -> None:
+        self._check_unfinished()
+        self._is_finished = True
+        try:
+            store = store_ticket(self._clerk.call(op.wall_clock()))
+            self._clerk.txn(when=[self.fence], then=[store, *self._end_claim()])
+        finally:
+            self.lease.forget()
+
+    def _end_claim(self) -> list[Request[Any]]:
+        return [op.delete(self._tickets.taken_key(self._key)), op.revoke(self.lease)]
+
     def _check_unfinished(self) -> None:
         if self._is_finished:
             raise UsageError(f"{self!r} was already completed or requeued")
+
+
+class _Survey(NamedTuple):
+    """What a worker can do with a queue at one revision."""
+
+    revision: int
+    now_ms: int
+    has_orphans: bool  # some taken jobs have lost their claims
+    source: tuple[bytes, bytes] | None  # the range whose first ticket has been due the longest
+    next_due_ms: float
 
 
 class Queue(AttributeHints, Generic[V]):
@@ -137,52 +194,112 @@ class Queue(AttributeHints, Generic[V]):
 
     _hints = QUEUE_METHODS
 
-    def __init__(self, clerk: ClerkLike[V], name: Text, *, ttl: op.Duration = 30.0) -> None:
+    def __init__(
+        self,
+        clerk: ClerkLike[V],
+        name: Text,
+        *,
+        ttl: op.Duration = 30.0,
+        max_attempts: int | None = 10,
+        backoff: Backoff = default_backoff,
+        time_limit: op.Duration | None = None,
+    ) -> None:
         check_clerk(clerk, "queue")
+        check_limits(ttl, max_attempts, time_limit)
         self._clerk = clerk
         self._raw_clerk = clerk.with_codec("bytes")
         self._space_check = SpaceCheck(clerk, "queue")
         self._name = name
-        self._prefix = key_prefix(name, b"job")
+        self._tickets = Tickets(key_prefix(name, b"queue"), max_attempts, backoff)
         self._ttl = ttl
+        self._time_limit = time_limit
 
-    def put(self, value: V | Text) -> None:
-        """Add a job after all jobs that were added before this call.
+    def put(self, value: V | Text, *, delay: op.Duration = 0) -> str:
+        """Add a job after all jobs that were added before this call, and return its ID.
+
+        No worker gets it before `delay` has passed, in seconds or as a timedelta.
 
         Raises:
             TooLarge: The value exceeds the cluster's limit.
         """
+        tickets, wait_ms = self._tickets, delay_ms(delay)
         self._space_check.run()
-        revision, _ = self._clerk.call(op.changes())
-        key = self._prefix + b"%016x-%016x" % (revision, secrets.randbits(64))
-        self._clerk.call(op.put(key, value))
+        revision, now_ms = self._clerk.call(op.with_revision(op.wall_clock()))
+        job = f"{revision:016x}-{secrets.token_hex(8)}"
+        enqueue = tickets.enqueue(Ticket(job, now_ms), now_ms, wait_ms)
+        self._clerk.txn(then=[op.put(tickets.value_key(job), value), enqueue])
+        return job
 
     def take(self, *, timeout: float | None = None) -> Job[V]:
-        """Wait for an unclaimed job, and claim the oldest one.
+        """Wait for an available job, and claim the oldest one.
 
-        By default it waits forever. Finish the returned job with `done` or `requeue`.
+        By default it waits forever. Finish the returned job with `done`, `fail` or `requeue`.
 
         Raises:
             TimeoutError: No job could be claimed within `timeout` seconds.
             QuotaExceeded: The user owns too many leases, or a NOSPACE alarm is active.
         """
-        deadline, key_range = deadline_after(timeout), op.key_range(self._prefix)
+        deadline, live = deadline_after(timeout), op.key_range(self._tickets.live)
         self._space_check.run()
-        claim_until = max(deadline, deadline_after(CLAIMING_S_MIN))
         while True:
-            try:
-                revision, unclaimed = self._find_unclaimed()
-            except Compacted:
-                pass  # the search outlasted the history
-            else:
-                if unclaimed:
-                    if job := self._claim_one(unclaimed, claim_until):
+            with suppress(Compacted, LeaseExpired):  # a slow read, or this process was paused
+                survey = self._survey()
+                if survey.has_orphans:
+                    self._recover(survey.now_ms)
+                    survey = self._survey()
+                if survey.source:
+                    if job := self._claim(survey.source):
                         return job
-                elif not wait_for_change(self._raw_clerk, key_range, revision, deadline):
-                    break
-            if time.monotonic() >= claim_until:
-                break
-        raise TimeoutError(f"could not claim a job from {self._name!r} within {timeout:g} s")
+                elif not survey.has_orphans:
+                    due = deadline_after(seconds_until(survey.next_due_ms, survey.now_ms))
+                    wait_for_change(self._raw_clerk, live, survey.revision, min(due, deadline))
+            if time.monotonic() >= deadline:
+                raise TimeoutError(
+                    f"could not claim a job from {self._name!r} within {timeout:g} s"
+                )
+
+    def length(self) -> int:
+        """Return how many jobs are waiting, including delayed ones. See also `counts`."""
+        counts = self.counts()
+        return counts.ready + counts.delayed
+
+    def counts(self) -> QueueCounts:
+        """Return the number of jobs in each state, all at one revision."""
+        tickets = self._tickets
+        self._space_check.run()
+        start, end = tickets.due_range(self._clerk.call(op.wall_clock()))
+        prefixes = tickets.ready, tickets.delayed, tickets.taken, tickets.claims, tickets.dead
+        _, counts = read_together(
+            self._raw_clerk, op.count(start=start, end=end), *map(op.count, prefixes)
+        )
+        due, ready, delayed, taken, claims, dead = counts
+        return QueueCounts(ready + due + taken - claims, delayed - due, claims, dead)
+
+    def dead_letters(self) -> Iterator[DeadLetter[V]]:
+        """Iterate over the jobs that have used up their attempts, in the order of `put`."""
+        rest: tuple[bytes, bytes] | None = op.key_range(self._tickets.dead)
+        while rest is not None:
+            _, items, rest, _ = self._raw_clerk.call(op.page(*rest))
+            for ticket in (Ticket.decode(item.value) for item in items):
+                key = self._tickets.value_key(ticket.id)
+                if (value := self._raw_clerk.call(op.get(key, None))) is not None:
+                    with suppress(DecodeError):  # which may be why the job has failed
+                        value = op.decode_value(self._clerk.codec, key, value)
+                    yield DeadLetter(ticket.id, value, ticket.failures, ticket.error)
+
+    def retry(self, job_id: str) -> bool:
+        """Return a dead letter to the queue with new attempts. Return False if there is none."""
+        return self._remove_dead(job_id, self._tickets.enqueue(Ticket(job_id, due_ms=0)))
+
+    def discard(self, job_id: str) -> bool:
+        """Delete a dead letter. Return False if there is none with this ID."""
+        return self._remove_dead(job_id, op.delete(self._tickets.value_key(job_id)))
+
+    def __len__(self) -> int:
+        return self.length()
+
+    def __bool__(self) -> bool:
+        return True  # as for `queue.Queue`, and without a request
 
     def __iter__(self) -> Self:
         return self
@@ -193,47 +310,78 @@ class Queue(AttributeHints, Generic[V]):
     def __repr__(self) -> str:
         return f"<{type(self).__name__} {self._name!r}>"
 
-    def _find_unclaimed(self) -> tuple[int, list[bytes]]:
-        """Return the store's current revision, and the keys of the oldest unclaimed jobs."""
-        revision, keys = 0, list[bytes]()
-        rest: tuple[bytes, bytes] | None = op.key_range(self._prefix)
-        unclaimed: list[bytes] = []
-        while rest and not unclaimed:
-            page = op.page(*rest, revision=revision, limit=PAGE_KEYS, keys_only=True)
-            revision, items, rest, _ = self._raw_clerk.call(page)
-            # Carry over a page's last key, because the next page may start with its claim.
-            keys = [*keys[-1:], *(item.key for item in items), *([] if rest else [b""])]
-            unclaimed = [
-                key
-                for key, following in pairwise(keys)
-                if not key.endswith(CLAIM_SUFFIX) and following != key + CLAIM_SUFFIX
+    def _survey(self) -> _Survey:
+        tickets = self._tickets
+        revision, (now_ms, taken, claims, *heads) = read_together(
+            self._raw_clerk,
+            op.wall_clock(),
+            op.count(tickets.taken),
+            op.count(tickets.claims),
+            op.sort(tickets.ready, limit=1),
+            op.sort(tickets.delayed, limit=1),
+        )
+        ready_ms, delayed_ms = (
+            Ticket.decode(head[0].value).due_ms if head else math.inf for head in heads
+        )
+        source = None
+        if delayed_ms < min(now_ms, ready_ms):
+            source = tickets.due_range(now_ms)
+        elif ready_ms != math.inf:
+            source = op.key_range(tickets.ready)
+        return _Survey(revision, now_ms, taken > claims, source, delayed_ms)
+
+    def _recover(self, now_ms: int) -> None:
+        """Fail the attempts whose claims have expired. Other workers may be doing the same."""
+        tickets = self._tickets
+        _, (taken, claims) = read_together(
+            self._raw_clerk, op.sort(tickets.taken), op.sort(tickets.claims)
+        )
+        claimed = {tickets.taken_key(claim.key) for claim in claims}
+        orphans = [item for item in taken if item.key not in claimed]
+        self._raw_clerk.txn(
+            then=[
+                op.txn(
+                    [op.mod_revision(item.key) == item.mod_revision],
+                    [
+                        op.delete(item.key),
+                        tickets.fail(Ticket.decode(item.value), now_ms, CLAIM_EXPIRED),
+                    ],
+                )
+                for item in orphans[:RECOVERED_MAX]
             ]
-        return revision, unclaimed
+        )
 
-    def _claim_one(self, keys: list[bytes], deadline: float) -> Job[V] | None:
-        """Claim one of the jobs in `keys` and return it, or None if no claim succeeds in time.
-
-        The oldest job is tried first, and then the others in random order. The random order keeps
-        competing workers from all trying the same job.
-        """
-        oldest, *others = keys
-        lease, job = self._clerk.lease(self._ttl), None
+    def _claim(self, source: tuple[bytes, bytes]) -> Job[V] | None:
+        """Claim whichever job is first in a range by now. Return None if there is none left."""
+        tickets, (start, end), job = self._tickets, source, None
+        lease = self._clerk.lease(self._ttl, time_limit=self._time_limit)
+        name = secrets.token_hex(8).encode()  # a lease ID may be used again after a restore
+        taken, claim = tickets.taken + name, tickets.claims + name
+        steps: list[Request[Any]] = [
+            op.move_first(start, end, taken),
+            op.put(claim, b"", lease=lease),
+            op.get(taken),
+        ]
         try:
-            with suppress(LeaseExpired):  # this process was paused
-                for key in (oldest, *random.sample(others, len(others))):
-                    job = self._claim(key, lease)
-                    if job or time.monotonic() >= deadline:
-                        break
+            request = op.txn(when=[op.missing(start=start, end=end)], otherwise=steps)
+            was_empty, results = self._raw_clerk.call(request)
+            if not was_empty:
+                ticket = Ticket.decode(results[-1])
+                value = self._raw_clerk.call(op.get(tickets.value_key(ticket.id), None))
+                if value is not None:  # or another worker completed it while this one was paused
+                    job = Job(self._clerk, tickets, ticket, value, claim, lease)
+        except BaseException:
+            # The application never got the job, so this must not count as an attempt.
+            undo = op.move_first(taken, taken + b"\0", tickets.ready + b"-" + name)  # sorts first
+            with suppress(KvorumError):
+                self._raw_clerk.txn(then=[undo, op.delete(claim)])
+            raise
         finally:
             if job is None:
                 abandon(lease)
         return job
 
-    def _claim(self, key: bytes, lease: Lease) -> Job[V] | None:
-        claim = key + CLAIM_SUFFIX
-        result = self._raw_clerk.txn(
-            when=[op.exists(key), op.missing(claim)], then=[op.put(claim, b"", lease=lease)]
-        )
-        # The value is None if this process was paused and another worker has completed the job.
-        value = self._raw_clerk.call(op.get(key, None)) if result.succeeded else None
-        return None if value is None else Job(self._clerk, key, value, lease)
+    def _remove_dead(self, job_id: str, request: Request[Any]) -> bool:
+        key = self._tickets.dead_key(job_id)
+        result = self._raw_clerk.txn(when=[op.exists(key)], then=[op.delete(key), request])
+        return result.succeeded

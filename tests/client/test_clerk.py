@@ -19,6 +19,7 @@ from kvorum import (
     ClerkClosed,
     Cluster,
     Conflict,
+    InvalidRequest,
     LeaseExpired,
     NotANumber,
     NotApplied,
@@ -633,3 +634,25 @@ def test_a_lost_lease_is_logged(clerk, caplog):
     until(lambda: f"lease {lease.id} is lost" in caplog.text)
     with pytest.raises(LeaseExpired):
         lease.check()
+
+
+def test_several_keys_are_deleted_in_one_revision(clerk):
+    revision = clerk.put_many({"several/a": "", "several/b": ""})
+    assert clerk.delete("several/a", "several/b", "several/a", "several/missing") == 2
+    assert clerk.delete_many([]) == 0 and clerk.revision == revision + 1
+
+
+def test_get_renews_the_ttl_of_an_existing_key_only(clerk):
+    clerk.put("sliding", "ann", ttl=60)
+    assert clerk.get("sliding", ttl=600) == b"ann" and clerk.ttl("sliding") > 60
+    assert clerk.get("sliding/missing", None, ttl=600) is None
+    assert not clerk.exists("sliding/missing")
+
+
+def test_the_wall_clock_cannot_enter_the_log_and_a_read_cannot_write(clerk):
+    for request in (
+        op.txn(then=[op.wall_clock()]),
+        op.txn(then=[op.delete("k")], consistency="stale"),
+    ):
+        with pytest.raises(InvalidRequest):
+            clerk.call(request)

@@ -1,12 +1,13 @@
 """Tests when a client stops renewing a lease, and considers it lost."""
 
 import asyncio
+import math
 import time
 
 import pytest
 
 from kvorum import OutcomeUnknown
-from kvorum.client.lease import BaseLease, RenewalSchedule
+from kvorum.client.lease import BaseLease, RenewalSchedule, Terms
 
 TTL_S = 60
 
@@ -14,7 +15,7 @@ TTL_S = 60
 @pytest.mark.parametrize("is_checked", [False, True])
 def test_an_overdue_lease_is_renewed_unless_the_application_saw_it_lost(is_checked):
     granted_at = time.monotonic() - 2 * TTL_S
-    lease, schedule = BaseLease(1, TTL_S, granted_at), RenewalSchedule()
+    lease, schedule = BaseLease(1, Terms(TTL_S, granted_at, math.inf)), RenewalSchedule()
     schedule.add(lease, granted_at)
     assert not is_checked or lease.is_lost
 
@@ -25,7 +26,10 @@ def test_an_overdue_lease_is_renewed_unless_the_application_saw_it_lost(is_check
 
 
 def test_a_late_renewal_does_not_revive_a_lease_that_the_application_saw_lost():
-    lease, schedule = BaseLease(1, TTL_S, time.monotonic() - 2 * TTL_S), RenewalSchedule()
+    lease, schedule = (
+        BaseLease(1, Terms(TTL_S, time.monotonic() - 2 * TTL_S, math.inf)),
+        RenewalSchedule(),
+    )
     schedule.add(lease, 0)
     assert lease.is_lost
 

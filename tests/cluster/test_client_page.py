@@ -33,7 +33,9 @@ def namespace(tmp_path, monkeypatch):
         }
 
 
-@pytest.mark.parametrize(("page", "examples_min"), [("client.md", 6), ("recipes.md", 4)])
+@pytest.mark.parametrize(
+    ("page", "examples_min"), [("client.md", 6), ("recipes.md", 4), ("scheduler.md", 1)]
+)
 def test_examples_run_and_their_assertions_hold(namespace, page, examples_min):
     text = (ROOT / "docs" / page).read_text()
     examples = re.findall(r"^```python\n(.*?)^```", text, re.MULTILINE | re.DOTALL)

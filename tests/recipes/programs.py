@@ -4,10 +4,12 @@ A program sends itself the signal after that many requests, so a test can inject
 point where it makes a difference.
 """
 
+import logging
 import os
 import signal
 import sys
 import threading
+import time
 from contextlib import suppress
 from typing import TypeVar
 
@@ -69,8 +71,24 @@ def work(clerk: Clerk, name: str) -> None:
             job.done(op.append(f"{name}/done", job.value))
 
 
+def schedule(clerk: Clerk, name: str) -> None:
+    """With a clock that is a year ahead, claim a firing and stop in the middle of it."""
+    real_time, scheduler = time.time, clerk.scheduler(name, ttl=TTL_S)
+    time.time = lambda: real_time() + 365 * 86_400
+
+    @scheduler.every(0.2, at_most_once=name == "once")
+    def job(run):
+        signal.raise_signal(signal.SIGSTOP)
+        print(clerk.txn(when=[run.fence]).succeeded, file=sys.stderr)
+        scheduler.stop()
+
+    logging.disable()
+    with scheduler:
+        scheduler.wait()
+
+
 if __name__ == "__main__":
     _, endpoints, task, name, calls, number = sys.argv
-    tasks = {"report": report, "count": count, "lead": lead, "work": work}
+    tasks = {"report": report, "count": count, "lead": lead, "work": work, "schedule": schedule}
     with FaultyClerk(endpoints, int(calls), signal.Signals(int(number))) as clerk:
         tasks[task](clerk, name)

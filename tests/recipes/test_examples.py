@@ -119,16 +119,13 @@ def test_dead_service_disappears_from_discovery(start):
     until(lambda: client.stdout.readline() == "none\n")
 
 
-def test_cron_runs_on_one_host_and_fails_over(start, tmp_path):
+def test_cron_continues_on_another_host(start, tmp_path):
     log = tmp_path / "runs"
     log.touch()
-    hosts = [start("cron.py", 1, "sh", "-c", f"echo $PPID >> {log}") for _ in range(2)]
-    until(lambda: len(log.read_text().split()) >= 2)
-    (leader,) = set(log.read_text().split())
-    for host in hosts:
-        if str(host.pid) == leader:
-            host.kill()
-    until(lambda: set(log.read_text().split()) == {str(host.pid) for host in hosts})
+    for _ in range(2):
+        host = start("cron.py", "* * * * * *", "sh", "-c", f"echo $PPID >> {log}")
+        until(lambda: str(host.pid) in log.read_text().split())  # noqa: B023
+        host.kill()
 
 
 def test_failed_task_is_recorded_and_does_not_stop_the_worker(start, clerk):

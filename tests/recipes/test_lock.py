@@ -227,3 +227,20 @@ def test_acquire_without_blocking_returns_a_token_or_zero(clerk):
 def test_acquire_without_blocking_does_not_hide_an_unreachable_cluster():
     with Clerk("127.0.0.1:1", timeout=0.05) as clerk, pytest.raises(ConnectionError):
         clerk.lock("try").acquire(blocking=False)
+
+
+def test_semaphore_admits_a_waiter_whichever_holder_leaves(clerk):
+    permits = [clerk.semaphore("permits", 3) for _ in range(6)]
+    for permit in permits[:3]:
+        assert not permit.locked() and permit.acquire(blocking=False)
+    assert permits[3].locked() and not permits[3].acquire(blocking=False)
+    assert not clerk.lock("permits").locked()
+    with ThreadPoolExecutor(3) as executor:
+        waiting = []
+        for permit in permits[3:]:
+            waiting.append(executor.submit(permit.acquire, timeout=30))
+            until(lambda: clerk.count("permits//") == 3 + len(waiting))
+        for leaver in 1, 0, 4:
+            assert not any(each.done() for each in waiting)
+            permits[leaver].release()
+            assert waiting.pop(0).result()

@@ -2,6 +2,7 @@
 
 import asyncio
 import signal
+import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 
@@ -74,13 +75,13 @@ def test_jobs_are_delivered_in_order_and_requeued_on_error(cluster):
     asyncio.run(main())
 
 
-def test_concurrent_workers_get_different_jobs(cluster):
+def test_concurrent_workers_get_different_jobs_at_the_first_try(cluster):
 
     async def main() -> None:
         async with cluster.async_clerk(timeout=30) as clerk:
             queue = clerk.queue("together")
             await asyncio.gather(*(queue.put(str(number)) for number in range(8)))
-            jobs = await asyncio.gather(*(queue.take() for _ in range(8)))
+            jobs = await asyncio.gather(*(queue.take(timeout=0) for _ in range(8)))
             assert sorted(int(job.value) for job in jobs) == list(range(8))
 
     asyncio.run(main())
@@ -95,15 +96,61 @@ def test_take_waits_for_a_job_or_times_out(cluster, clerk):
         assert waiting.result(60).value == b"at last"
 
 
-def test_unclaimed_job_is_found_across_page_boundaries(clerk, monkeypatch):
-    monkeypatch.setattr("kvorum.client.recipes.queue.PAGE_KEYS", 3)
-    queue = clerk.queue("taken")
-    for number in range(6):
-        queue.put(str(number))
-    taken = [queue.take() for _ in range(6)]
-    assert [job.value for job in taken] == [b"0", b"1", b"2", b"3", b"4", b"5"]
-    with pytest.raises(TimeoutError):
-        queue.take(timeout=0.1)
+def test_delayed_jobs_wait_and_then_take_their_turn(clerk):
+    queue, began = clerk.queue("delayed"), time.monotonic()
+    queue.put("tomorrow", delay=86_400)
+    queue.put("soon", delay=0.3)
+    job = queue.take()
+    assert job.value == b"soon" and time.monotonic() - began >= 0.3
+    queue.put("before")
+    job.requeue(delay=0.01)
+    until(lambda: queue.counts().ready == 2)
+    queue.put("after")
+    assert len(queue) == 4
+    taken = [queue.take() for _ in range(3)]
+    assert [(job.value, job.attempt) for job in taken] == [
+        (b"before", 1),
+        (b"soon", 1),
+        (b"after", 1),
+    ]
+    assert queue.counts() == (0, 1, 3, 0)
+
+
+def test_failures_back_off_and_end_as_a_dead_letter(clerk):
+    queue = clerk.with_codec("json").queue("poison", max_attempts=3, backoff=0.1)
+    job_id, began = clerk.queue("poison").put("not JSON"), time.monotonic()
+    queue.take().fail()
+    clerk.revoke(queue.take().lease)  # as if its worker had died
+    with pytest.raises(ValueError, match="decode"), queue.take() as job:
+        print(job.value)
+    assert time.monotonic() - began >= 0.1 + 0.2
+    (letter,) = queue.dead_letters()
+    assert letter[:3] == (job_id, b"not JSON", 3) and "DecodeError" in letter.error
+    assert queue.counts() == (0, 0, 0, 1)
+
+    assert queue.retry(job_id) and not queue.retry(job_id) and not queue.discard(job_id)
+    job = clerk.queue("poison", max_attempts=1).take()
+    job.fail()
+    assert job.attempt == 1 and queue.discard(job_id) and not clerk.count("poison//")
+
+
+@pytest.mark.parametrize("ttl", [1, 3600])
+def test_job_is_taken_from_a_live_worker_at_its_time_limit(clerk, ttl):
+    name, began = f"limit{ttl}", time.monotonic()
+    clerk.queue(name).put("endless")
+    stuck = clerk.queue(name, ttl=ttl, time_limit=1.5).take()
+    with clerk.queue(name).take(timeout=30) as job:
+        assert job.attempt == 2 and stuck.is_lost and time.monotonic() - began >= 1.5
+        with pytest.raises(LeaseExpired):
+            stuck.done()
+
+
+def test_interrupted_job_keeps_its_attempts(clerk):
+    queue = clerk.queue("interrupted", max_attempts=1)
+    queue.put("job")
+    with suppress(KeyboardInterrupt), queue.take():
+        raise KeyboardInterrupt
+    assert queue.take(timeout=0).attempt == 1
 
 
 def test_queue_uses_the_clerks_space(cluster, clerk):

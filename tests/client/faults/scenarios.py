@@ -11,7 +11,6 @@ from typing import Any
 
 from kvorum import AsyncClerk, Compacted, OutcomeUnknown, op
 from kvorum.kv.commands.leases import Grant, Renew
-from kvorum.kv.commands.transaction import Transaction
 from tests.client.faults.harness import WAIT_S, Trial
 
 Scenario = Callable[[AsyncClerk, Trial], Any]
@@ -167,7 +166,7 @@ async def observer_sees_each_value_once(db: AsyncClerk, trial: Trial):
 async def job_is_added_at_most_once(db: AsyncClerk, trial: Trial):
     with trial.attempt() as outcome:
         await db.queue("queue").put("job")
-    assert outcome.allows(trial.other.count("queue//"))
+    assert outcome.allows(len(trial.other.queue("queue")))
 
 
 @scenario
@@ -205,24 +204,78 @@ async def awaited_job_can_be_requeued(db: AsyncClerk, trial: Trial):
         job = await db.queue("queue").take(timeout=WAIT_S)
         await job.requeue()
         queue.take(timeout=0).done()
-    has_found_job = any(type(one.command) is Grant for one in trial.requests)
-    assert has_found_job or not isinstance(outcome.error, Compacted)
+    assert outcome.error or not trial.other.count("queue//")
 
 
 @scenario
 async def take_times_out_while_it_loses_claims(db: AsyncClerk, trial: Trial):
     def claim_first(request):
-        if isinstance(request.command, Transaction):
-            claim: Any = request.command.then[0]
-            trial.other.put(claim.key, "")
-            trial.other.queue("queue").put("another")
+        if isinstance(request.command, Grant):
+            queue.take().done()
+        elif request.consistency is not None and not len(queue):
+            queue.put("another")
 
-    trial.other.put_many({f"queue//job/{number:02}": "" for number in range(50)})
+    queue = trial.other.queue("queue")
     trial.before_request = claim_first
     trial.expect_timeout(TIMEOUT_S)
     with trial.attempt(TimeoutError) as outcome:
         await db.queue("queue").take(timeout=TIMEOUT_S)
     assert outcome.error
+
+
+@scenario
+async def failed_take_does_not_use_up_an_attempt(db: AsyncClerk, trial: Trial):
+    queue = trial.other.queue("queue", max_attempts=1)
+    queue.put("job")
+    with trial.attempt(TimeoutError) as outcome:
+        (await db.queue("queue").take(timeout=0)).lease.forget()
+    assert not isinstance(outcome.error, Compacted)
+    if outcome.error and trial.fault.requests == 1:
+        queue.take(timeout=0).done()
+
+
+@scenario
+async def failing_job_is_in_exactly_one_state(db: AsyncClerk, trial: Trial):
+    queue, observer = db.queue("queue", max_attempts=2, backoff=0.001), trial.other.queue("queue")
+    observer.put("job", delay=0.001)
+    observer.take().lease.revoke()
+    with trial.attempt(TimeoutError):
+        await (await queue.take(timeout=0.5)).fail("broken")
+        (letter,) = [letter async for letter in queue.dead_letters()]
+        assert (letter.attempts, letter.error) == (2, "broken")
+        assert await queue.retry(letter.id) and await queue.length() == 1
+    assert sum(observer.counts()) == 1
+
+
+@scenario
+async def semaphore_waits_for_a_permit(db: AsyncClerk, trial: Trial):
+    with trial.other.semaphore("permits", 2):
+        leaver = trial.other.semaphore("permits", 2)
+        leaver.acquire()
+        trial.before_request = lambda _: (
+            trial.other.count("permits//") == 3 and leaver.lease.revoke()
+        )
+        with trial.attempt() as outcome:
+            async with db.semaphore("permits", 2, timeout=WAIT_S) as permit:
+                assert leaver.is_lost and await permit.locked()
+        assert outcome.error or not leaver.locked()
+        leaver.lease.forget()
+
+
+@scenario
+async def firing_runs_once_and_its_outcome_is_recorded(db: AsyncClerk, trial: Trial):
+    scheduler, observer, fences = db.scheduler(), trial.other.scheduler(), []
+
+    @scheduler.cron("0 0 29 2 *")
+    async def job(run):
+        fences.append(trial.other.txn(when=[run.fence]).succeeded)
+
+    with trial.attempt():
+        async with scheduler:
+            await until(observer.jobs)
+            observer.trigger("job")
+            await until(lambda: "succeeded" in [each.outcome for each in observer.history("job")])
+        assert fences == [True]
 
 
 @scenario

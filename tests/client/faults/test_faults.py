@@ -21,7 +21,7 @@ exec(compile(unasync.convert(inspect.getsource(scenarios)), scenarios.__file__, 
 def _short_pauses(monkeypatch):
     for prefix in ("", "async_"):
         monkeypatch.setattr(f"kvorum.client.recipes.{prefix}cache.RETRY_S", 0)
-        monkeypatch.setattr(f"kvorum.client.recipes.{prefix}queue.CLAIMING_S_MIN", 0)
+        monkeypatch.setattr(f"kvorum.client.recipes.{prefix}job_runner.RETRY_S", 0)
 
 
 def run_blocking(cluster: Cluster, name: str, trial: Trial) -> None:

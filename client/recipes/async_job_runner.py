@@ -1,0 +1,214 @@
+"""Claims and runs a scheduler's jobs in one process."""
+
+import asyncio
+import logging
+import math
+import os
+import secrets
+import socket
+import time
+from collections.abc import Mapping
+from functools import partial
+from typing import Any
+
+from ...kv.clerk import op
+from ..errors import ClerkClosed, KvorumError, NoSuchSpace, PermissionDenied
+from ..lease import AsyncLease
+from ..watch import AsyncWatch
+from .async_base import (
+    AsyncClerkLike,
+    AsyncLeaseHolder,
+    abandon,
+    deadline_after,
+    describe_error,
+    seconds_until,
+)
+from .async_job_store import AsyncJobStore, Draft
+from .background import AsyncGroup
+from .firings import Attempt, Definition, Outcome
+
+logger = logging.getLogger("kvorum")
+
+RETRY_S = 1.0
+"""The pause after a failed request."""
+
+
+class AsyncRun(AsyncLeaseHolder):
+    """One attempt at one firing of a scheduled job, which the job's function receives.
+
+    Attributes:
+        name: The job's name.
+        scheduled_at: When the firing was due, in the schedule's time zone. It is the same in all
+            attempts, so other systems can use it to deduplicate.
+        attempt: 1, plus the number of this firing's attempts that were lost.
+        coalesced: How many missed firings before `scheduled_at` this one stands for as well.
+        is_manual: Whether the firing comes from `trigger` or `clerk schedule run`.
+        token: A fencing token for other systems, greater than that of the job's earlier attempts.
+    """
+
+    def __init__(
+        self,
+        clerk: AsyncClerkLike[Any],
+        key: bytes,
+        lease: AsyncLease,
+        job: Definition,
+        attempt: Attempt,
+        token: int,
+    ) -> None:
+        super().__init__(clerk, key, lease)
+        self.name = job.name
+        self.scheduled_at = attempt.scheduled_at.astimezone(job.schedule.timezone)
+        self.attempt = attempt.attempt
+        self.coalesced = attempt.coalesced
+        self.is_manual = attempt.is_manual
+        self.token = token
+
+    def __repr__(self) -> str:
+        return f"<{type(self).__name__} {self.name!r} {self.scheduled_at} attempt={self.attempt}>"
+
+
+class AsyncJobRunner:
+    """Runs jobs from one `start` until the next `stop`.
+
+    It visits a job when the job is due, and whenever one of its keys changes.
+    """
+
+    def __init__(
+        self, store: AsyncJobStore, jobs: Mapping[str, Definition], ttl: op.Duration
+    ) -> None:
+        self.process = os.getpid()
+        self.is_stopping = False
+        self._store = store
+        self._clerk = store.clerk
+        self._jobs = jobs
+        self._ttl = ttl
+        self._holder = f"{socket.gethostname()}:{self.process}"
+        self._since_ms: dict[str, int] = {}  # when this process registered each job
+        self._group = AsyncGroup()
+        self._watch: AsyncWatch | None = None
+
+    async def register(self, job: Definition) -> None:
+        """Store a job's schedule."""
+        while True:
+            draft = await self._store.load(job.name)
+            draft.state.adopt(job.schedule, draft.now_ms)
+            if await self._store.save(draft):
+                self._since_ms[job.name] = draft.now_ms
+                return
+
+    def start(self) -> None:
+        self._group.spawn(self._run, "kvorum-scheduler")
+
+    def wake(self) -> None:
+        """Look for new definitions."""
+        if self._watch is not None:
+            self._watch.request_progress()
+
+    def stop(self) -> None:
+        self.is_stopping = True
+        if self._watch is not None:
+            self._watch.close()
+
+    async def join(self, timeout: float | None) -> bool:
+        return await self._group.join(deadline_after(timeout))
+
+    async def _run(self) -> None:
+        try:
+            while not self.is_stopping:
+                try:
+                    async with self._clerk.watch(
+                        self._store.prefix, after=await self._revision()
+                    ) as watch:
+                        self._watch = watch
+                        await self._follow(watch)
+                except ClerkClosed:
+                    return
+                except KvorumError as error:
+                    logger.warning(
+                        "the scheduler cannot follow its jobs, and will retry: %s", error
+                    )
+                    await asyncio.sleep(RETRY_S)
+        finally:
+            self.is_stopping = True
+
+    async def _revision(self) -> int:
+        return (await self._clerk.call(op.with_revision(op.wall_clock()))).revision
+
+    async def _follow(self, watch: AsyncWatch) -> None:
+        visit_at: dict[str, float] = {}  # on the monotonic clock
+        while not self.is_stopping:
+            for job in list(self._jobs.values()):
+                if visit_at.get(job.name, 0) <= time.monotonic():
+                    visit_at[job.name] = deadline_after(await self._try_visit(job))
+            timeout = min(visit_at.values(), default=math.inf) - time.monotonic()
+            for event in await watch.poll_batch(timeout):
+                visit_at.pop(self._store.job_of(event.key), None)
+
+    async def _try_visit(self, job: Definition) -> float:
+        try:
+            return 0 if self.is_stopping else await self._visit(job)
+        except ClerkClosed:
+            raise
+        except Exception as error:  # noqa: BLE001 - one job's state must not stop the others
+            logger.warning("the scheduler cannot check job %r, and will retry: %s", job.name, error)
+            return RETRY_S
+
+    async def _visit(self, job: Definition) -> float:
+        """Start the job's next attempt if it is due. Return the seconds until the next visit."""
+        draft = await self._store.load(job.name)
+        if draft.stored is None or job.name not in self._since_ms:
+            await self.register(job)
+            return 0
+        due_ms = draft.state.due_ms(job, self._since_ms[job.name])
+        if due_ms <= draft.now_ms and not self.is_stopping:
+            await self._claim(job, draft, token=draft.stored.mod_revision)
+            return 0
+        await self._store.save(draft)  # records the attempts that were lost
+        return seconds_until(due_ms, draft.now_ms)
+
+    async def _claim(self, job: Definition, draft: Draft, token: int) -> None:
+        claim, since_ms, is_started = secrets.token_hex(8), self._since_ms[job.name], False
+        attempt = draft.state.start(job, since_ms, draft.now_ms, claim, self._holder)
+        draft.attempts.append(attempt)
+        key = self._store.claim_key(job.name, claim)
+        lease = await self._clerk.lease(self._ttl, time_limit=job.options.time_limit)
+        try:
+            if await self._store.save(draft, then=[op.put(key, b"", lease=lease)]):
+                run = AsyncRun(self._clerk, key, lease, job, attempt, token)
+                self._group.spawn(partial(self._execute, job, run, claim), f"kvorum-job-{job.name}")
+                is_started = True
+        finally:
+            if not is_started:
+                await abandon(lease)
+
+    async def _execute(self, job: Definition, run: AsyncRun, claim: str) -> None:
+        try:
+            failure = ""
+            try:
+                await self._group.call(
+                    partial(job.function, run) if job.takes_run else job.function
+                )
+            except (Exception, SystemExit) as error:
+                logger.exception("%r has failed", run)
+                failure = describe_error(error)
+            await self._finish(run, claim, failure)
+        finally:
+            run.lease.forget()
+
+    async def _finish(self, run: AsyncRun, claim: str, failure: str) -> None:
+        """Record a run's outcome. It keeps trying, because the firing would otherwise run again."""
+        while True:
+            try:
+                draft = await self._store.load(run.name)
+                if claim not in draft.state.claims:
+                    return  # it was lost, or an earlier try was applied
+                outcome: Outcome = "failed" if failure else "succeeded"
+                draft.attempts.append(draft.state.finish(claim, outcome, draft.now_ms, failure))
+                if await self._store.save(draft, [run.fence], [op.revoke(run.lease)]):
+                    return
+            except KvorumError as error:
+                logger.warning("could not record the outcome of %r: %s", run, error)
+                is_hopeless = isinstance(error, ClerkClosed | NoSuchSpace | PermissionDenied)
+                if is_hopeless or (self.is_stopping and run.is_lost):
+                    return
+                await asyncio.sleep(RETRY_S)

@@ -1,0 +1,98 @@
+"""Which firing is due when, without a cluster or a clock."""
+
+from datetime import datetime
+
+import pytest
+
+from kvorum.client.recipes.firings import Attempt, Definition, JobState, Options
+from kvorum.client.recipes.schedules import Cron, Interval
+
+MINUTE_MS = 60_000
+
+
+class Process:
+    """A process that defines a job at `now_ms`."""
+
+    def __init__(self, state, schedule, now_ms, **options: object) -> None:
+        defaults = Options(3, overlap=False, coalesce=True, time_limit=None)
+        self._job = Definition("job", print, False, schedule, defaults._replace(**options))  # type: ignore[arg-type]
+        self._state, self._since_ms = state, now_ms
+        state.adopt(schedule, now_ms)
+
+    def run(self, now_ms, *, finish=True) -> list[Attempt]:
+        attempts = []
+        while self._state.due_ms(self._job, self._since_ms) <= now_ms:
+            attempts.append(self._state.start(self._job, self._since_ms, now_ms, str(now_ms), ""))
+            if finish:
+                self._state.finish(str(now_ms), "succeeded", now_ms)
+        return attempts
+
+
+def at(utc: str) -> int:
+    return int(datetime.fromisoformat(f"{utc}Z").timestamp()) * 1000
+
+
+def seconds(attempts):
+    return [each.scheduled_at.timestamp() for each in attempts]
+
+
+@pytest.mark.parametrize(
+    ("day", "expression", "expected"),
+    [
+        ("2027-03-28", "30 2 * * *", "01:00"),
+        ("2027-03-28", "15,45 2,3 * * *", "01:00 01:15 01:45"),
+        ("2027-03-28", "30 * * * *", "00:30 01:30 02:30"),
+        ("2027-10-31", "30 2 * * *", "00:30"),
+        ("2027-10-31", "30 * * * *", "00:30 01:30 02:30"),
+    ],
+)
+def test_daylight_saving_transitions(day, expression, expected):
+    """Berlin changes its clocks at 01:00 UTC on both days."""
+    start, schedule = at(f"{day}T00:00"), Cron(expression, "Europe/Berlin")
+    minutes = range(start, start + 180 * MINUTE_MS, MINUTE_MS)
+    process = Process(JobState(), schedule, start)
+    runs = [run for now_ms in minutes for run in process.run(now_ms)]
+    assert [f"{run.scheduled_at:%H:%M}" for run in runs] == expected.split()
+    assert all(schedule.after(now_ms) > now_ms for now_ms in minutes)
+    (late,) = Process(JobState(), schedule, start).run(minutes[-1])
+    assert (late.scheduled_at, late.coalesced) == (runs[-1].scheduled_at, len(runs) - 1)
+
+
+@pytest.mark.parametrize(("coalesce", "expected"), [(True, [30]), (False, [10, 20, 30])])
+def test_missed_firings_survive_a_restart(coalesce, expected):
+    state = JobState()
+    Process(state, Interval(10), 0)
+    assert seconds(Process(state, Interval(10), 35_000, coalesce=coalesce).run(35_000)) == expected
+
+
+@pytest.mark.parametrize("overlap", [False, True])
+def test_a_claim_blocks_the_next_firing_unless_they_may_overlap(overlap):
+    process = Process(JobState(), Interval(1), 0, overlap=overlap)
+    assert process.run(1_000, finish=False) and bool(process.run(2_000)) == overlap
+
+
+def test_a_firing_is_given_up_after_its_last_attempt():
+    state, runs = JobState(), []
+    process = Process(state, Interval(1), 0)
+    for now_ms in 1_000, 2_000, 3_000, 4_000:
+        runs += process.run(now_ms, finish=False)
+        state.expire((), now_ms)
+    assert seconds(runs) == [1, 1, 1, 4] and [run.attempt for run in runs] == [1, 2, 3, 1]
+
+
+def test_two_schedules_both_fire_and_either_can_outlive_the_other():
+    state = JobState()
+    old, new = Process(state, Interval(2), 0), Process(state, Interval(3), 0)
+    runs = [run for now in range(10) for each in (old, new) for run in each.run(now * 1000)]
+    assert seconds(runs) == [2, 3, 4, 6, 8, 9]
+    assert seconds(old.run(10_000) + old.run(12_000) + old.run(15_000)) == [10, 12, 14]
+
+
+def test_neither_a_new_schedule_nor_a_slow_clock_fires_in_the_past():
+    state = JobState()
+    assert Process(state, Cron("0 3 * * *", "UTC"), at("2027-01-01T00:00")).run(
+        at("2027-01-01T03:00")
+    )
+    for expression, start in ("0 4 * * *", "12:00"), ("0 3 * * *", "02:00"):
+        process = Process(state, Cron(expression, "UTC"), at(f"2027-01-01T{start}"))
+        assert not process.run(at("2027-01-01T13:00"))
