@@ -11,7 +11,7 @@ from io import TextIOWrapper
 import click
 
 from ..commands import CONTEXT_SETTINGS, VERSION, Group, completion_command, run
-from . import admin, endpoint, leases, locks, reads, repl, transfer, txn, watch, writes
+from . import admin, endpoint, leases, locks, reads, repl, schedule, transfer, txn, watch, writes
 
 interrupt.raise_on_interrupt()
 
@@ -24,7 +24,8 @@ interrupt.raise_on_interrupt()
         *(reads.scan, reads.count, writes.delete_range),
         *(writes.create, writes.compare_and_set, writes.append, writes.increment),
         *(reads.ttl, writes.expire, writes.persist, leases.lease, leases.attach),
-        *(locks.lock, locks.elect, transfer.export_keys, transfer.import_keys, repl.repl),
+        *(locks.lock, locks.elect, schedule.schedule),
+        *(transfer.export_keys, transfer.import_keys, repl.repl),
         *(admin.space, admin.status, endpoint.endpoint, admin.compact, admin.member),
         *(admin.move_leader, completion_command("clerk")),
     ],

@@ -1,0 +1,117 @@
+"""`clerk schedule`: inspect and trigger the jobs of `Clerk.scheduler`."""
+
+from datetime import UTC, datetime, timedelta
+
+import click
+from msgspec import to_builtins
+
+from ...client import KeyNotFound
+from ...client.recipes.firings import Attempt, ScheduledJob
+from ..commands import Group
+from ..output import ExitCode, format_table
+from .output import Result, write_line
+from .session import WRITE_EXIT_CODES, CliSession, pass_session
+
+MISSING_JOB = {ExitCode.NOT_FOUND: "No process has registered the job."}
+
+OVERDUE = timedelta(seconds=10)
+
+scheduler_option = click.option(
+    "--scheduler",
+    default="scheduler",
+    show_default=True,
+    metavar="NAME",
+    help="The name that the application passes to db.scheduler().",
+)
+
+
+@click.group(cls=Group)
+def schedule() -> None:
+    """List, trigger and remove scheduled jobs."""
+
+
+@schedule.command("list", examples=["clerk schedule list", "clerk schedule list --data ./data"])
+@scheduler_option
+@pass_session
+def list_jobs(session: CliSession, scheduler: str) -> None:
+    """Show each job's last run, its outcome and holder, and the next run, in local time."""
+    jobs = session.clerk.scheduler(scheduler).jobs()
+    if session.as_json:
+        for job in jobs:
+            session.finish(Result(to_builtins(job._asdict())))
+    else:
+        header = "JOB", "SCHEDULE", "LAST RUN", "OUTCOME", "HOLDER", "NEXT RUN"
+        write_line(format_table(header, map(_job_row, jobs)))
+
+
+@schedule.command(examples=["clerk schedule history nightly_report"], exit_codes=MISSING_JOB)
+@click.argument("name")
+@scheduler_option
+@pass_session
+def history(session: CliSession, name: str, scheduler: str) -> None:
+    """Show a job's recent attempts with their errors, oldest first."""
+    jobs = session.clerk.scheduler(scheduler)
+    attempts = jobs.history(name)
+    if not attempts and all(job.name != name for job in jobs.jobs()):
+        session.finish(_missing(name))
+    elif session.as_json:
+        for attempt in attempts:
+            session.finish(Result(to_builtins(attempt)))
+    else:
+        header = "SCHEDULED", "ATTEMPT", "COALESCED", "DURATION", "OUTCOME", "HOLDER", "ERROR"
+        write_line(format_table(header, map(_attempt_row, attempts)))
+
+
+@schedule.command(
+    examples=["clerk schedule run nightly_report"], exit_codes=WRITE_EXIT_CODES | MISSING_JOB
+)
+@click.argument("name")
+@scheduler_option
+@pass_session
+def run(session: CliSession, name: str, scheduler: str) -> None:
+    """Make one of the application's processes run a job now. This does not wait for the run."""
+    try:
+        session.clerk.scheduler(scheduler).trigger(name)
+    except KeyNotFound:
+        session.finish(_missing(name))
+    session.finish(Result({"name": name, "ok": True}, f"triggered {name}\n".encode()))
+
+
+@schedule.command(
+    examples=["clerk schedule remove old_report"], exit_codes=WRITE_EXIT_CODES | MISSING_JOB
+)
+@click.argument("name")
+@scheduler_option
+@pass_session
+def remove(session: CliSession, name: str, scheduler: str) -> None:
+    """Delete the state and history of a job that the application no longer defines."""
+    existed = session.clerk.scheduler(scheduler).remove(name)
+    session.finish(Result({"name": name, "ok": True}) if existed else _missing(name))
+
+
+def _missing(name: str) -> Result:
+    message = f"job {name} does not exist; see `clerk schedule list`"
+    return Result({"name": name, "ok": False}, b"", message, ExitCode.NOT_FOUND)
+
+
+def _job_row(job: ScheduledJob) -> list[str]:
+    last = job.last
+    cells = [_local(last.started_at), last.outcome, last.holder] if last else ["never", "-", "-"]
+    note = " (overdue)" if job.next_at + OVERDUE < datetime.now(UTC) else ""
+    return list(map(_printable, [job.name, job.schedule, *cells, _local(job.next_at) + note]))
+
+
+def _attempt_row(attempt: Attempt) -> list[object]:
+    scheduled = _local(attempt.scheduled_at) + (" (manual)" if attempt.is_manual else "")
+    end = None if attempt.outcome == "lost" else attempt.finished_at
+    duration = f"{(end - attempt.started_at).total_seconds():.1f} s" if end else "-"
+    texts = map(_printable, (attempt.outcome, attempt.holder, attempt.error))
+    return [scheduled, attempt.attempt, attempt.coalesced, duration, *texts]
+
+
+def _local(moment: datetime) -> str:
+    return f"{moment.astimezone():%Y-%m-%d %H:%M:%S}"
+
+
+def _printable(text: str) -> str:
+    return text if text.isprintable() else repr(text)
