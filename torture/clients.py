@@ -1,12 +1,15 @@
 """A client that records its calls."""
 
 import asyncio
-from collections.abc import Iterable, Iterator
+import inspect
+from collections.abc import Callable, Iterable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
+from functools import partial
 from random import Random
 from typing import Any
 
-from ..client import AsyncClerk, Event, Item, NotApplied, OutcomeUnknown, Request, op
+from ..client import AsyncClerk, Clerk, Event, Item, NotApplied, OutcomeUnknown, Request, op
 from .history import Operation, Recorder, Version, Write
 from .testbed import GUEST, SHARDED_SPACE, SHARDS, USER, Testbed
 
@@ -28,6 +31,7 @@ class Client:
 
     def __init__(self, workload: str, number: int, testbed: Testbed, recorder: Recorder) -> None:
         self.name = f"{workload}-{number}"
+        self.number = number
         self.testbed = testbed
         self.recorder = recorder
         self.settings = testbed.settings
@@ -37,6 +41,19 @@ class Client:
         self._user = GUEST if workload == GUEST else USER
         self._seen: dict[str, str | None] = {}
         self.db = self._connect()
+        self.blocking_db = Clerk(testbed.target(self._user), codec="text", timeout=self.timeout)
+        self._thread = ThreadPoolExecutor(1)
+
+    def either_db(self) -> AsyncClerk[str] | Clerk[str]:
+        """Return the async or the blocking clerk. Use its recipes through `invoke`."""
+        return self.db if self.rng.random() < 0.5 else self.blocking_db
+
+    async def invoke(self, method: Callable[..., Any], *args: object, **kwargs: object) -> Any:  # noqa: ANN401
+        """Await an async method, or run a blocking one on this client's thread."""
+        call = partial(method, *args, **kwargs)
+        if inspect.iscoroutinefunction(method):
+            return await call()
+        return await asyncio.wrap_future(self._thread.submit(call))
 
     async def reconnect(self) -> None:
         """Replace the clerk with one that knows only this client's node."""
@@ -119,6 +136,8 @@ class Client:
 
     async def close(self) -> None:
         await self.db.aclose()
+        self.blocking_db.close()
+        self._thread.shutdown(wait=False)
 
     def _connect(self, node: str = "") -> AsyncClerk[str]:
         return AsyncClerk(self.testbed.target(self._user, node), codec="text", timeout=self.timeout)

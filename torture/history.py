@@ -13,7 +13,7 @@ import msgspec
 from msgspec import Struct
 
 RECIPES = "recipes/"
-"""The prefix of the keys that locks and queues write for themselves."""
+"""The prefix of the keys that recipes write for themselves."""
 
 
 class Version(Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=True, gc=False):
@@ -88,6 +88,11 @@ class Operation(Record):
     ttl: float = 0
     token: int = 0
     job: str = ""
+    delay: float = 0
+    limit: int = 0  # of a semaphore's holders, or of a queued job's attempts
+    attempt: int = 0
+    firing: int = 0  # a scheduled job's firings have consecutive numbers
+    coalesced: int = 0
 
     @property
     def is_ok(self) -> bool:

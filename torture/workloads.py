@@ -6,18 +6,14 @@ Every write except a single delete must include a unique value, by which the che
 import asyncio
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 from ..client import AsyncTransaction, KvorumError, op
-from ..client.recipes.async_lock import AsyncLock
-from .clients import Client, from_events, from_item, to_request
+from .clients import Client, from_events, from_item
 from .etcd import EtcdClient
-from .history import RECIPES, Operation, Version, Write
+from .history import Operation, Version, Write
+from .recipes import TTL_S, locks, queue, scheduler, semaphores
 from .testbed import GUEST, SHARDS
-
-T = TypeVar("T")
-
-TTL_S = 1.0
 
 
 async def keys(client: Client) -> None:
@@ -156,51 +152,6 @@ async def leases(client: Client) -> None:
     await client.run("scan", prefix=group)
 
 
-async def locks(client: Client) -> None:
-    """Write behind a lock's fence: while holding it, after stalling, and after releasing it."""
-    lock = client.db.lock(f"{RECIPES}lock", ttl=TTL_S)
-    with client.record(acquire := client.begin("acquire")):
-        acquire.succeeded = await _in_time(lock.acquire(timeout=2 * TTL_S)) is not None
-        if acquire.succeeded:
-            acquire.token, acquire.lease = lock.token, lock.lease.id
-    if not acquire.token:
-        return
-    await _write_fenced(client, lock)
-    if client.rng.random() < 0.05:
-        lock.lease.forget()
-        await asyncio.sleep(client.rng.uniform(0.5, 2) * TTL_S)
-    await client.pause()
-    await _write_fenced(client, lock)
-    with client.record(client.begin("release", lease=acquire.lease)):
-        await lock.release()
-    await _write_fenced(client, lock)
-
-
-async def queue(client: Client) -> None:
-    """Add jobs and take them. Most are completed, some requeued, and some held for too long."""
-    jobs = client.db.queue(f"{RECIPES}queue", ttl=TTL_S)
-    if client.rng.random() < 0.7:
-        with client.record(enqueue := client.begin("enqueue", job=client.unique_value())):
-            await jobs.put(enqueue.job)
-    job = None
-    with client.record(take := client.begin("take")):
-        job = await _in_time(jobs.take(timeout=0.1))
-        take.succeeded, take.job = bool(job), job.value if job else ""
-    if not job:
-        return
-    if client.rng.random() < 0.1:
-        with client.record(client.begin("requeue", job=take.job)):
-            await job.requeue()
-        return
-    if client.rng.random() < 0.03:
-        job.lease.forget()
-        await asyncio.sleep(client.rng.uniform(0.5, 2) * TTL_S)
-    write = client.put("results/queue")
-    with client.record(client.begin("done", job=take.job, lease=job.lease.id, writes=(write,))):
-        await job.done(to_request(write))
-    job.lease.forget()  # if `done` failed, the claim must expire
-
-
 async def etcd(client: EtcdClient) -> None:
     """Use the same keys as the other workloads, through the etcd port."""
     _, group = client.pick_group()
@@ -220,25 +171,6 @@ async def etcd(client: EtcdClient) -> None:
         after = scan.revision
         for _ in range(2):
             after = await client.watch(scan.id, group, scan.revision, after)
-
-
-async def _write_fenced(client: Client, lock: AsyncLock) -> None:
-    write = client.put("results/lock")
-    call = client.begin("fenced put", token=lock.token, lease=lock.lease.id, writes=(write,))
-    with client.record(call):
-        request = op.txn([lock.fence], [to_request(write)])
-        call.revision, result = await client.db.call(op.with_revision(request))
-        call.succeeded = result.succeeded
-
-
-async def _in_time(waiting: Awaitable[T]) -> T | None:
-    """Return None if a recipe gives up waiting, as opposed to one of its requests timing out."""
-    try:
-        return await waiting
-    except KvorumError:
-        raise
-    except TimeoutError:
-        return None
 
 
 def _shortly_before(client: Client, read: Operation) -> int:
@@ -266,6 +198,8 @@ WORKLOADS = {
     "leases": Workload(leases, 2),
     "locks": Workload(locks, 3),
     "queue": Workload(queue, 2),
+    "semaphores": Workload(semaphores, 3),
+    "scheduler": Workload(scheduler, 4),
     "etcd": Workload(etcd, None, "etcd", EtcdClient),
     GUEST: Workload(keys, 1, "auth"),
 }

@@ -77,6 +77,14 @@ QUEUE = {
     "audit": audit(7, B, gone("recipes/job", 3), gone("recipes/claim", 3), C),
 }
 
+SCHEDULER = {name: LOCK[name] for name in ("held", "released", "audit")} | {
+    "first": call("run", 1, firing=10, attempt=1),
+    "write": call("fenced put", 2, put("a", "v1"), lease=7, revision=2, limit=1, firing=10),
+    "retry": call("run", 4, firing=10, attempt=2),
+    "second": call("run", 5, firing=13, attempt=1, coalesced=2),
+    "next": call("fenced put", 6, put("c", "v4"), lease=8, revision=5, limit=1, firing=13),
+}
+
 
 def edit(calls, name, **fields: Any):  # noqa: ANN401
     return calls | {name: replace(calls[name], **fields)}
@@ -160,7 +168,16 @@ PLANTED = {
         "former holder": edit(without(LOCK, "second"), "next", token=1, lease=7),
         "refused holder": edit(LOCK, "late", token=3, lease=8),
     },
+    Rule.HOLDERS: {"too many": without(SCHEDULER, "released")},
+    Rule.SCHEDULER: {
+        "two claimants": edit(SCHEDULER, "retry", attempt=1),
+        "skipped": edit(SCHEDULER, "second", coalesced=1),
+        "run and coalesced": edit(SCHEDULER, "second", coalesced=3),
+        "superseded": edit(SCHEDULER, "next", firing=9),
+    },
     Rule.QUEUE: {
+        "early": edit(QUEUE, "enqueue", delay=5),
+        "too many attempts": edit(QUEUE, "take", attempt=3, limit=2),
         "lost": QUEUE | {"lost": call("enqueue", 1, job="j2")},
         "invented": without(QUEUE, "enqueue"),
         "refused": edit(QUEUE, "enqueue", outcome="not-applied"),
@@ -184,7 +201,7 @@ def test_a_planted_violation_is_found(rule, case):
     assert rule in {each.rule for each in violations(PLANTED[rule][case])}
 
 
-@pytest.mark.parametrize("calls", [KEYS, EXPIRY, LOCK, QUEUE])
+@pytest.mark.parametrize("calls", [KEYS, EXPIRY, LOCK, QUEUE, SCHEDULER])
 def test_a_correct_history_stays_correct_if_any_response_is_lost_or_late(calls):
     assert violations(calls) == []
     for name, each in calls.items():

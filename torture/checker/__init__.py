@@ -7,7 +7,7 @@ from ..history import History, Operation
 from .expiry import check_expiry
 from .findings import Findings, Rule
 from .permissions import check_permissions
-from .recipes import check_fences, check_queue, check_tokens
+from .recipes import check_fences, check_holders, check_queue, check_scheduler, check_tokens
 from .replay import Replay
 from .transactions import check_client_order, check_real_time, check_results
 from .watches import check_watches
@@ -19,7 +19,9 @@ CHECKS = (
     check_watches,
     check_tokens,
     check_fences,
+    check_holders,
     check_queue,
+    check_scheduler,
     check_permissions,
 )
 

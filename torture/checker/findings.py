@@ -25,7 +25,9 @@ class Rule(Enum):
     WATCH_COMPLETE = "A watch delivers exactly the changes up to the revision that it reports."
     EXPIRY = "Keys and leases expire, but never early, and a lease takes all its keys with it."
     FENCING = "A lock has one holder, tokens increase, and a fence holds only for the holder."
-    QUEUE = "No job is lost, invented or completed twice."
+    HOLDERS = "A semaphore stays within its limit, and a scheduled job's runs do not overlap."
+    QUEUE = "No job is lost, invented, completed twice, taken early or attempted too often."
+    SCHEDULER = "An attempt has one claimant, and each firing is either run or coalesced."
     PERMISSIONS = "A user cannot write while its permission is revoked."
 
     @property

@@ -1,15 +1,18 @@
-"""The lock and the queue.
+"""The lock, the semaphore, the queue and the scheduler.
 
 The rules do not know how recipes name their keys. They assume only that a holder has a key on its
 lease, and that a waiting job is the value of a key.
 """
 
 from itertools import pairwise
+from operator import attrgetter
 
 from ..history import RECIPES, Operation, Version
 from .findings import Findings, Rule
 from .model import Sightings
 from .replay import Replay
+
+_ATTEMPT = attrgetter("firing", "attempt")
 
 
 def check_tokens(replay: Replay, findings: Findings) -> None:
@@ -61,6 +64,42 @@ def check_fences(replay: Replay, findings: Findings) -> None:
             findings.fail(Rule.FENCING, message, write, holder)
 
 
+def check_holders(replay: Replay, findings: Findings) -> None:
+    """Count the clients that have written behind their fences and still hold them."""
+    keys = {each.lease: each.key for each in replay.store.log if each.lease}
+    holders: dict[str, dict[int, Operation]] = {}
+    for revision, write in sorted(replay.writers.items()):
+        if write.limit:
+            findings.count(Rule.HOLDERS)
+            current = holders[write.workload] = {write.lease: write} | {
+                lease: earlier
+                for lease, earlier in holders.get(write.workload, {}).items()
+                if replay.store.get(keys.get(lease, ""), revision).lease == lease
+            }
+            if len(current) > write.limit:
+                message = f"there were {len(current)} holders at revision {revision}"
+                findings.fail(Rule.HOLDERS, message, write, *current.values())
+
+
+def check_scheduler(replay: Replay, findings: Findings) -> None:
+    runs = sorted((each for each in replay.operations if each.kind == "run"), key=_ATTEMPT)
+    for earlier, later in pairwise(runs):
+        findings.count(Rule.SCHEDULER)
+        if _ATTEMPT(earlier) == _ATTEMPT(later):
+            message = f"attempt {later.attempt} of firing {later.firing} had two claimants"
+            findings.fail(Rule.SCHEDULER, message, later, earlier)
+        elif later.firing not in (earlier.firing, earlier.firing + later.coalesced + 1):
+            message = (
+                f"firing {later.firing} followed {earlier.firing}, and coalesced {later.coalesced}"
+            )
+            findings.fail(Rule.SCHEDULER, message, later, earlier)
+    for earlier, later in pairwise(
+        each for _, each in sorted(replay.writers.items()) if each.firing
+    ):
+        if _ATTEMPT(later) < _ATTEMPT(earlier):
+            findings.fail(Rule.SCHEDULER, "a superseded run passed its fence", later, earlier)
+
+
 def check_queue(replay: Replay, findings: Findings) -> None:
     added = {each.job: each for each in replay.operations if each.kind == "enqueue"}
     done: dict[str, Operation] = {}
@@ -88,6 +127,10 @@ def _check_take(
     findings.count(Rule.QUEUE)
     if not enqueue or take.end < enqueue.start:
         findings.fail(Rule.QUEUE, f"job {take.job} was taken, but not added", take, enqueue)
+    elif take.end < enqueue.start + enqueue.delay:
+        findings.fail(Rule.QUEUE, f"job {take.job} was taken before its delay", take, enqueue)
+    elif take.attempt > take.limit:
+        findings.fail(Rule.QUEUE, f"job {take.job} had {take.attempt} attempts", take)
     elif done and done.is_ok and done.end < take.start:
         findings.fail(Rule.QUEUE, f"job {take.job} was taken after its completion", take, done)
 
