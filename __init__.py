@@ -79,6 +79,7 @@ if TYPE_CHECKING:
     from .client.recipes.tickets import DeadLetter, QueueCounts
     from .cluster.testing import Cluster, ClusterFailed
     from .config import ConfigError
+    from .platforms import UnsupportedPlatform
 
 __version__ = "0.1.0"
 
@@ -149,6 +150,7 @@ __all__ = [
     "TransactionClosed",
     "TxnResult",
     "Unavailable",
+    "UnsupportedPlatform",
     "UsageError",
     "Watch",
     "WrongVersion",
@@ -179,6 +181,7 @@ _MODULES = {
     "ScheduledJob": ".client.recipes.firings",
     "Scheduler": ".client.recipes.scheduler",
     "Semaphore": ".client.recipes.lock",
+    "UnsupportedPlatform": ".platforms",
 }
 """Maps each public name to the module that defines it. Other names are in `kvorum.client`."""
 
@@ -188,7 +191,12 @@ if not TYPE_CHECKING:  # hidden from type checkers, which would then accept any 
     def __getattr__(name: str) -> object:
         if name not in __all__:
             raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
-        value = getattr(import_module(_MODULES.get(name, ".client"), __name__), name)
+        try:
+            module = import_module(_MODULES.get(name, ".client"), __name__)
+        except (AttributeError, ImportError):
+            import_module(".platforms", __name__).check_platform()  # a better error on Windows
+            raise
+        value = getattr(module, name)
         globals()[name] = value
         return value
 

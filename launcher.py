@@ -29,9 +29,10 @@ def use_environment(missing: ModuleNotFoundError) -> NoReturn:
 
 def main() -> int:
     """Run the `kvorum` command and return its exit code."""
-    from kvorum.cli import interrupt  # noqa: PLC0415 - needs import_checkout()
+    from kvorum.cli import exit_if_unsupported, interrupt  # noqa: PLC0415 - needs import_checkout()
 
     interrupt.exit_on_interrupt()  # no traceback for a Ctrl-C during the slow imports
+    exit_if_unsupported("kvorum")
     try:
         from kvorum.cli.kvorum.main import main as run  # noqa: PLC0415
 

@@ -120,6 +120,7 @@ nav:
       - logs.md
       - data-directory.md
       - Limits: limits.md
+      - platforms.md
       - Features compared with etcd: features.md
       - Benchmarks:
           - Running benchmarks: benchmarks/README.md

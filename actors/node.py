@@ -28,6 +28,7 @@ from ..messages.client import CounterList
 from ..messages.hello import MemberStage, MemberState, server_of
 from ..messages.payload import Quotas
 from ..messages.peer import SYSTEM_REGION, HardState, Membership, Snapshot
+from ..platforms import raise_descriptor_limit
 from ..raft.core import start
 from ..raft.replication import LogRegressionError
 from ..raft.state.record import PersistentState
@@ -48,7 +49,7 @@ from ..storage.state_writer import StateWriter
 from .bootstrap import BootstrapActor, MemberSearch, join_names
 from .host.first_start import end_first_start
 from .host.logging import EventLog
-from .host.resources import measure, raise_descriptor_limit, sizes, tune_garbage_collector
+from .host.resources import measure, sizes, tune_garbage_collector
 from .host.settings import reported_settings
 from .host.systemd import Notifier
 from .kvserver import KVServerActor

@@ -9,6 +9,7 @@ import time
 from ..messages import local_codec
 from ..messages.local import ToServer
 from ..messages.peer import PeerMessage
+from ..platforms import continuous_clock
 from ..raftstore.store import Store
 from .bootstrap import MemberSearch
 from .host.logging import EventLog
@@ -43,7 +44,7 @@ The limit is high enough to expire every Raft lease and timeout. Without it, cat
 suspend of several hours would stall the node for minutes.
 """
 
-_CLOCK = getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC)
+_CLOCK = continuous_clock()
 """Raft's clock keeps running while the machine is suspended, so that leases expire on time."""
 
 

@@ -13,6 +13,7 @@ from datetime import datetime
 from pathlib import Path
 from typing import BinaryIO, NamedTuple
 
+from ..platforms import drop_cached_pages, sync
 from .file import BackupError, BackupHeader, BackupReader
 
 
@@ -57,7 +58,7 @@ class BackupDirectory:
                 output.truncate(0)  # a killed run may have left a partial file
                 yield output
                 output.flush()
-                os.fsync(output.fileno())
+                sync(output.fileno())
                 _verify(self._partial)
                 sequence = max((number for number, _ in self._listing()), default=0) + 1
                 name = f"{self._prefix}-{sequence:06}-{_timestamp(self._header)}.kvorum"
@@ -68,7 +69,7 @@ class BackupDirectory:
         # Otherwise a power failure could undo the rename, but not the deletions that follow it.
         directory = os.open(self._path, os.O_RDONLY | os.O_DIRECTORY)
         try:
-            os.fsync(directory)
+            sync(directory)
         finally:
             os.close(directory)
 
@@ -142,7 +143,6 @@ def _timestamp(header: BackupHeader) -> str:
 
 def _verify(path: Path) -> None:
     with path.open("rb") as file:
-        if advise := getattr(os, "posix_fadvise", None):  # read the disk, not the page cache
-            advise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
+        drop_cached_pages(file.fileno())
         for _ in BackupReader(file).blocks():
             pass

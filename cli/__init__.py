@@ -1,1 +1,14 @@
 """The `kvorum` and `clerk` commands. Only this package parses arguments or prints."""
+
+import sys
+
+
+def exit_if_unsupported(program: str) -> None:
+    """Exit with an explanation on Windows, where the commands cannot even be imported."""
+    from .. import platforms  # noqa: PLC0415 - only once Ctrl-C is handled
+
+    try:
+        platforms.check_platform()
+    except platforms.UnsupportedPlatform as error:
+        print(f"{program}: {error}", file=sys.stderr)
+        sys.exit(2)

@@ -14,6 +14,7 @@ from typing import BinaryIO
 import click
 
 from ..actors.net.keys import sync_directory
+from ..platforms import sync
 
 STANDARD_STREAM = Path("-")
 
@@ -76,7 +77,7 @@ def atomic_output(path: Path | None) -> Iterator[BinaryIO]:
         try:
             yield output
             output.flush()
-            os.fsync(output.fileno())
+            sync(output.fileno())
             partial.replace(path)
         except BaseException:
             partial.unlink(missing_ok=True)

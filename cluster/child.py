@@ -9,6 +9,7 @@ from enum import Enum
 from pathlib import Path
 from typing import NamedTuple
 
+from ..platforms import child_options
 from .logs import last_reason
 
 REFUSED_CODE = 2
@@ -211,7 +212,7 @@ class Child:
                     stdin=subprocess.PIPE,  # cluster/parent.py reads it
                     stdout=log,
                     stderr=log,
-                    start_new_session=True,  # Ctrl-C must reach only the supervisor
+                    **child_options(),
                 )
         except OSError as error:
             return self._schedule_restart(f"could not be started: {error}", now)

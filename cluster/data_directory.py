@@ -30,7 +30,7 @@ NODE_FILES = {"member", "member.key", "creating", "log", "state", "regions"}
 """The names of the files and directories that a node creates in its own directory."""
 
 SOCKET_PATH_MAX = 100
-"""The longest socket path to use in the data directory. Unix allows only 107 bytes."""
+"""The longest socket path to use in the data directory. macOS allows only 103 bytes."""
 
 LOCK_RETRY_S = 0.3
 """How long a starting supervisor keeps trying to lock the data directory.

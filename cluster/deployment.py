@@ -32,6 +32,7 @@ from ..config import (
 from ..kv.state.initial import INITIAL_ADMIN
 from ..messages.access import digest_of
 from ..messages.codec import MEMBERS_MAX
+from ..platforms import sync
 
 TEMPLATES = Path(__file__).parents[1] / "deploy"
 
@@ -321,7 +322,7 @@ def _write(path: Path, text: str, mode: int = 0o644) -> None:
             file.write(text)
             file.flush()
             os.fchmod(descriptor, mode)
-            os.fsync(descriptor)
+            sync(descriptor)
         Path(temporary).replace(path)
     except OSError as error:
         raise ConfigError(f"cannot write {path}: {error.strerror}") from None

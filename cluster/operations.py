@@ -15,6 +15,7 @@ from ..client.regions import RegionInfo
 from ..client.target import operator_target
 from ..config import ConfigError
 from ..messages.client import Status
+from ..platforms import command_line
 from . import data_directory, safety
 from .child import ChildState
 from .control import Report
@@ -203,10 +204,10 @@ def _responding_nodes(cluster: ClusterHandle) -> dict[str, Status]:
 
 def _directory_of(status: Status) -> Path | None:
     """Return the --data option of a node's process, or None if it cannot be determined."""
+    words = command_line(status.pid)
     try:
-        words = os.fsdecode(Path(f"/proc/{status.pid}/cmdline").read_bytes()).split("\0")
         data = Path(words[words.index("--data") + 1])
-    except (OSError, ValueError):
+    except (IndexError, ValueError):
         return None
     # The process ID may be that of another machine or container.
     return data if read_cluster_id(data) == status.cluster_id else None

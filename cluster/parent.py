@@ -1,31 +1,9 @@
-"""A node's link to the supervisor process that started it.
+"""Lets the supervisor that started a node simulate a network partition."""
 
-It makes the node exit when the supervisor does, and lets the supervisor simulate a network
-partition.
-"""
-
-import ctypes
 import os
-import signal
-import sys
 import threading
-import time
 
 from ..actors.host.logging import EventLog
-
-PR_SET_PDEATHSIG = 1
-POLL_INTERVAL_S = 0.2
-
-
-def exit_with_parent(parent: int) -> None:
-    """Arrange for this process to be killed when the process `parent` exits."""
-    if sys.platform == "linux":
-        # SIGKILL works even on a paused node, and acknowledged writes survive it.
-        ctypes.CDLL(None, use_errno=True).prctl(PR_SET_PDEATHSIG, signal.SIGKILL)
-    else:
-        threading.Thread(target=_poll_parent, args=(parent,), daemon=True).start()
-    if os.getppid() != parent:
-        os.kill(os.getpid(), signal.SIGKILL)  # the parent had already exited
 
 
 def listen_to_parent(partitioned: threading.Event, log: EventLog) -> None:
@@ -45,9 +23,3 @@ def _read_commands(partitioned: threading.Event, log: EventLog) -> None:
             elif command == "heal\n":
                 partitioned.clear()
                 log.event("healed")
-
-
-def _poll_parent(parent: int) -> None:
-    while os.getppid() == parent:
-        time.sleep(POLL_INTERVAL_S)
-    os.kill(os.getpid(), signal.SIGKILL)

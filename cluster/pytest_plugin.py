@@ -41,6 +41,9 @@ def kvorum_cluster(
     earlier, and `KVORUM_ENDPOINTS` points to it. Tests may kill and pause its nodes. It is reused
     between tests where possible, so revisions do not start at 1.
     """
+    from ..platforms import check_platform  # noqa: PLC0415
+
+    check_platform()
     from ..client import Target, async_link, link  # noqa: PLC0415
     from .testing import Cluster  # noqa: PLC0415
 

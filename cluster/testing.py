@@ -24,6 +24,7 @@ from ..client.errors import KvorumError, PermissionDenied
 from ..client.status import NodeReport, leadership, poll_once
 from ..client.target import TIMEOUT_S
 from ..config import PREFIX, ConfigError, load, local_nodes
+from ..platforms import check_platform, child_options
 from .bootstrap import bootstrap_new_nodes
 from .child import REFUSED_CODE
 from .logs import log_path
@@ -61,10 +62,13 @@ class Cluster:
 
         Raises:
             ClusterFailed: A node failed to start, or the timeout expired.
+            UnsupportedPlatform: This is Windows.
         """
+        check_platform()
         self._count = nodes
         self._config = config
         self._processes: dict[str, subprocess.Popen[bytes]] = {}
+        self._paused: set[subprocess.Popen[bytes]] = set()
         self.directory = Path(tempfile.mkdtemp(prefix="kvorum-"))
         make_key(self.directory)
         # The kernel kills a node when the thread that started it exits, so use a long-lived thread.
@@ -138,13 +142,19 @@ class Cluster:
     def pause(self, name: str) -> None:
         """Freeze a node with SIGSTOP. Raises `ValueError` if it is not running."""
         self._signal(name, signal.SIGSTOP)
-        if self._processes[name].poll() is not None:
+        process = self._processes[name]
+        if process.poll() is None and process not in self._paused:  # a stop is reported only once
+            _, status = os.waitpid(process.pid, os.WUNTRACED)
+            if not os.WIFSTOPPED(status):
+                process.returncode = os.waitstatus_to_exitcode(status)
+        if process.returncode is not None:
             raise ValueError(f"cannot pause {name}: it is not running")
-        os.waitid(os.P_PID, self._processes[name].pid, os.WSTOPPED | os.WEXITED | os.WNOWAIT)
+        self._paused.add(process)
 
     def resume(self, name: str) -> None:
         """Unfreeze a paused node."""
         self._signal(name, signal.SIGCONT)
+        self._paused.discard(self._processes[name])
 
     def log(self, name: str) -> str:
         """Return everything that a node has logged."""
@@ -250,7 +260,7 @@ def _start(command: list[str], log: Path) -> subprocess.Popen[bytes]:
             stdout=output,
             stderr=output,
             env=environment,
-            start_new_session=True,
+            **child_options(),
         )
 
 

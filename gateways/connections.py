@@ -1,10 +1,11 @@
 """Limits on the number of connections to a port and on the memory they use."""
 
 import asyncio
-import resource
 from collections import Counter
 from collections.abc import Callable, Iterator, Mapping
 from typing import Protocol
+
+from ..platforms import descriptor_limit
 
 CONNECTIONS_MAX = 65_536
 """The upper bound on a port's connections, however high the file descriptor limit is."""
@@ -29,9 +30,7 @@ DropReporter = Callable[[str, Mapping[str, int]], None]
 
 def connection_limit() -> int:
     """Return how many client connections fit in the process's soft file descriptor limit."""
-    descriptors, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
-    if descriptors == resource.RLIM_INFINITY:
-        return CONNECTIONS_MAX
+    descriptors = descriptor_limit()
     reserved = min(max(descriptors // 4, RESERVED_DESCRIPTORS_MIN), RESERVED_DESCRIPTORS_MAX)
     return max(1, min(descriptors - reserved, CONNECTIONS_MAX))
 

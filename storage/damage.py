@@ -16,6 +16,7 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import TextIO
 
+from ..platforms import sync
 from .errors import LOG, REGIONS, STATE, Damaged
 from .lmdb_env import sync_directory
 from .page_check import META_PAGES
@@ -35,7 +36,7 @@ def mark_damaged(node: Path, damage: Damaged) -> None:
     with suppress(OSError), (node / damage.part / MARKER).open("w") as file:
         file.write(damage.detail + "\n")
         file.flush()
-        os.fsync(file.fileno())
+        sync(file.fileno())
         sync_directory(node / damage.part)
 
 
@@ -79,7 +80,7 @@ def crash_reports(
                 for damage in _diagnose(node, report, file, check_state):
                     mark_damaged(node, damage)
                 file.truncate(0)
-                os.fsync(file.fileno())  # an old report must not condemn the repaired data
+                sync(file.fileno())  # an old report must not condemn the repaired data
             yield
         finally:
             faulthandler.disable()

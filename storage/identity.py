@@ -6,13 +6,13 @@ the node's bootstrap state, and serves as the directory's lock.
 
 import fcntl
 import json
-import os
 from pathlib import Path
 from typing import Any, NamedTuple
 from zlib import crc32
 
 from ..messages.codec import CodecError
 from ..messages.hello import MemberStage, MemberState, parse_initial_members
+from ..platforms import sync
 from .errors import REBUILD_HINT, Damaged, StorageUnusable
 
 FORMAT = 8
@@ -121,7 +121,7 @@ class MemberFile:
         self._file.truncate(len(self._complete_lines()))
         self._file.write(_encode_line(self.identity._asdict() | state._asdict()) + b"\n")
         self._file.flush()
-        os.fsync(self._file.fileno())
+        sync(self._file.fileno())
         self.state = state
 
 

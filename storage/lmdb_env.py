@@ -10,9 +10,9 @@ from pathlib import Path
 import lmdb
 
 from ..messages.meta import DATABASES
+from ..platforms import allocate, mapped_addresses, sync, unmap
 from .errors import Damaged, DiskFailed, OutOfSpace, StorageUnusable
 from .identity import Identity
-from .mapping import Mapping
 from .page_check import META_PAGES, check_pages, claimed_bytes
 
 MAP_BYTES = 1 << 40
@@ -73,7 +73,7 @@ class Disk:
         self._reserve_bytes = reserve_bytes
         self._failed = self._is_busy = False
         self._unmap_at = 0.0
-        self._mapping = Mapping(self.path / "data.mdb")
+        self._addresses = mapped_addresses(self.path / "data.mdb")  # the map never moves
         self._page_bytes = environment.stat()["psize"]
         self._databases: tuple[lmdb._Database, ...] = ()  # the named databases, counted as in use
 
@@ -102,7 +102,7 @@ class Disk:
         if size and free_bytes(self._directory) >= 4 * size:
             end = (self.environment.info()["last_pgno"] + 1) * self._page_bytes
             with suppress(OSError), (self.path / "data.mdb").open("r+b") as file:
-                os.posix_fallocate(file.fileno(), end, size)
+                allocate(file.fileno(), end, size)
 
     def unused_bytes(self) -> int:
         """Return the total size of the free pages inside the database file.
@@ -119,9 +119,14 @@ class Disk:
         return max(0, allocated - pages * self._page_bytes)
 
     def unmap_pages(self) -> None:
-        """Unmap the pages that were read, so that they no longer count as resident memory."""
+        """Unmap the pages that were read, so that they no longer count as resident memory.
+
+        The kernel could reclaim them under memory pressure. However, a flush reads pages all over
+        the file, and Linux maps 15 neighboring pages with each one, so a node would appear to need
+        as much memory as it has data.
+        """
         pages = self.environment.info()["last_pgno"] + 1
-        self._mapping.unmap(pages * self._page_bytes)
+        unmap(self._addresses[: pages * self._page_bytes])
 
     def unmap_pages_if_due(self) -> None:
         """Call `unmap_pages`, but at most once per `UNMAP_INTERVAL_S`.
@@ -171,7 +176,7 @@ def sync_directory(path: Path) -> None:
     """Fsync a directory, which makes the creation and renaming of its files durable."""
     descriptor = os.open(path, os.O_RDONLY | os.O_DIRECTORY)
     try:
-        os.fsync(descriptor)
+        sync(descriptor)
     finally:
         os.close(descriptor)
 
@@ -204,7 +209,7 @@ def _sync_meta_pages(environment: lmdb.Environment) -> None:
     with (Path(environment.path()) / "data.mdb").open("r+b", buffering=0) as file:
         meta_pages = os.pread(file.fileno(), META_PAGES * environment.stat()["psize"], 0)
         os.pwrite(file.fileno(), meta_pages, 0)
-        os.fsync(file.fileno())
+        sync(file.fileno())
 
 
 def open_environment(

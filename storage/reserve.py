@@ -11,6 +11,7 @@ import os
 from contextlib import suppress
 from pathlib import Path
 
+from ..platforms import allocate
 from .lmdb_env import free_bytes
 
 
@@ -56,8 +57,8 @@ class Reserve:
         if self._file_bytes or self._free_bytes < required:
             return
         # Another process may take the space first.
-        with suppress(OSError), self._file.open("ab") as file:
-            os.posix_fallocate(file.fileno(), 0, self._size // 2)
+        with suppress(OSError), self._file.open("wb") as file:
+            allocate(file.fileno(), 0, self._size // 2)
             self._file_bytes = self._size // 2
             self._was_released = False
 

@@ -15,6 +15,7 @@ from tempfile import TemporaryDirectory
 
 from ..client import Unavailable
 from ..config import PREFIX
+from ..platforms import raise_descriptor_limit
 from .audit import Audit
 from .clients import Client
 from .faults import FAULTS, Nemesis
@@ -65,6 +66,7 @@ def record_run(
 async def _run(
     settings: Settings, directory: Path, recorder: Recorder, show: Callable[[str], None]
 ) -> None:
+    raise_descriptor_limit()  # for the clerks and proxies; macOS starts with only 256
     with ExitStack() as stack:
         run = Run(Testbed(settings, directory, stack), recorder, show)
         for number in SIGNALS:

@@ -204,6 +204,6 @@ async def until(attempt: Callable[[], Awaitable[object]], what: str) -> None:
 
 def _kill(node: Child) -> None:
     if node.pid:
-        with suppress(ProcessLookupError):
+        with suppress(ProcessLookupError, PermissionError):  # macOS refuses to signal zombies
             os.killpg(node.pid, signal.SIGKILL)  # the group includes the etcd gateway
     node.crash()

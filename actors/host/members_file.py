@@ -6,7 +6,6 @@ and other commands can find them.
 """
 
 import json
-import os
 from collections.abc import Iterable
 from pathlib import Path
 from typing import NamedTuple
@@ -15,6 +14,7 @@ from zlib import crc32
 from ...config import ConfigError, NodeAddress, member_address
 from ...messages.client import ListedMember
 from ...messages.codec import MEMBERS_MAX
+from ...platforms import sync
 from ..net.keys import read_cluster_id, sync_directory
 
 FILE = "members.json"
@@ -108,7 +108,7 @@ def write_members_file(data: Path, members: KnownMembers) -> None:
     with temporary.open("w") as file:
         file.write(json.dumps([*members, _checksum(members)], indent=1) + "\n")
         file.flush()
-        os.fsync(file.fileno())
+        sync(file.fileno())
     temporary.replace(data / FILE)
     sync_directory(data)
 

@@ -1,21 +1,16 @@
 """Measures the node process's use of memory, CPU time, file descriptors and disk."""
 
-import ctypes
 import gc
 import os
-import resource
 import time
 from contextlib import suppress
 from pathlib import Path
 
 from ...messages.client import CounterList
+from ...platforms import descriptor_limit, open_descriptors, resident_bytes
 
-PAGE_BYTES = os.sysconf("SC_PAGE_SIZE")
 BLOCK_BYTES = 512
 """The unit of st_blocks, on every file system."""
-
-RETAINED_HEAP_BYTES = 16_777_216
-_M_TRIM_THRESHOLD, _M_MMAP_THRESHOLD = -1, -3
 
 GC_ALLOCATIONS = 20_000
 """The number of net allocations that triggers a garbage collection of the youngest generation.
@@ -28,62 +23,10 @@ DESCRIPTORS_RESERVED = 256
 """The number of file descriptors reserved for peers and disk files. Clients cannot use them."""
 
 
-class _Mallinfo(ctypes.Structure):
-    """glibc's struct mallinfo2."""
-
-    _fields_ = tuple(
-        (name, ctypes.c_size_t)
-        for name in (
-            *("arena", "ordblks", "smblks", "hblks", "hblkhd"),
-            *("usmblks", "fsmblks", "uordblks", "fordblks", "keepcost"),
-        )
-    )
-
-
-_malloc_trim = getattr(ctypes.CDLL(None), "malloc_trim", None)
-_mallinfo = getattr(ctypes.CDLL(None), "mallinfo2", None)
-if _mallinfo is not None:
-    _mallinfo.restype = _Mallinfo
-
-
-def allocated_bytes() -> int:
-    """Return how many bytes malloc has allocated, including libzmq's buffers, or 0 if unknown.
-
-    Unlike the resident set size, this excludes LMDB's mapped pages and memory that has been freed.
-    """
-    if _mallinfo is None:
-        return 0
-    info = _mallinfo()
-    return int(info.uordblks + info.hblkhd)
-
-
-def trim_heap() -> None:
-    """Return the heap's free pages to the operating system, which glibc rarely does by itself."""
-    if _malloc_trim is not None:
-        _malloc_trim(ctypes.c_size_t(0))
-
-
-def raise_descriptor_limit() -> None:
-    """Raise the soft limit on open files, usually 1,024, to the hard limit."""
-    _, hard_limit = resource.getrlimit(resource.RLIMIT_NOFILE)
-    resource.setrlimit(resource.RLIMIT_NOFILE, (hard_limit, hard_limit))
-
-
 def tune_garbage_collector() -> None:
     """Make Python's garbage collections rare and cheap. Call this after importing all modules."""
     gc.freeze()
     gc.set_threshold(GC_ALLOCATIONS)
-
-
-def retain_heap() -> None:
-    """Make glibc keep a few megabytes of freed memory for reuse.
-
-    By default, glibc returns that memory to the operating system after each large response, so the
-    next large response causes page faults.
-    """
-    if mallopt := getattr(ctypes.CDLL(None), "mallopt", None):
-        mallopt(_M_MMAP_THRESHOLD, RETAINED_HEAP_BYTES // 4)
-        mallopt(_M_TRIM_THRESHOLD, RETAINED_HEAP_BYTES)
 
 
 def has_descriptors_for_clients(reserved: int = DESCRIPTORS_RESERVED) -> bool:
@@ -97,7 +40,7 @@ def has_descriptors_for_clients(reserved: int = DESCRIPTORS_RESERVED) -> bool:
     except OSError:
         return False
     os.close(lowest)
-    return lowest < resource.getrlimit(resource.RLIMIT_NOFILE)[0] - reserved
+    return lowest < descriptor_limit() - reserved
 
 
 def measure(data: Path, started_s: int) -> CounterList:
@@ -116,10 +59,10 @@ def _measure(data: Path, started_s: int) -> CounterList:
     disk = os.statvfs(data)
     return (
         ("started_s", started_s),
-        ("memory_bytes", _memory_bytes()),
+        ("memory_bytes", resident_bytes()),
         ("cpu_ns", time.process_time_ns()),
-        ("open_files", len(list(Path("/proc/self/fd").iterdir()))),
-        ("open_files_max", resource.getrlimit(resource.RLIMIT_NOFILE)[0]),
+        ("open_files", len(open_descriptors())),
+        ("open_files_max", descriptor_limit()),
         ("disk_bytes", _disk_bytes(data)),
         ("disk_free_bytes", disk.f_bavail * disk.f_frsize),
         ("disk_size_bytes", disk.f_blocks * disk.f_frsize),
@@ -132,14 +75,8 @@ def sizes(data: Path) -> tuple[int, int]:
     Both values are 0 if the process is out of file descriptors.
     """
     with suppress(OSError):
-        return _memory_bytes(), _disk_bytes(data)  # takes about 50 microseconds
+        return resident_bytes(), _disk_bytes(data)  # takes about 50 microseconds
     return 0, 0
-
-
-def _memory_bytes() -> int:
-    """Return this process's resident memory, including the mapped pages of its LMDB files."""
-    resident = Path("/proc/self/statm").read_text().split()[1]
-    return int(resident) * PAGE_BYTES
 
 
 def _disk_bytes(data: Path) -> int:

@@ -4,9 +4,7 @@ libzmq reads everything that a client sends, and cannot close a single connectio
 socket. This module therefore shuts down the underlying TCP socket (decision 0054).
 """
 
-import os
 import socket as tcp
-import struct
 import time
 from collections import deque
 from collections.abc import Iterator
@@ -15,7 +13,7 @@ from dataclasses import dataclass
 
 import zmq
 
-from ..host.resources import allocated_bytes, trim_heap
+from ...platforms import allocated_bytes, bytes_received, open_descriptors, trim_heap
 from ..loop import DRAIN_BYTES_MAX, MESSAGE_BYTES
 from .listener import Listener
 from .sockets import get_option, receive_frame
@@ -68,7 +66,6 @@ FRAMING_BYTES, CURVE_FRAMING_BYTES = 9, 42
 UNREAD_BYTES_MAX = 8_388_608
 """An upper bound on the bytes that the kernel buffers for one connection."""
 
-_BYTES_RECEIVED = struct.Struct("128xQ")  # tcp_info.tcpi_bytes_received
 _NOBLOCK, _READABLE, _EVENTS = int(zmq.NOBLOCK), int(zmq.POLLIN), int(zmq.EVENTS)
 
 
@@ -220,16 +217,17 @@ class Inbox:
         """Stop reading from each client that has sent far more bytes than the node has handled.
 
         The bytes received are taken from the kernel's socket statistics, because libzmq buffers an
-        unfinished multipart message without reporting it.
+        unfinished multipart message without reporting it. Where there are no such statistics, the
+        listener's memory limit ends a flood by disconnecting all clients.
         """
         listener = self._listener
         framing = CURVE_FRAMING_BYTES if listener.is_encrypted else FRAMING_BYTES
-        for descriptor in map(int, os.listdir("/proc/self/fd")):  # noqa: PTH208 - twice as fast
+        for descriptor in open_descriptors():
             connection = self._connections.get(self._latest.get(descriptor, b""))
             allowed = BACKLOG_REQUESTS_MAX * listener.message_bytes_max
             if connection:
                 allowed += connection.payload_bytes + framing * connection.frames
-            is_over = _bytes_received(descriptor) > allowed
+            is_over = (bytes_received(descriptor) or 0) > allowed
             if is_over and self._cut_off(descriptor, allowed) and connection:
                 connection.is_expelled = True
 
@@ -247,7 +245,9 @@ class Inbox:
         except OSError:
             return False
         with suppress(OSError):
-            is_large = _bytes_received(socket.fileno()) >= received_bytes_min
+            socket.getpeername()  # fails for the listening socket, which has the same port
+            received = bytes_received(socket.fileno())
+            is_large = received is None or received >= received_bytes_min
             if is_large and socket.getsockname()[1] == self._listener.port:
                 # After SHUT_RD, an empty receive buffer reads as the end of the stream, but the
                 # client is told nothing.
@@ -261,18 +261,3 @@ class Inbox:
                 return True
         socket.close()
         return False
-
-
-def _bytes_received(descriptor: int) -> int:
-    """Return how many bytes a TCP socket has received, or -1 for any other descriptor."""
-    try:
-        socket = tcp.socket(fileno=descriptor)
-    except OSError:
-        return -1
-    try:
-        info = socket.getsockopt(tcp.IPPROTO_TCP, tcp.TCP_INFO, _BYTES_RECEIVED.size)
-        return int(_BYTES_RECEIVED.unpack(info)[0])
-    except (OSError, struct.error):
-        return -1
-    finally:
-        socket.detach()

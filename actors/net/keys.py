@@ -17,6 +17,7 @@ import zmq
 from zmq.utils import z85
 
 from ...config import ConfigError
+from ...platforms import sync
 
 FILE = "cluster.key"
 
@@ -112,7 +113,7 @@ def sync_directory(data: Path) -> None:
     """Fsync a directory, which makes the creation and renaming of its files durable."""
     directory = os.open(data, os.O_RDONLY | os.O_DIRECTORY)
     try:
-        os.fsync(directory)
+        sync(directory)
     finally:
         os.close(directory)
 
@@ -139,7 +140,7 @@ def _write(data: Path, key: ClusterKey, publish: Callable[[str, Path], None]) ->
         with os.fdopen(descriptor, "w") as file:
             file.write(json.dumps(fields) + "\n")
             file.flush()
-            os.fsync(descriptor)
+            sync(descriptor)
         publish(temporary, data / FILE)
     finally:
         Path(temporary).unlink(missing_ok=True)

@@ -15,12 +15,8 @@ import time
 
 import zmq
 
-from ..host.resources import (
-    DESCRIPTORS_RESERVED,
-    allocated_bytes,
-    has_descriptors_for_clients,
-    trim_heap,
-)
+from ...platforms import allocated_bytes, trim_heap
+from ..host.resources import DESCRIPTORS_RESERVED, has_descriptors_for_clients
 from .keys import CurveKeys
 from .sockets import PEER_DOMAIN, Context, Socket, listen, tcp_router
 

@@ -14,6 +14,7 @@ import zmq
 from zmq.utils import z85
 
 from ...messages.hello import INCARNATION_MAX
+from ...platforms import sync
 from ...storage.directory import MEMBER_KEY
 from ...storage.errors import REBUILD_HINT, StorageUnusable
 from .keys import ClusterKey, CurveKeys, peer_port_keys
@@ -37,7 +38,7 @@ def create_member_key(directory: Path) -> int:
     with os.fdopen(descriptor, "wb") as file:
         file.write(secret)
         file.flush()
-        os.fsync(descriptor)
+        sync(descriptor)
     return derive_incarnation(z85.decode(public))
 
 

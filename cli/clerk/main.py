@@ -1,8 +1,9 @@
 """The top level of the `clerk` command."""
 
-from .. import interrupt
+from .. import exit_if_unsupported, interrupt
 
 interrupt.exit_on_interrupt()
+exit_if_unsupported("clerk")
 
 import sys
 from collections.abc import Sequence

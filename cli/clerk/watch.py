@@ -142,12 +142,12 @@ def _until_pipe_closes(events: Watch, *, with_cursors: bool) -> Iterator[tuple[E
     "" unless `with_cursors` is set.
     """
     output = select.poll()
-    output.register(sys.stdout, 0)  # reports only errors, such as a closed pipe
+    output.register(sys.stdout, select.POLLOUT)  # macOS reports nothing for an empty mask
     while True:
         cursor = events.cursor if with_cursors else ""
         if event := events.poll(PIPE_CHECK_S):
             yield event, cursor
-        elif output.poll(0):
+        elif any(flags & (select.POLLERR | select.POLLHUP) for _, flags in output.poll(0)):
             raise BrokenPipeError
 
 

@@ -8,7 +8,7 @@ from ssl import SSLContext
 import click
 
 from ...actors.host.logging import EventLog
-from ...actors.host.resources import raise_descriptor_limit, retain_heap, tune_garbage_collector
+from ...actors.host.resources import tune_garbage_collector
 from ...actors.net.resolver import connect_locally
 from ...actors.net.sockets import PortUnavailable, listen
 from ...client.clerk import Clerk
@@ -19,6 +19,7 @@ from ...config import Config, ConfigError
 from ...gateways.connections import DropReporter
 from ...gateways.etcd.importing import TIMEOUT_S, EtcdError, EtcdReader, import_keys
 from ...kv.commands.validate import LIST_LENGTH_MAX
+from ...platforms import raise_descriptor_limit, retain_heap
 from ..commands import Group
 from ..options import ConnectionOptions, connection_options
 from ..output import ExitCode, report

@@ -15,9 +15,10 @@ from ...actors.net.resolver import connect_locally
 from ...cluster.control import send_request
 from ...cluster.data_directory import read_record
 from ...cluster.handle import Selector
-from ...cluster.parent import exit_with_parent, listen_to_parent
+from ...cluster.parent import listen_to_parent
 from ...gateways.etcd import sidecar
 from ...gateways.web.settings import PageSettings
+from ...platforms import exit_with_parent
 from ..commands import Group
 from ..output import ExitCode
 from .selection import (

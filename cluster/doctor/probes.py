@@ -16,6 +16,7 @@ from ...messages.client import RECEIVED, SENT, TraceRow
 from ...messages.codec import TAGS
 from ...messages.hello import node_of
 from ...messages.peer import Heartbeat, HeartbeatReply
+from ...platforms import sync
 
 T = TypeVar("T")
 
@@ -63,7 +64,7 @@ def sync_times_ms(directory: Path) -> list[float]:
         while len(times) < SYNCS and time.monotonic() < deadline:
             started = time.monotonic()
             file.write(os.urandom(4_096))
-            os.fsync(file.fileno())
+            sync(file.fileno())
             times.append(1000 * (time.monotonic() - started))
     return sorted(times)
 

@@ -1,7 +1,6 @@
 """Collects what the nodes report about themselves, and what can be measured on this host."""
 
 import os
-import resource
 import shutil
 from collections.abc import Mapping
 from contextlib import suppress
@@ -14,6 +13,7 @@ from ...actors.net.curve import Encryption, configured_encryption
 from ...client import Target
 from ...client.status import NodeReport, is_from, latest_members, leadership, poll_once
 from ...config import Config, NodeAddress
+from ...platforms import command_line, descriptor_limit_of, hard_descriptor_limit
 from ..handle import ClusterHandle
 from ..network import is_free, is_local
 from .probes import PROBE_S, connect_time_ms, heartbeat_times_ms, in_background, sync_times_ms
@@ -167,15 +167,12 @@ def _inspect_locally(node: NodeFacts, config: Config, directory: Path) -> None:
             port for host, port in binds if is_local(host) and not is_free(port, host)
         ]
         if not node.busy_ports:  # or else the node may be running, with a limit of its own
-            counters["open_files_max"] = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
+            counters["open_files_max"] = hard_descriptor_limit()
     node.counters = counters
 
 
 def _descriptor_limit(pid: int, name: str) -> dict[str, int]:
-    with suppress(OSError):
-        # If the node runs in a container, the PID is that of another process on this host.
-        if name.encode() in Path(f"/proc/{pid}/cmdline").read_bytes().split(b"\0"):
-            for line in Path(f"/proc/{pid}/limits").read_text().splitlines():
-                if line.startswith("Max open files"):
-                    return {"open_files_max": int(line.split()[3])}
+    # If the node runs in a container, the PID is that of another process on this host.
+    if (limit := descriptor_limit_of(pid)) and name in command_line(pid):
+        return {"open_files_max": limit}
     return {}

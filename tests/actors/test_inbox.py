@@ -79,7 +79,10 @@ def is_closed(client: socket.socket) -> bool:
         return True
 
 
-def test_malformed_frames_expel_only_their_connection(port, monkeypatch):
+@pytest.mark.parametrize("has_statistics", [True, False])
+def test_malformed_frames_expel_only_their_connection(port, monkeypatch, has_statistics):
+    if not has_statistics:
+        monkeypatch.delattr(socket, "TCP_INFO", raising=False)
     trims = []
     monkeypatch.setattr(inbox, "trim_heap", lambda: trims.append(True))
     abuser, other = port.connect(), port.connect()

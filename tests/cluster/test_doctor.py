@@ -1,7 +1,6 @@
 """`kvorum doctor` on real hosts and clusters."""
 
 import json
-import os
 import resource
 import socket
 import time
@@ -47,7 +46,7 @@ def test_a_host_is_checked_before_its_first_start(make_cluster, doctor, tmp_path
 
     cluster = make_cluster(1, start=False, disk_reserve_bytes=2**40, client_encryption="never")
     monkeypatch.setenv("KVORUM_HOST_LISTEN_ADDRESS", "0.0.0.0")
-    monkeypatch.setattr(os, "fsync", lambda _: pause(0.1))
+    monkeypatch.setattr("kvorum.cluster.doctor.probes.sync", lambda _: pause(0.1))
     monkeypatch.setattr(probes, "SYNCS", 3)
     (cluster.directory / "cluster.key").chmod(0o644)
     with socket.create_server(("127.0.0.1", cluster.nodes[1].peer_port)):

@@ -19,7 +19,7 @@ from tests.mutants.mutant import SIMULATION, Mutant, apply_mutant, mutate
 
 COPIED = (
     *("messages", "raft", "raftstore", "kv", "storage", "sim", "bench", "tests", "docs"),
-    *("actors", "client", "__init__.py", "config.py", "pyproject.toml"),
+    *("actors", "client", "__init__.py", "config.py", "platforms.py", "pyproject.toml"),
 )
 IGNORED = shutil.ignore_patterns("__pycache__", "mutants")
 

@@ -16,15 +16,16 @@ import pytest
 from tests import ROOT
 
 CORES = {"messages", "raft", "raftstore", "kv"}
-NODE = CORES | {"storage", "config", "actors"}
-PUBLIC = {"client", "config"}
+NODE = CORES | {"storage", "config", "actors", "platforms"}
+PUBLIC = {"client", "config", "platforms"}
 
 MAY_IMPORT = {
     "messages": set(),
     "raft": {"messages"},
     "raftstore": {"messages", "raft"},
     "kv": {"messages"},
-    "storage": {"messages"},
+    "platforms": set(),
+    "storage": {"messages", "platforms"},
     "config": {"messages", "raft"},
     "actors": NODE,
     "client": NODE - {"raft", "raftstore", "storage"},
@@ -45,6 +46,8 @@ LIBRARY_USERS = {
     "click": {"cli"},
     "argparse": {"sim"},
     "rich": {"cli"},
+    "ctypes": {"platforms"},
+    "resource": {"platforms"},
 }
 """Libraries that are confined to certain packages."""
 
@@ -59,6 +62,19 @@ IMPURE = {
     *("datetime", "time", "random", "secrets", "uuid", "logging"),
     *("io", "os", "pathlib", "shutil", "tempfile", "select", "selectors", "socket"),
 }
+
+NOT_PORTABLE = re.compile(
+    r"""
+    /(proc|sys|dev/fd|dev/shm)(/.*)? | ipc://@.* | sys\.platform | os\.name | platform\.system
+    | os\.(fsync|fdatasync|posix_f\w+|waitid|pipe2|splice|copy_file_range|getrandom|unshare|setns)
+    | os\.((pidfd|eventfd|memfd|timerfd|sched_)\w*|\w+xattr|O_(DIRECT|TMPFILE|PATH|NOATIME))
+    | signal\.(sigwaitinfo|sigtimedwait|pidfd_send_signal|SIGRT\w+|SIGPWR)
+    | select\.(epoll|kqueue|POLLRDHUP) | time\.CLOCK_\w+ | mmap\.MADV_\w+ | fcntl\.F_\w+
+    | (socket|tcp)\.(TCP_(?!NODELAY)\w+|SO_PEERCRED|SOCK_(CLOEXEC|NONBLOCK)|MSG_(MORE|NOSIGNAL))
+    """,
+    re.VERBOSE,
+)
+"""Paths and names that Linux or macOS lacks, or that behave differently on the two."""
 
 DISTRIBUTIONS = {
     "google": "protobuf",
@@ -144,6 +160,11 @@ def test_cores_use_no_clock_socket_disk_or_global_randomness():
     assert list(_calls({"Random", "open", "input"}, *CORES)) == []
 
 
+def test_only_the_platform_module_depends_on_the_operating_system():
+    assert _not_portable("platforms")
+    assert _not_portable("__init__", "launcher", *set(SHIPPED) - {"platforms"}) == []
+
+
 def test_only_the_cli_prints():
     assert list(_calls({"print", "input"}, *set(SHIPPED) - {"cli"})) == []
 
@@ -219,6 +240,20 @@ def _imports_of(file: Path) -> Iterator[Import]:
                 level = node.level
                 prefix = resolve_name("." * level + (node.module or ""), parent) + "."
             yield from (Import(location, prefix + alias.name, level > 0) for alias in node.names)
+
+
+def _not_portable(*packages: str) -> list[tuple[str, str]]:
+    used = [(each.location, each.name) for each in imports(*packages)]
+    for file in files(*packages):
+        for node in _nodes(file):
+            match node:
+                case ast.Attribute(ast.Name(module), name) | ast.Call(
+                    ast.Name("getattr"), [ast.Name(module), ast.Constant(str(name)), *_]
+                ):
+                    used.append((f"{file}:{node.lineno}", f"{module}.{name}"))
+                case ast.Constant(str(text)):
+                    used.append((f"{file}:{node.lineno}", text))
+    return [(location, name) for location, name in used if NOT_PORTABLE.fullmatch(name)]
 
 
 def _calls(functions: set[str], *packages: str) -> Iterator[str]:

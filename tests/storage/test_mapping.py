@@ -5,15 +5,13 @@ from pathlib import Path
 
 import pytest
 
-from kvorum.storage import mapping as mapping_module
 from kvorum.storage.directory import open_node
-from kvorum.storage.mapping import MAPS, Mapping
 from kvorum.storage.state import StateStore
 from tests.storage.fakes import IDENTITY, fill, pairs, position
 
 ROWS = {b"%05d" % number: b"%05d" % number * 100 for number in range(10_000)}
 
-needs_maps = pytest.mark.skipif(not MAPS.exists(), reason="requires /proc/self/maps")
+needs_maps = pytest.mark.skipif(not Path("/proc/self").exists(), reason="requires /proc")
 
 
 @pytest.fixture
@@ -50,12 +48,6 @@ def test_a_flush_unmaps_the_pages_it_reads(state):
     assert resident_kb(state.disk.path / "data.mdb") < 1_000
     state.release()
     assert [value for _, value in pairs(state)[:3]] == [b"0", b"1", b"2"]
-
-
-def test_unmapping_is_a_no_op_without_proc_maps(state, monkeypatch):
-    monkeypatch.setattr(mapping_module, "MAPS", Path("/nowhere"))
-    Mapping(state.disk.path / "data.mdb").unmap(1 << 20)
-    assert dict(pairs(state)) == ROWS
 
 
 def resident_kb(file: Path) -> int:

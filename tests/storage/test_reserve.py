@@ -2,6 +2,8 @@
 
 import os
 
+import pytest
+
 from kvorum.storage import reserve as reserve_module
 from kvorum.storage.lmdb_env import free_bytes
 from kvorum.storage.log import LogStore
@@ -13,7 +15,12 @@ from tests.storage.test_log import HARD_STATE
 SIZE = 4 << 20
 
 
-def test_half_of_the_reserve_survives_a_disk_filled_by_others(small_disk, opened):
+@pytest.mark.parametrize("has_fallocate", [True, False])
+def test_half_of_the_reserve_survives_a_disk_filled_by_others(
+    small_disk, opened, monkeypatch, has_fallocate
+):
+    if not has_fallocate:
+        monkeypatch.delattr(os, "posix_fallocate")
     log = LogStore(opened.log, NO_RESERVE)
     reserve = Reserve(small_disk / "reserve", SIZE)
     reserve.refill()
@@ -86,7 +93,7 @@ def test_the_reserve_file_is_reused_after_a_restart(directory):
 
 
 def test_a_failed_allocation_is_ignored(directory, monkeypatch):
-    monkeypatch.setattr(os, "posix_fallocate", raise_enospc)
+    monkeypatch.setattr(os, "posix_fallocate", raise_enospc, raising=False)
     reserve = Reserve(directory / "reserve", SIZE)
 
     reserve.refill()

@@ -10,6 +10,7 @@ from functools import partial
 from pathlib import Path
 from typing import cast
 
+from ....platforms import keep_alive
 from ...connections import MALFORMED, ConnectionTracker, connection_limit
 from ...http import HttpRequest, HttpResponse, HttpServer
 from ..calls import Api
@@ -38,13 +39,8 @@ A new connection uses a file descriptor for a few iterations before it can be re
 batch would exhaust the reserved descriptors.
 """
 
-TCP_OPTIONS = {
-    "TCP_KEEPIDLE": 30,
-    "TCP_KEEPINTVL": 10,
-    "TCP_KEEPCNT": 3,
-    "TCP_USER_TIMEOUT": 60_000,
-}
-"""Socket options that disconnect a client that is unreachable or stops reading for a minute."""
+KEEPALIVE_IDLE_S, KEEPALIVE_INTERVAL_S, KEEPALIVE_PROBES = 30, 10, 3
+"""These disconnect a client that is unreachable or stops reading for a minute."""
 
 
 class Port:
@@ -180,9 +176,7 @@ def tls_context(
 
 
 def _set_tcp_options(connection: socket.socket) -> None:
-    # asyncio does not always set TCP_NODELAY. Without it, a response may wait 40 ms for an ACK.
-    connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-    connection.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
-    for name, value in TCP_OPTIONS.items():
-        if option := getattr(socket, name, None):  # some options are platform-specific
-            connection.setsockopt(socket.IPPROTO_TCP, option, value)
+    with suppress(OSError):  # macOS rejects options once the client has reset the connection
+        # asyncio does not always set TCP_NODELAY. Without it, a response may wait 40 ms for an ACK.
+        connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        keep_alive(connection, KEEPALIVE_IDLE_S, KEEPALIVE_INTERVAL_S, KEEPALIVE_PROBES)

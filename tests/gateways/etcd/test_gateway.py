@@ -16,9 +16,9 @@ import ngh2
 import pytest
 
 from kvorum import Cluster
-from kvorum.actors.host.resources import raise_descriptor_limit
 from kvorum.gateways.etcd.protobuf.etcdserverpb_pb2 import WatchCreateRequest, WatchRequest
 from kvorum.gateways.etcd.transport.grpc import framed
+from kvorum.platforms import raise_descriptor_limit
 from tests import ROOT
 from tests.cluster.harness.cluster import Ports, until
 

@@ -1,0 +1,348 @@
+"""The system calls that differ between Linux, macOS and other Unix systems (decision 0079).
+
+Each function tests for the feature that it needs, not for the name of the system. This module can
+be imported anywhere, but only `check_platform` works on Windows.
+"""
+
+import ctypes
+import errno
+import mmap
+import os
+import signal
+import socket
+import struct
+import subprocess
+import sys
+import threading
+import time
+from contextlib import suppress
+from functools import cache
+from pathlib import Path
+from typing import Any
+
+try:
+    import fcntl
+    import resource
+except ImportError:
+    _IS_UNIX = False
+else:
+    _IS_UNIX = True
+
+PROC = Path("/proc")
+
+PARENT_POLL_S = 0.1
+ZEROS_BYTES = 1_048_576
+RETAINED_HEAP_BYTES = 16_777_216
+
+UNLIMITED_DESCRIPTORS = 131_072
+"""The number that stands in for an infinite limit on open files."""
+
+DESCRIPTOR_GAP_MAX = 1_024
+"""A search for open descriptors ends after this many closed ones in a row."""
+
+_UNSUPPORTED = {errno.EINVAL, errno.ENOSYS, errno.ENOTSUP, errno.ENOTTY, errno.EOPNOTSUPP}
+
+_PR_SET_PDEATHSIG, _PR_GET_PDEATHSIG = 1, 2
+_M_TRIM_THRESHOLD, _M_MMAP_THRESHOLD = -1, -3
+_PROC_PIDTASKINFO = 4
+_RESIDENT_SIZE = struct.Struct("8xQ80x")  # proc_taskinfo.pti_resident_size
+_SIZE_IN_USE = struct.Struct("8xQ16x")  # malloc_statistics_t.size_in_use
+
+_BYTES_RECEIVED = {
+    "TCP_CONNECTION_INFO": struct.Struct("88xQ"),  # macOS: tcp_connection_info.tcpi_rxbytes
+    "TCP_INFO": struct.Struct("128xQ"),  # Linux: tcp_info.tcpi_bytes_received
+}
+
+
+class UnsupportedPlatform(RuntimeError):  # noqa: N818 - a public name
+    """Kvorum cannot run on this operating system."""
+
+
+def check_platform() -> None:
+    """Raise `UnsupportedPlatform` on Windows. Call this before importing a node's modules."""
+    if not _IS_UNIX or sys.platform == "win32":
+        raise UnsupportedPlatform(
+            "Windows is not supported, because Kvorum needs the file locks and signals of Linux or"
+            " macOS: run it in WSL 2 or in a Linux container"
+        ) from None  # hides the ImportError that a caller may be handling
+
+
+# Files
+
+
+def sync(descriptor: int) -> None:
+    """Make a file or directory durable. On macOS, fsync leaves the data in the drive's cache."""
+    if hasattr(fcntl, "F_FULLFSYNC"):
+        try:
+            fcntl.fcntl(descriptor, fcntl.F_FULLFSYNC)
+        except OSError as error:
+            if error.errno not in _UNSUPPORTED:
+                raise  # a second sync could succeed although the data is lost
+        else:
+            return
+    os.fsync(descriptor)
+
+
+def allocate(descriptor: int, offset: int, size: int) -> None:
+    """Allocate disk space for `size` bytes at the end of a file's data, which is at `offset`.
+
+    Existing bytes do not change. Nothing else may write to the file during the call.
+    """
+    if hasattr(os, "posix_fallocate"):
+        try:
+            os.posix_fallocate(descriptor, offset, size)
+        except OSError as error:
+            if error.errno not in _UNSUPPORTED:
+                raise
+        else:
+            return
+    _extend_with_zeros(descriptor, offset + size)
+
+
+def _extend_with_zeros(descriptor: int, end: int) -> None:
+    position = original_size = os.fstat(descriptor).st_size
+    try:
+        while position < end:
+            position += os.pwrite(descriptor, bytes(min(ZEROS_BYTES, end - position)), position)
+    except OSError:
+        os.ftruncate(descriptor, original_size)  # or the attempt would leave the disk full
+        raise
+
+
+def drop_cached_pages(descriptor: int) -> None:
+    """Make the next reads of a synced file come from the disk, if the system allows that."""
+    if hasattr(os, "posix_fadvise"):
+        os.posix_fadvise(descriptor, 0, 0, os.POSIX_FADV_DONTNEED)
+
+
+# File descriptors
+
+
+def descriptor_limit() -> int:
+    """Return how many files this process may have open."""
+    return _finite(resource.getrlimit(resource.RLIMIT_NOFILE)[0])
+
+
+def hard_descriptor_limit() -> int:
+    """Return the limit on open files that `raise_descriptor_limit` asks for."""
+    return _finite(resource.getrlimit(resource.RLIMIT_NOFILE)[1])
+
+
+def _finite(limit: int) -> int:
+    return UNLIMITED_DESCRIPTORS if limit == resource.RLIM_INFINITY else limit
+
+
+def raise_descriptor_limit() -> None:
+    """Raise the soft limit on open files, usually 1,024 or 256, towards the hard limit."""
+    _, hard_limit = resource.getrlimit(resource.RLIMIT_NOFILE)
+    wanted = _finite(hard_limit)
+    while wanted > descriptor_limit():
+        with suppress(OSError, ValueError):  # macOS has a lower limit than the one it reports
+            resource.setrlimit(resource.RLIMIT_NOFILE, (wanted, hard_limit))
+            return
+        wanted //= 2
+
+
+def descriptor_limit_of(pid: int) -> int | None:
+    """Return how many files another process may have open, or None if that is unknown."""
+    with suppress(OSError):
+        for line in (PROC / f"{pid}/limits").read_text().splitlines():
+            if line.startswith("Max open files"):
+                return int(line.split()[3])
+    return None
+
+
+def open_descriptors() -> list[int]:
+    """Return this process's file descriptors. Some may be closed by the time they are used."""
+    with suppress(OSError):
+        return list(map(int, os.listdir("/dev/fd")))  # noqa: PTH208 - twice as fast
+    found, descriptor, end = [], 0, DESCRIPTOR_GAP_MAX
+    while descriptor <= end:
+        with suppress(OSError):
+            os.get_inheritable(descriptor)  # fails if the descriptor is closed
+            found.append(descriptor)
+            end = descriptor + DESCRIPTOR_GAP_MAX
+        descriptor += 1
+    return found
+
+
+# Sockets
+
+
+def bytes_received(descriptor: int) -> int | None:
+    """Return how many bytes a TCP socket has received.
+
+    Return None for any other descriptor, or if the system does not count the bytes.
+    """
+    try:
+        connection = socket.socket(fileno=descriptor)
+    except OSError:
+        return None
+    try:
+        for name, field in _BYTES_RECEIVED.items():
+            if option := getattr(socket, name, None):
+                with suppress(OSError, struct.error):
+                    info = connection.getsockopt(socket.IPPROTO_TCP, option, field.size)
+                    return int(field.unpack(info)[0])
+        return None
+    finally:
+        connection.detach()
+
+
+def keep_alive(connection: socket.socket, idle_s: int, interval_s: int, probes: int) -> None:
+    """Make the kernel probe an idle TCP connection, and close it if its peer does not respond."""
+    connection.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
+    options = {
+        "TCP_KEEPIDLE": idle_s,
+        "TCP_KEEPALIVE": idle_s,  # the same option on macOS
+        "TCP_KEEPINTVL": interval_s,
+        "TCP_KEEPCNT": probes,
+        "TCP_USER_TIMEOUT": 1_000 * (idle_s + probes * interval_s),  # for unacknowledged data
+    }
+    for name, value in options.items():
+        if option := getattr(socket, name, None):
+            connection.setsockopt(socket.IPPROTO_TCP, option, value)
+
+
+# Processes and clocks
+
+
+def child_options() -> dict[str, Any]:
+    """Return the `Popen` options for a child that will call `exit_with_parent`.
+
+    The child leads a process group of its own, so Ctrl-C does not reach it.
+    """
+    prctl = _libc("prctl")
+    if prctl and prctl(_PR_GET_PDEATHSIG, ctypes.byref(ctypes.c_int())) == 0:
+        return {"start_new_session": True}  # Linux shares the CPU fairly between sessions
+    # A paused child cannot poll its parent. The kernel resumes a process group when it is orphaned,
+    # but only if it is in the parent's session.
+    return {"process_group": 0}
+
+
+def exit_with_parent(parent: int) -> None:
+    """Arrange for this process to be killed when the process `parent` exits, even while paused."""
+    prctl = _libc("prctl")
+    if not prctl or prctl(_PR_SET_PDEATHSIG, signal.SIGKILL) != 0:
+        threading.Thread(target=_poll_parent, args=(parent,), daemon=True).start()
+    if os.getppid() != parent:
+        os.kill(os.getpid(), signal.SIGKILL)  # the parent had already exited
+
+
+def _poll_parent(parent: int) -> None:
+    while os.getppid() == parent:
+        time.sleep(PARENT_POLL_S)
+    os.kill(os.getpid(), signal.SIGKILL)
+
+
+def command_line(pid: int) -> list[str]:
+    """Return a process's arguments, or `[]` if unknown. Without /proc, they are split at spaces."""
+    with suppress(OSError):
+        return os.fsdecode((PROC / f"{pid}/cmdline").read_bytes()).split("\0")[:-1]
+    with suppress(OSError, subprocess.CalledProcessError):
+        command = ["/bin/ps", "-ww", "-o", "args=", "-p", str(pid)]
+        output = subprocess.check_output(command, stderr=subprocess.DEVNULL)  # noqa: S603 - no shell
+        return os.fsdecode(output).split()
+    return []
+
+
+def continuous_clock() -> int:
+    """Return the ID of a monotonic clock that keeps running while the machine is suspended."""
+    return getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC)  # the latter does so on macOS
+
+
+# Memory
+
+
+class _Mallinfo(ctypes.Structure):
+    """glibc's struct mallinfo2."""
+
+    _fields_ = tuple(
+        (name, ctypes.c_size_t)
+        for name in (
+            *("arena", "ordblks", "smblks", "hblks", "hblkhd"),
+            *("usmblks", "fsmblks", "uordblks", "fordblks", "keepcost"),
+        )
+    )
+
+
+def resident_bytes() -> int:
+    """Return this process's resident memory, including mapped files, or else its peak so far."""
+    with suppress(OSError):
+        return int((PROC / "self/statm").read_text().split()[1]) * mmap.PAGESIZE
+    if pidinfo := _libc("proc_pidinfo"):
+        info = ctypes.create_string_buffer(_RESIDENT_SIZE.size)
+        pidinfo(os.getpid(), _PROC_PIDTASKINFO, ctypes.c_uint64(0), info, len(info))
+        return int(_RESIDENT_SIZE.unpack(info.raw)[0])
+    # The unit is KiB everywhere but on macOS, which has proc_pidinfo.
+    return resource.getrusage(resource.RUSAGE_SELF).ru_maxrss * 1_024
+
+
+def allocated_bytes() -> int:
+    """Return how many bytes malloc has allocated, including libzmq's buffers, or 0 if unknown.
+
+    Unlike the resident set size, this excludes LMDB's mapped pages and memory that has been freed.
+    """
+    if mallinfo := _libc("mallinfo2", _Mallinfo):
+        info = mallinfo()
+        return int(info.uordblks + info.hblkhd)
+    if zone_statistics := _libc("malloc_zone_statistics"):
+        statistics = ctypes.create_string_buffer(_SIZE_IN_USE.size)
+        zone_statistics(None, statistics)  # None selects all zones
+        return int(_SIZE_IN_USE.unpack(statistics.raw)[0])
+    return 0
+
+
+def trim_heap() -> None:
+    """Return the heap's free pages to the operating system, which glibc rarely does by itself."""
+    if malloc_trim := _libc("malloc_trim"):
+        malloc_trim(ctypes.c_size_t(0))
+
+
+def retain_heap() -> None:
+    """Make glibc keep a few megabytes of freed memory for reuse.
+
+    By default, glibc returns that memory to the operating system after each large response, so the
+    next large response causes page faults.
+    """
+    if mallopt := _libc("mallopt"):
+        mallopt(_M_MMAP_THRESHOLD, RETAINED_HEAP_BYTES // 4)
+        mallopt(_M_TRIM_THRESHOLD, RETAINED_HEAP_BYTES)
+
+
+def mapped_addresses(file: Path) -> range:
+    """Return the addresses at which this process has mapped `file`. It is empty if unknown.
+
+    The mapping is found by inode, because the kernel may list the file under a different path.
+    """
+    inode = file.stat().st_ino
+    with suppress(OSError):
+        for line in (PROC / "self/maps").read_text(errors="replace").splitlines():
+            addresses, _, _, _, mapped_inode, *path = line.split(maxsplit=5)
+            if int(mapped_inode) == inode and path and path[0].endswith(file.name):
+                start, end = addresses.split("-")
+                return range(int(start, 16), int(end, 16))
+    return range(0)
+
+
+def unmap(addresses: range) -> None:
+    """Drop pages of a mapped file from this process's resident memory, if the system allows that.
+
+    The addresses stay valid: the kernel maps a page again when it is next read.
+    """
+    madvise = _libc("madvise")
+    if addresses and madvise and hasattr(mmap, "MADV_DONTNEED"):
+        start, length = ctypes.c_void_p(addresses.start), ctypes.c_size_t(len(addresses))
+        if madvise(start, length, mmap.MADV_DONTNEED):
+            raise OSError(ctypes.get_errno(), "madvise failed to unmap the database pages")
+
+
+@cache
+def _libc(name: str, result: type = ctypes.c_int) -> Any:  # noqa: ANN401 - C functions are untyped
+    """Return a function of the C library, or None if this system does not have it."""
+    try:
+        function = getattr(ctypes.CDLL(None, use_errno=True), name)
+    except (AttributeError, OSError):
+        return None
+    function.restype = result
+    return function

@@ -1,0 +1,103 @@
+"""Clusters work without /proc and without the system calls that only Linux has."""
+
+import os
+import re
+import shutil
+import signal
+import subprocess
+import sys
+from pathlib import Path
+from urllib.request import urlopen
+
+import pytest
+
+from kvorum import Clerk
+from kvorum.cluster.data_directory import has_running_node, read_record
+from kvorum.cluster.network import is_free
+from kvorum.storage.lmdb_env import BLOCK_BYTES, RESERVE, RESERVE_BYTES
+from tests import ROOT
+from tests.cli.kvorum.sandbox import until
+from tests.cluster.harness import without_linux
+from tests.ports import reserve_base_port
+
+pytestmark = pytest.mark.slow
+
+HIDE_PROC = (
+    *("unshare", "--map-root-user", "--mount", "sh", "-c"),
+    *('mount -t tmpfs none /proc && mount -t tmpfs none /sys && exec "$@"', "sh"),
+)
+
+USE_TEST_CLUSTER = """
+import ctypes, os, socket, kvorum
+assert not os.path.exists("/proc/self") and not hasattr(ctypes.CDLL(None), "prctl")
+assert not hasattr(os, "posix_fallocate") and not hasattr(socket, "TCP_INFO")
+with kvorum.Cluster(1) as cluster, cluster.clerk(30) as clerk:
+    for _ in range(2):
+        cluster.pause("node1")
+        cluster.pause("node1")
+        cluster.resume("node1")
+        clerk.append("k", "v")
+    print(clerk.get("k").decode())
+"""
+
+
+@pytest.fixture
+def python(tmp_path):
+    """A function that runs Python without Linux's features, and returns its output."""
+    prefix = HIDE_PROC if Path("/proc/self").exists() else ()
+    if subprocess.run([*prefix, "true"], check=False).returncode:
+        pytest.skip("hiding /proc needs a mount namespace")
+    shutil.copy(without_linux.__file__, tmp_path / "sitecustomize.py")
+    path = os.pathsep.join(filter(None, [str(tmp_path), os.environ.get("PYTHONPATH")]))
+
+    def run(*arguments: object, check: bool = True) -> str:
+        command = [*prefix, sys.executable, *map(str, arguments)]
+        environment = os.environ | {"PYTHONPATH": path}
+        return subprocess.run(
+            command, env=environment, stdout=subprocess.PIPE, text=True, timeout=120, check=check
+        ).stdout
+
+    return run
+
+
+def test_a_test_cluster_can_be_paused_and_resumed(python):
+    assert python("-c", USE_TEST_CLUSTER) == "vv\n"
+
+
+def test_a_cluster_serves_reports_and_dies_with_its_supervisor(python, tmp_path, request):
+    data, port, names = tmp_path / "data", reserve_base_port(), ("node1", "node2", "node3")
+    web_port, etcd_port = port + 201, port + 301
+
+    def kvorum(*arguments: object, check: bool = True):
+        return python(ROOT / "launcher.py", *arguments, "--data", data, check=check)
+
+    def is_down() -> bool:
+        return is_free(etcd_port) and not any(has_running_node(data, name) for name in names)
+
+    request.addfinalizer(lambda: is_down() or kvorum("down"))
+    kvorum("up", "--detach", "--base-port", port, f"--etcd={etcd_port}")
+    record = read_record(data)
+    assert record
+    with Clerk(record.client_endpoints, timeout=30) as clerk:
+        clerk.put("k", "v")
+        assert "leader" in kvorum("status")
+        assert re.search(r"limit [\d,]+, \d+ in use", kvorum("doctor", "--json", check=False))
+        assert re.search(r"\nprocess_resident_memory_bytes\S* [1-9]", fetch(web_port, "metrics"))
+        assert "etcdserver" in fetch(etcd_port, "version")
+        reserve = data / "node1" / "log" / RESERVE
+        until(lambda: reserve.stat().st_blocks * BLOCK_BYTES >= RESERVE_BYTES // 2, "a reserve")
+
+        kvorum("fault", "pause", "node2")
+        clerk.append("k", "w")
+        os.kill(record.pid, signal.SIGKILL)
+        until(is_down, "the nodes exit, including the paused one")
+
+        kvorum("up", "--detach", "--base-port", port)
+        assert clerk.get("k") == b"vw"
+    kvorum("down")
+    assert is_down()
+
+
+def fetch(port: int, page: str) -> str:
+    with urlopen(f"http://127.0.0.1:{port}/{page}", timeout=60) as response:
+        return str(response.read().decode())

@@ -1,0 +1,122 @@
+"""The system calls that differ between platforms, and their fallbacks."""
+
+import errno
+import fcntl
+import os
+import resource
+import socket
+import subprocess
+import sys
+from pathlib import Path
+from unittest.mock import Mock
+
+import pytest
+
+from kvorum import Cluster, UnsupportedPlatform, platforms
+from tests.cli.kvorum.sandbox import until
+
+
+@pytest.fixture
+def file(tmp_path):
+    """The descriptor of a file that contains b"data"."""
+    with (tmp_path / "file").open("w+b", buffering=0) as stream:
+        stream.write(b"data")
+        yield stream.fileno()
+
+
+def failing(code: int) -> Mock:
+    return Mock(side_effect=OSError(code, os.strerror(code)))
+
+
+def test_allocating_with_zeros_keeps_existing_bytes(file, monkeypatch):
+    monkeypatch.setattr(os, "posix_fallocate", failing(errno.EOPNOTSUPP), raising=False)
+    platforms.allocate(file, 2, 3_000_002)
+    platforms.allocate(file, 0, 10)
+    assert os.pread(file, 4_000_000, 0) == b"data" + bytes(3_000_000)
+
+
+def test_a_failed_allocation_returns_its_space(file, monkeypatch):
+    writes = iter([Mock(wraps=os.pwrite), failing(errno.ENOSPC)])
+    monkeypatch.delattr(os, "posix_fallocate", raising=False)
+    monkeypatch.setattr(os, "pwrite", lambda *arguments: next(writes)(*arguments))
+    with pytest.raises(OSError, match="No space"):
+        platforms.allocate(file, 4, 3_000_000)
+    assert os.pread(file, 10, 0) == b"data"
+
+
+def test_fsync_replaces_a_full_sync_only_if_that_is_unsupported(file, monkeypatch):
+    results = [0, OSError(errno.EIO, "failed"), OSError(errno.ENOTSUP, "unsupported")]
+    monkeypatch.setattr(fcntl, "F_FULLFSYNC", 51, raising=False)
+    monkeypatch.setattr(fcntl, "fcntl", Mock(side_effect=results))
+    monkeypatch.setattr(os, "fsync", fsync := Mock())
+
+    platforms.sync(file)
+    with pytest.raises(OSError, match="failed"):
+        platforms.sync(file)
+    fsync.assert_not_called()
+    platforms.sync(file)
+    fsync.assert_called_once_with(file)
+
+
+def test_the_descriptor_limit_rises_although_the_hard_limit_is_refused(monkeypatch):
+    limits = [256, resource.RLIM_INFINITY]
+
+    def set_limits(_, wanted):
+        if not 0 < wanted[0] <= 10_240:
+            raise ValueError("current limit exceeds maximum limit")
+        limits[:] = wanted
+
+    monkeypatch.setattr(resource, "getrlimit", lambda _: limits)
+    monkeypatch.setattr(resource, "setrlimit", set_limits)
+    platforms.raise_descriptor_limit()
+    assert limits == [8_192, resource.RLIM_INFINITY]
+
+
+def test_received_bytes_are_counted(file):
+    with (
+        socket.create_server(("127.0.0.1", 0)) as server,
+        socket.create_connection(server.getsockname()) as client,
+        server.accept()[0] as connection,
+    ):
+        client.sendall(bytes(1_000))
+        connection.recv(1_000, socket.MSG_WAITALL)
+        assert platforms.bytes_received(connection.fileno()) == 1_000
+    assert platforms.bytes_received(file) is None
+
+
+def test_allocated_memory_is_counted():
+    held = bytes(50_000_000)
+    size = platforms.allocated_bytes()
+    del held
+    assert size - platforms.allocated_bytes() > 40_000_000
+
+
+@pytest.mark.skipif(not Path("/bin/ps").exists(), reason="requires ps")
+def test_a_command_line_is_found_without_proc(monkeypatch, tmp_path):
+    monkeypatch.setattr(platforms, "PROC", tmp_path)
+    with subprocess.Popen(["cat", "-u"], stdin=subprocess.PIPE) as process:
+        until(lambda: platforms.command_line(process.pid) == ["cat", "-u"], "ps shows the command")
+    assert platforms.command_line(process.pid) == []
+
+
+@pytest.mark.parametrize(
+    ("code", "exit_code", "prefix"),
+    [
+        ("from kvorum.launcher import main; main()", 2, "kvorum"),
+        ("import kvorum.cli.clerk.main", 2, "clerk"),
+        ("import kvorum; kvorum.Cluster()", 1, "UnsupportedPlatform"),
+    ],
+)
+def test_windows_gets_an_explanation_instead_of_an_import_error(code, exit_code, prefix):
+    windows = "import sys; sys.modules.update(fcntl=None, resource=None)"
+    command = [sys.executable, "-c", f"{windows}; {code}", "up"]
+    result = subprocess.run(command, capture_output=True, text=True, timeout=60, check=False)
+    assert result.returncode == exit_code
+    assert f"{prefix}: Windows is not supported" in result.stderr
+    assert "fcntl" not in result.stderr
+
+
+def test_windows_is_refused_even_with_substitutes_for_the_unix_modules(monkeypatch):
+    monkeypatch.setattr(sys, "platform", "win32")
+    with pytest.raises(UnsupportedPlatform, match="WSL"):
+        Cluster()
