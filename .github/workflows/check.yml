@@ -35,3 +35,23 @@ jobs:
       - name: Run make check
         # As root, so that the tests can create network namespaces and mount small disks.
         run: sudo make check PYTHON="$(command -v python)"
+
+  # This job has not been run yet. Update docs/platforms.md once it has passed.
+  macos:
+    runs-on: macos-15
+    timeout-minutes: 30
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - uses: actions/setup-python@v6
+        with:
+          python-version: "3.11"
+      - name: Install Kvorum
+        run: make env PYTHON="$(command -v python)"
+      - name: Test the system calls and real clusters
+        run: >-
+          .venv/bin/pytest --slow tests/test_platforms.py tests/actors/test_resources.py
+          tests/cluster/test_platforms.py tests/cluster/test_kill_leader.py
+      - name: Check the guarantees under faults
+        run: .venv/bin/kvorum torture --minutes 2
