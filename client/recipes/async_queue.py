@@ -241,19 +241,19 @@ class AsyncQueue(AttributeHints, Generic[V]):
         deadline, live = deadline_after(timeout), op.key_range(self._tickets.live)
         await self._space_check.run()
         while True:
-            with suppress(Compacted, LeaseExpired):  # a slow read, or this process was paused
+            survey = None
+            with suppress(Compacted):  # a slow read has outlasted the history
                 survey = await self._survey()
                 if survey.has_orphans:
                     await self._recover(survey.now_ms)
                     survey = await self._survey()
-                if survey.source:
+            if survey and survey.source:
+                with suppress(LeaseExpired):  # this process was paused
                     if job := await self._claim(survey.source):
                         return job
-                elif not survey.has_orphans:
-                    due = deadline_after(seconds_until(survey.next_due_ms, survey.now_ms))
-                    await wait_for_change(
-                        self._raw_clerk, live, survey.revision, min(due, deadline)
-                    )
+            elif survey and not survey.has_orphans:
+                due = deadline_after(seconds_until(survey.next_due_ms, survey.now_ms))
+                await wait_for_change(self._raw_clerk, live, survey.revision, min(due, deadline))
             if time.monotonic() >= deadline:
                 raise TimeoutError(
                     f"could not claim a job from {self._name!r} within {timeout:g} s"

@@ -242,17 +242,19 @@ class Queue(AttributeHints, Generic[V]):
         deadline, live = deadline_after(timeout), op.key_range(self._tickets.live)
         self._space_check.run()
         while True:
-            with suppress(Compacted, LeaseExpired):  # a slow read, or this process was paused
+            survey = None
+            with suppress(Compacted):  # a slow read has outlasted the history
                 survey = self._survey()
                 if survey.has_orphans:
                     self._recover(survey.now_ms)
                     survey = self._survey()
-                if survey.source:
+            if survey and survey.source:
+                with suppress(LeaseExpired):  # this process was paused
                     if job := self._claim(survey.source):
                         return job
-                elif not survey.has_orphans:
-                    due = deadline_after(seconds_until(survey.next_due_ms, survey.now_ms))
-                    wait_for_change(self._raw_clerk, live, survey.revision, min(due, deadline))
+            elif survey and not survey.has_orphans:
+                due = deadline_after(seconds_until(survey.next_due_ms, survey.now_ms))
+                wait_for_change(self._raw_clerk, live, survey.revision, min(due, deadline))
             if time.monotonic() >= deadline:
                 raise TimeoutError(
                     f"could not claim a job from {self._name!r} within {timeout:g} s"

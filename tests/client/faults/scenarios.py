@@ -229,7 +229,8 @@ async def failed_take_does_not_use_up_an_attempt(db: AsyncClerk, trial: Trial):
     queue.put("job")
     with trial.attempt(TimeoutError) as outcome:
         (await db.queue("queue").take(timeout=0)).lease.forget()
-    assert not isinstance(outcome.error, Compacted)
+    has_found_job = any(type(one.command) is Grant for one in trial.requests)
+    assert has_found_job or not isinstance(outcome.error, Compacted)
     if outcome.error and trial.fault.requests == 1:
         queue.take(timeout=0).done()
 

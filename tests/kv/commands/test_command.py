@@ -164,7 +164,7 @@ def test_operations_with_large_results_are_limited_per_request(validator):
 INVALID_READS = [
     PUT,
     DELETE_RANGE,
-    (16, (), (GET,), ()),
+    (16, (), (GET,), ((16, (), (PUT,), ()),)),
     (20, 5, 0, 0, None),
     (20, b"", 0, 0, None),
     (20, "k", 0, 0, None),
