@@ -180,7 +180,7 @@ def check_limits(
 
 def describe_error(error: BaseException | str) -> str:
     """Return a short description of a failure that is safe to store."""
-    text = error if isinstance(error, str) else format_exception_only(error)[0].strip()
+    text = error if isinstance(error, str) else "".join(format_exception_only(error)).strip()
     return text[:ERROR_CHARACTERS_MAX].encode(errors="replace").decode()
 
 

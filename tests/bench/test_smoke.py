@@ -93,6 +93,13 @@ def test_restart_runs(run):
     assert ", linearizable " in output
 
 
+def test_job_queue_runs(run):
+    code, output, errors = run("kvorum.bench.job_queue", "--backlog=4", "--nodes=1", "--rounds=1")
+
+    assert (code, errors) == (0, "")
+    assert output.startswith("4 waiting, 16 workers: ")
+
+
 def test_capacity_resyncs_every_key(run):
     _, output, errors = run("kvorum.bench.capacity", "--keys", "100")
 
