@@ -16,6 +16,7 @@ from contextlib import ExitStack
 from functools import partial
 from pathlib import Path
 
+from ..cli.commands import BUILD
 from .machine import describe_machine
 from .measurements import LoadResult
 from .report import GOALS, Results, goals_table, medians, relative_costs, results_table
@@ -215,7 +216,7 @@ def _notes(size: Size) -> list[str]:
         f"`{command}`",
         f"medians of {size.rounds} rounds; {sizes}; 256-byte values unless the row names a size",
         *describe_machine(),
-        ", ".join([f"kvorum {git_commit(CHECKOUT)}", *versions]),
+        ", ".join([f"kvorum {git_commit(CHECKOUT)} ({BUILD})", *versions]),
     ]
 
 
