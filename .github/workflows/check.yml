@@ -27,11 +27,11 @@ jobs:
       - uses: actions/setup-python@v6
         with:
           python-version: ${{ matrix.python }}
-      - name: Install etcd and promtool, which some tests compare with
+      - name: Install etcd, promtool and Redis, which some tests need
         run: |
           sudo apt-get update
-          sudo apt-get install --yes --no-install-recommends etcd-server etcd-client prometheus
-          sudo systemctl stop etcd prometheus
+          sudo apt-get install --yes --no-install-recommends etcd-server etcd-client prometheus redis-server
+          sudo systemctl stop etcd prometheus redis-server
       - name: Run make check
         # As root, so that the tests can create network namespaces and mount small disks.
         run: sudo make check PYTHON="$(command -v python)"
