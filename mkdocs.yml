@@ -88,6 +88,8 @@ nav:
           - Use the Python client: client.md
           - Use locks, elections and queues: recipes.md
           - Run scheduled jobs: scheduler.md
+          - Run Celery beat with failover: celery.md
+          - Share APScheduler jobs: apscheduler.md
           - Shard a space: scaling.md
           - Serve etcd clients: etcd.md
       - Operations:

@@ -13,6 +13,7 @@ from typing import NamedTuple
 
 import pytest
 
+import kvorum
 from tests import ROOT
 
 CORES = {"messages", "raft", "raftstore", "kv"}
@@ -29,6 +30,7 @@ MAY_IMPORT = {
     "config": {"messages", "raft"},
     "actors": NODE,
     "client": NODE - {"raft", "raftstore", "storage"},
+    "contrib": {"client"},
     "backup": PUBLIC | {"messages", "kv"},
     "gateways": PUBLIC | {"messages", "kv"},
     "cluster": NODE | PUBLIC,
@@ -48,6 +50,8 @@ LIBRARY_USERS = {
     "rich": {"cli"},
     "ctypes": {"platforms"},
     "resource": {"platforms"},
+    "celery": {"contrib"},
+    "apscheduler": {"contrib"},
 }
 """Libraries that are confined to certain packages."""
 
@@ -83,7 +87,8 @@ DISTRIBUTIONS = {
     "zmq": "pyzmq",
 }
 
-ETCD_EXTRA = {"cryptography", "ngh2", "protobuf", "uvloop"}
+EXTRAS = {"etcd": "gateways/etcd", "celery": "contrib/celery", "apscheduler": "contrib/apscheduler"}
+"""The code that may import the libraries of each extra."""
 
 
 class Import(NamedTuple):
@@ -114,6 +119,11 @@ def test_gateways_and_backups_do_not_import_the_server_side_of_kv():
     shared = ("kvorum.kv.clerk.", "kvorum.kv.commands.", "kvorum.kv.fair_queue.")
     used = [each for each in imports("gateways", "backup") if each.package == "kv"]
     assert [each for each in used if not each.name.startswith(shared)] == []
+
+
+def test_integrations_use_only_the_public_client():
+    public = {f"kvorum.client.{name}" for name in kvorum.__all__}
+    assert {each.name for each in imports("contrib") if each.package == "client"} <= public
 
 
 def test_client_modules_have_no_import_cycle():
@@ -182,7 +192,7 @@ def test_tests_do_not_sleep():
 
 def test_declared_dependencies_are_those_imported():
     project = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
-    etcd_imports = set(imports("gateways/etcd"))
+    optional = set(imports(*EXTRAS.values()))
 
     def names(requirements: list[str]) -> set[str]:
         return {re.split(r"[^\w.-]", requirement)[0] for requirement in requirements}
@@ -193,9 +203,10 @@ def test_declared_dependencies_are_those_imported():
         return {DISTRIBUTIONS.get(name, name) for name in libraries - not_at_runtime}
 
     required = names(project["dependencies"])
-    assert distributions(set(imports(*SHIPPED)) - etcd_imports) == required
-    assert distributions(etcd_imports) - required == ETCD_EXTRA
-    assert names(project["optional-dependencies"]["etcd"]) == ETCD_EXTRA
+    assert distributions(set(imports(*SHIPPED)) - optional) == required
+    for extra, package in EXTRAS.items():
+        declared = names(project["optional-dependencies"][extra])
+        assert distributions(set(imports(package))) - required == declared
 
 
 def test_links_and_referenced_files_exist():

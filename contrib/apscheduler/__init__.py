@@ -1,0 +1,8 @@
+"""A job store that several APScheduler 3 schedulers can share. See docs/apscheduler.md."""
+
+from ..common import needs_extra
+
+with needs_extra("apscheduler"):
+    from .store import KvorumJobStore
+
+__all__ = ["KvorumJobStore"]

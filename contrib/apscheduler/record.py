@@ -1,0 +1,113 @@
+"""How a job is stored."""
+
+import hashlib
+import logging
+import pickle
+from datetime import UTC, datetime, timedelta
+from typing import Any, Self
+
+import msgspec
+from apscheduler.job import Job
+from apscheduler.triggers.base import BaseTrigger
+from apscheduler.triggers.combining import BaseCombiningTrigger
+from apscheduler.triggers.cron import CronTrigger
+from apscheduler.triggers.interval import IntervalTrigger
+
+logger = logging.getLogger("kvorum.apscheduler")
+
+PICKLE_PROTOCOL = 5
+MICROSECOND = timedelta(microseconds=1)
+
+TOMBSTONE_S_MIN = 3600
+TOMBSTONE_S_MAX = 30 * 24 * 3600
+
+
+class Record(msgspec.Struct, frozen=True):
+    """The value of a job's key.
+
+    A finished or removed job leaves a *tombstone*, a record without a job. It keeps a process that
+    adds the job again from repeating its last firing.
+
+    Attributes:
+        job: The job's pickled state.
+        schedule: The `schedule_digest` of its trigger.
+        next_run: The time of the next firing, in UTC, or None if the job is paused.
+        last_run: The time of the last claimed firing, in UTC.
+        tombstone_s: How long the tombstone is kept.
+        claim: A random value that identifies the claim which wrote this record.
+    """
+
+    job: bytes = b""
+    schedule: str = ""
+    next_run: datetime | None = None
+    last_run: datetime | None = None
+    tombstone_s: int = TOMBSTONE_S_MIN
+    claim: bytes = b""
+
+    @classmethod
+    def decode(cls, key: bytes, value: bytes | None) -> Self:
+        try:
+            return msgspec.msgpack.decode(value, type=cls) if value else cls()
+        except msgspec.DecodeError as error:
+            logger.warning("ignoring %r, which is not a job: %s", key, error)
+            return cls()
+
+    def encode(self) -> bytes:
+        return msgspec.msgpack.encode(self)
+
+    @property
+    def ttl(self) -> int | None:
+        return None if self.job else self.tombstone_s
+
+    def state(self) -> dict[str, Any]:
+        return dict(pickle.loads(self.job))  # noqa: S301 - see "Security" in docs/apscheduler.md
+
+    def with_job(self, state: dict[str, Any]) -> "Record":
+        """Return the record of this job state, skipping the firings that have been claimed."""
+        trigger, next_run = state["trigger"], state["next_run_time"]
+        previous = None
+        while next_run and self.last_run and next_run <= self.last_run:
+            next_run = previous = trigger.get_next_fire_time(previous, self.last_run + MICROSECOND)
+            if next_run is None:
+                return self.tombstone()
+        grace_s = state["misfire_grace_time"] or TOMBSTONE_S_MAX
+        return Record(
+            job=pickle.dumps(state | {"next_run_time": next_run}, PICKLE_PROTOCOL),
+            schedule=schedule_digest(trigger),
+            next_run=next_run and next_run.astimezone(UTC),
+            last_run=self.last_run,
+            tombstone_s=min(TOMBSTONE_S_MIN + grace_s, TOMBSTONE_S_MAX),
+        )
+
+    def tombstone(self) -> "Record":
+        return Record(last_run=self.last_run, tombstone_s=self.tombstone_s)
+
+
+class StoredJob(Job):
+    """A job that was read from the store, and knows what has been modified since."""
+
+    def __init__(self, record: Record, scheduler: object, alias: str) -> None:
+        self._scheduler = scheduler
+        self._jobstore_alias = alias
+        self._stored = record.state()
+        self.__setstate__(self._stored)
+
+    def changes(self) -> dict[str, Any]:
+        state = Job.__getstate__(self)
+        return {name: value for name, value in state.items() if value is not self._stored[name]}
+
+
+def schedule_digest(trigger: BaseTrigger) -> str:
+    """Return a value that is equal for triggers that different processes define alike."""
+    if isinstance(trigger, BaseCombiningTrigger):
+        return digest(type(trigger), trigger.jitter, *map(schedule_digest, trigger.triggers))
+    if isinstance(trigger, IntervalTrigger):
+        # A start with a fraction of a second comes from the process's clock, as the default does.
+        start = None if trigger.start_date.microsecond else trigger.start_date
+        return digest(f"{trigger.interval} {start} {trigger.end_date} {trigger.jitter}")
+    return digest(repr(trigger) if isinstance(trigger, CronTrigger) else trigger)
+
+
+def digest(*values: object) -> str:
+    pickles = (pickle.dumps(value, PICKLE_PROTOCOL) for value in values)
+    return hashlib.sha256(b"".join(pickles)).hexdigest()
