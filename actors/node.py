@@ -309,9 +309,12 @@ class Node:
         bootstrap = new_bootstrap(self._process, self._directory.member.state)
         transport = open_peer_port(self._process, self._member_keys, bootstrap)
         search = MemberSearch(self._context, config, self._key)
+        store = Store(rafts, config.raft.tick_ms, time.monotonic_ns)
+        if store.system.raft.membership.servers() == {self._server}:
+            store.system.campaign_early()  # there is no leader to wait for
         return RaftActor(
             self._context,
-            Store(rafts, config.raft.tick_ms, time.monotonic_ns),
+            store,
             transport,
             search,
             config.raft.tick_ms,

@@ -59,6 +59,9 @@ ANNOUNCE_TICKS = 50
 ANNOUNCEMENT_TTL_TICKS = 4 * ANNOUNCE_TICKS
 """How long an address announced by another node stays valid. Expiry clears wrong addresses."""
 
+ALONE_TICKS = 100
+"""How long an idle leader sleeps if it has nobody to send heartbeats to."""
+
 TRAILING_BYTES_MIN = 1_048_576
 """The minimum log size that a region keeps for lagging followers.
 
@@ -508,6 +511,8 @@ def idle_ticks(raft: Raft) -> int:
     if raft.writing is not None or raft.after_write:
         return 0
     if raft.role is LEADER and not _waits_for_followers(raft):
+        if raft.progress.keys() == {raft.server_id}:
+            return ALONE_TICKS
         return max(0, _ticks_until_heartbeat(raft) - 1)
     if raft.role is Role.FOLLOWER and not raft.forwarded and not raft.reads_to_forward:
         # Wake one tick early, or `Store.tick` would mistake the sleep for a process pause, and

@@ -33,6 +33,13 @@ def test_a_leader_sleeps_until_its_heartbeat():
     assert idle_ticks(after_ticks(raft, 1)) == 4
 
 
+def test_a_leader_sleeps_through_its_heartbeats_only_if_it_is_alone():
+    alone = Server(1, voters=(1,)).lead()
+    with_learner = Server(1, voters=(1,), learners=(2,)).lead()
+
+    assert idle_ticks(with_learner.raft) < PAPER.heartbeat_ticks < idle_ticks(alone.raft)
+
+
 def test_a_leader_wakes_to_check_its_quorum():
     """Thesis §6.2: the quorum check may be due before the next heartbeat."""
     raft = leader(QUORUM._replace(heartbeat_ticks=14)).raft
