@@ -1,4 +1,4 @@
-"""Kvorum, a replicated key-value store. Start with `Clerk` or `AsyncClerk`.
+"""Kvorum, a replicated key-value store. Start with `open`, `Clerk` or `AsyncClerk`.
 
     from kvorum import Clerk
 
@@ -77,6 +77,16 @@ if TYPE_CHECKING:
     from .client.recipes.queue import Job, Queue
     from .client.recipes.scheduler import Scheduler
     from .client.recipes.tickets import DeadLetter, QueueCounts
+    from .cluster.embedded.api import open as open  # noqa: A004
+    from .cluster.embedded.api import open_async
+    from .cluster.embedded.errors import (
+        ClusterUnreachable,
+        DirectoryLocked,
+        DirectoryUnwritable,
+        ForeignDirectory,
+        OpenError,
+        WrongKey,
+    )
     from .cluster.testing import Cluster, ClusterFailed
     from .config import ConfigError
     from .platforms import UnsupportedPlatform
@@ -106,6 +116,7 @@ __all__ = [
     "ClerkClosed",
     "Cluster",
     "ClusterFailed",
+    "ClusterUnreachable",
     "Codec",
     "Compacted",
     "ConfigError",
@@ -114,10 +125,13 @@ __all__ = [
     "CrossShard",
     "DeadLetter",
     "DecodeError",
+    "DirectoryLocked",
+    "DirectoryUnwritable",
     "DiskFull",
     "Election",
     "ErrorCode",
     "Event",
+    "ForeignDirectory",
     "FutureRevision",
     "InvalidRequest",
     "Item",
@@ -131,6 +145,7 @@ __all__ = [
     "NoSuchSpace",
     "NotANumber",
     "NotApplied",
+    "OpenError",
     "OutcomeUnknown",
     "Overloaded",
     "PeerInfo",
@@ -153,9 +168,11 @@ __all__ = [
     "UnsupportedPlatform",
     "UsageError",
     "Watch",
+    "WrongKey",
     "WrongVersion",
     "op",
-]
+    "open_async",
+]  # without `open`, so that `from kvorum import *` does not shadow the builtin
 
 _MODULES = {
     "AsyncCache": ".client.recipes.async_cache",
@@ -170,11 +187,16 @@ _MODULES = {
     "Cache": ".client.recipes.cache",
     "Cluster": ".cluster.testing",
     "ClusterFailed": ".cluster.testing",
+    "ClusterUnreachable": ".cluster.embedded.errors",
     "ConfigError": ".config",
     "DeadLetter": ".client.recipes.tickets",
+    "DirectoryLocked": ".cluster.embedded.errors",
+    "DirectoryUnwritable": ".cluster.embedded.errors",
     "Election": ".client.recipes.election",
+    "ForeignDirectory": ".cluster.embedded.errors",
     "Job": ".client.recipes.queue",
     "Lock": ".client.recipes.lock",
+    "OpenError": ".cluster.embedded.errors",
     "Queue": ".client.recipes.queue",
     "QueueCounts": ".client.recipes.tickets",
     "Run": ".client.recipes.job_runner",
@@ -182,6 +204,9 @@ _MODULES = {
     "Scheduler": ".client.recipes.scheduler",
     "Semaphore": ".client.recipes.lock",
     "UnsupportedPlatform": ".platforms",
+    "WrongKey": ".cluster.embedded.errors",
+    "open": ".cluster.embedded.api",
+    "open_async": ".cluster.embedded.api",
 }
 """Maps each public name to the module that defines it. Other names are in `kvorum.client`."""
 
@@ -189,7 +214,7 @@ _MODULES = {
 if not TYPE_CHECKING:  # hidden from type checkers, which would then accept any misspelled name
 
     def __getattr__(name: str) -> object:
-        if name not in __all__:
+        if name not in __all__ and name not in _MODULES:
             raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
         try:
             module = import_module(_MODULES.get(name, ".client"), __name__)
@@ -202,4 +227,4 @@ if not TYPE_CHECKING:  # hidden from type checkers, which would then accept any 
 
 
 def __dir__() -> list[str]:
-    return [*globals(), *__all__]
+    return [*globals(), *__all__, "open"]

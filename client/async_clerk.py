@@ -1353,7 +1353,7 @@ class AsyncClerk(AsyncLinked, hints.ClerkHints, Generic[V]):
         Leases are no longer renewed and will expire. Closing twice is harmless.
         """
         if self._owns_transport:
-            self._transport.close()
+            self._link.close()
 
     # async-only: begin
     @property

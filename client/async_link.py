@@ -1,8 +1,8 @@
 """A clerk's link to its cluster, which the pytest fixtures can redirect to a test cluster."""
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from weakref import WeakSet
+from weakref import WeakSet, finalize
 
 from ..actors.clerk.aio import AsyncTransport
 from ..actors.clerk.connections import Target
@@ -24,7 +24,18 @@ class AsyncLink:
     def __init__(self, target: Target, timeout: float, *, has_login: bool) -> None:
         self.generation = 0
         self._login = target.credentials if has_login else None  # not one from the environment
+        self._on_close: Callable[[], object] | None = None
         self._connect(target, timeout)
+
+    def call_on_close(self, callback: Callable[[], None]) -> None:
+        """Call `callback` once, when the link is closed or nothing uses its transport any more."""
+        self._on_close = finalizer = finalize(self.transport, callback)
+        finalizer.atexit = False  # the application's exit handlers may still send requests
+
+    def close(self) -> None:
+        self.transport.close()
+        if self._on_close:
+            self._on_close()
 
     @contextmanager
     def redirect(self, target: Target) -> Iterator[None]:

@@ -1350,7 +1350,7 @@ class Clerk(Linked, hints.ClerkHints, Generic[V]):
         Leases are no longer renewed and will expire. Closing twice is harmless.
         """
         if self._owns_transport:
-            self._transport.close()
+            self._link.close()
 
     def __enter__(self) -> Self:
         return self

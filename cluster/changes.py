@@ -212,7 +212,7 @@ class MemberChanges:
         was_interrupted = old_data.exists() and is_joining
         # Behind NAT, only its directory shows that a node runs on this machine.
         has_data = cluster.config.host.listen_address and (directory.exists() or old_data.exists())
-        if not (has_data or is_local(node.host)):
+        if not (has_data or cluster.runs(node)):
             raise ConfigError(f"the data of {name} is on {node.host}: run this command there")
         if kind == "voter" and len(self._snapshot.voters) <= 2:
             raise ConfigError(
@@ -374,7 +374,7 @@ class MemberChanges:
 
     def _wait(self, node: NodeAddress, condition: Callable[[MembersSnapshot], bool]) -> bool:
         snapshot = self._snapshot
-        is_supervised = is_local(node.host) and has_supervisor(self._cluster.data)
+        is_supervised = self._cluster.runs(node) and has_supervisor(self._cluster.data)
         is_running = snapshot.nodes.get(node.node_id) == node and node.node_id in snapshot.statuses
         if not is_supervised and not is_running:
             self._listener.on_notice(
@@ -452,6 +452,8 @@ class MemberChanges:
             node = self._allocate_node(name)
             if any(directory.glob("*")):
                 raise ConfigError(f"{directory} is not empty: move it away or choose another name")
+            if self._cluster.embedded_node:
+                directory.mkdir(mode=0o700, exist_ok=True)  # see `ClusterHandle.runs`
         self._check_address(node, replacing)
         was_removed = self._snapshot.kind(node.node_id) == "removed"
         if was_removed and is_local(node.host) and directory.exists():

@@ -21,6 +21,12 @@ from ..config import DAMAGED, LAUNCHER_RECORD, OLDER, ConfigError
 LOCK = "launcher.lock"
 SOCKET = "launcher.ipc"
 
+EMBEDDED_CONFIG = "embedded.yaml"
+"""The config file in a directory that `kvorum.open` created."""
+
+ATTACH_LOCK = "embedded.lock"
+"""Each process that has opened an embedded node holds a shared lock on this file."""
+
 RECOVERY_MARKER = "recovery.incomplete"
 """Exists from the start of `kvorum recover` until the new cluster's data is complete."""
 
@@ -58,7 +64,7 @@ def acquire_supervisor_lock(data: Path) -> bool:
     # the lock before the process is gone.
     lock = os.open(data / LOCK, os.O_RDWR | os.O_CREAT, 0o600)
     deadline = time.monotonic() + LOCK_RETRY_S
-    while not _lock(lock, fcntl.LOCK_EX):
+    while not try_lock(lock, fcntl.LOCK_EX):
         if time.monotonic() >= deadline:
             os.close(lock)
             return False
@@ -99,7 +105,7 @@ def recovery_target(data: Path) -> Iterator[None]:
     check_recovery_target(data)
     data.mkdir(mode=0o700, parents=True, exist_ok=True)
     with marker.open("a") as lock:
-        if not _lock(lock.fileno(), fcntl.LOCK_EX):
+        if not try_lock(lock.fileno(), fcntl.LOCK_EX):
             raise ConfigError(f"another recovery into {data} is running: wait for it to finish")
         data.chmod(0o700)
         _clear_recovery(data)
@@ -140,14 +146,29 @@ def has_running_node(data: Path, name: str) -> bool:
     return _is_locked(data / name / "member")
 
 
-def _is_locked(file: Path) -> bool:
+def is_attached(data: Path) -> bool:
+    """Whether an application has this directory's embedded node open."""
+    # An exclusive lock is the supervisor's.
+    return _is_locked(data / ATTACH_LOCK, fcntl.LOCK_EX) and not _is_locked(data / ATTACH_LOCK)
+
+
+def is_same_file(path: Path, opened: os.stat_result) -> bool:
+    """Whether a file that was opened earlier is still at `path`."""
+    try:
+        return os.path.samestat(path.stat(), opened)
+    except (FileNotFoundError, NotADirectoryError):
+        return False
+
+
+def _is_locked(file: Path, kind: int = fcntl.LOCK_SH) -> bool:
     try:
         lock = os.open(file, os.O_RDWR)
     except FileNotFoundError:
         return False
     try:
-        return not _lock(lock, fcntl.LOCK_SH)
+        return not try_lock(lock, kind)
     finally:
+        fcntl.flock(lock, fcntl.LOCK_UN)  # another thread may have forked a copy of the descriptor
         os.close(lock)
 
 
@@ -195,7 +216,7 @@ def cluster_files(data: Path, names: Iterable[str]) -> list[Path]:
     files += [
         data / name for name in (LAUNCHER_RECORD, SOCKET, LOCK, members_file.FILE, cluster_key.FILE)
     ]
-    files.append(data / first_start.FILE)
+    files += [data / name for name in (first_start.FILE, EMBEDDED_CONFIG, ATTACH_LOCK)]
     if (data / GITIGNORE).is_file() and (data / GITIGNORE).read_bytes() == GITIGNORE_TEXT.encode():
         files.append(data / GITIGNORE)
     return [path for path in files if path.exists() and not _is_foreign(path)]
@@ -220,7 +241,8 @@ def remove(data: Path, paths: Iterable[Path]) -> None:
         data.rmdir()
 
 
-def _lock(lock: int, kind: int) -> bool:
+def try_lock(lock: int, kind: int) -> bool:
+    """Take a shared or exclusive `flock` without waiting, and return whether that succeeded."""
     try:
         fcntl.flock(lock, kind | fcntl.LOCK_NB)
     except BlockingIOError:

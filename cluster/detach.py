@@ -1,12 +1,15 @@
 """Starts a supervisor in the background and waits for it to report the result of startup."""
 
 import os
+import signal
 import subprocess
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 
 from .child import REFUSED_CODE
 from .logs import last_reason
+
+LAUNCHER = Path(__file__).parent.parent / "launcher.py"
 
 ARGUMENT = "--result-fd"
 """The command-line option that gives a supervisor a pipe for reporting its startup result."""
@@ -20,17 +23,7 @@ def start_detached(command: Sequence[str], log: Path) -> tuple[int, str]:
     Returns:
         `(0, "")` once the cluster is serving, or else an exit code and the reason for the failure.
     """
-    read_fd, write_fd = os.pipe()
-    with log.open("ab") as output:
-        process = subprocess.Popen(  # noqa: S603 - our own command
-            [*command, ARGUMENT, str(write_fd)],
-            stdin=subprocess.DEVNULL,
-            stdout=output,
-            stderr=output,
-            pass_fds=[write_fd],
-            start_new_session=True,
-        )
-    os.close(write_fd)
+    process, read_fd = _spawn(command, log)
     try:
         with os.fdopen(read_fd) as result:
             line = result.readline()  # empty if the supervisor exits without reporting
@@ -45,6 +38,48 @@ def start_detached(command: Sequence[str], log: Path) -> tuple[int, str]:
     refusal = last_reason(log).removeprefix("kvorum: ") if code == REFUSED_CODE else ""
     fallback = f"the supervisor exited with code {code}: see {log}"
     return code or 1, line.strip() or refusal or fallback
+
+
+def start_daemon(command: Sequence[str], log: Path, environment: Mapping[str, str]) -> str:
+    """Start a supervisor that calls `daemonize`. Return "", or why its cluster did not start."""
+    log.touch(mode=0o600)
+    process, read_fd = _spawn(command, log, environment)
+    with process, os.fdopen(read_fd) as result:
+        line = result.readline()
+    return line.strip() if line else f"{last_reason(log).removeprefix('kvorum: ')} (see {log})"
+
+
+def daemonize() -> None:
+    """Continue in a process that the parent need not reap, and drop the state it inherited."""
+    if os.fork():
+        os._exit(0)
+    os.chdir("/")
+    os.umask(0o077)
+    signal.signal(signal.SIGCHLD, signal.SIG_DFL)
+    signal.pthread_sigmask(signal.SIG_SETMASK, ())
+
+
+def _spawn(
+    command: Sequence[str], log: Path, environment: Mapping[str, str] | None = None
+) -> tuple[subprocess.Popen[bytes], int]:
+    read_fd, write_fd = os.pipe()
+    try:
+        with log.open("ab") as output:
+            process = subprocess.Popen(  # noqa: S603 - our own command
+                [*command, ARGUMENT, str(write_fd)],
+                stdin=subprocess.DEVNULL,
+                stdout=output,
+                stderr=output,
+                env=environment,
+                pass_fds=[write_fd],
+                start_new_session=True,
+            )
+    except OSError:
+        os.close(read_fd)
+        raise
+    finally:
+        os.close(write_fd)
+    return process, read_fd
 
 
 def result_writer(descriptor: int) -> Callable[[str], None]:

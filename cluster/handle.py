@@ -11,7 +11,13 @@ from ..actors.net.keys import FILE as KEY_FILE
 from ..actors.net.keys import make_key, read_cluster_id, read_key
 from ..config import Config, ConfigError, NodeAddress, find_config, load, setting_variables
 from .control import Report, send_request
-from .data_directory import LauncherRecord, check_recovery_finished, has_supervisor, read_record
+from .data_directory import (
+    EMBEDDED_CONFIG,
+    LauncherRecord,
+    check_recovery_finished,
+    has_supervisor,
+    read_record,
+)
 from .network import is_local
 
 SUPERVISOR_TIMEOUT_S = 5.0
@@ -59,10 +65,12 @@ class ClusterHandle(NamedTuple):
         config: The cluster's settings. `config.nodes` lists the current members, including those
             added since the config file was written.
         selector: The command-line options, such as `--data`, that select this cluster.
+        embedded_node: The name of the directory's own node, if `kvorum.open` created it.
     """
 
     config: Config
     selector: Selector
+    embedded_node: str = ""
 
     @classmethod
     def select(cls, selector: Selector, *, use_record: bool = True) -> Self:
@@ -78,11 +86,15 @@ class ClusterHandle(NamedTuple):
             ConfigError: The config file or members.json is invalid, or the data directory is the
                 result of an unfinished recovery.
         """
+        if selector.data and _is_embedded(selector.data):
+            return cls._select_embedded(selector, selector.data.absolute())
         explicit_file = selector.config
         file = explicit_file or find_config()
         selector = selector._replace(config=file)
         config = selector.load()
         data = config.data_directory.absolute()
+        if _is_embedded(data):
+            return cls._select_embedded(selector, data)
         check_recovery_finished(data)
         selector = selector._replace(config=_absolute(file), data=data)
         has_layout = selector.nodes is not None or selector.base_port is not None
@@ -99,6 +111,23 @@ class ClusterHandle(NamedTuple):
         config = config.with_data_directory(data)
         return cls(config.with_nodes(read_members_file(data).nodes(config.nodes)), selector)
 
+    @classmethod
+    def _select_embedded(cls, selector: Selector, data: Path) -> Self:
+        """Load an embedded node's own config file. Other files and variables do not apply to it."""
+        if selector.nodes is not None or selector.base_port is not None:
+            raise ConfigError(f"{data} holds an embedded node: omit --nodes and --base-port")
+        check_recovery_finished(data)
+        selector = selector._replace(config=data / EMBEDDED_CONFIG, data=data)
+        config = load(
+            selector.config,
+            data=data,
+            log_format=selector.log_format,
+            etcd_port=selector.etcd_port,
+            environment={},
+        )
+        members = read_members_file(data).nodes(config.nodes)
+        return cls(config.with_nodes(members), selector, config.nodes[0].name)
+
     @property
     def data(self) -> Path:
         """The directory that holds the cluster's data and logs."""
@@ -111,8 +140,14 @@ class ClusterHandle(NamedTuple):
 
     @property
     def local_nodes(self) -> list[NodeAddress]:
-        """The nodes whose host is this machine."""
-        return [node for node in self.config.nodes if is_local(node.host)]
+        """The nodes that run on this machine, from this data directory."""
+        return list(filter(self.runs, self.config.nodes))
+
+    def runs(self, node: NodeAddress) -> bool:
+        """Return whether it is up to this directory's supervisor to run a node."""
+        # The embedded nodes of several directories may share a machine.
+        is_ours = self.embedded_node in {"", node.name} or (self.data / node.name).exists()
+        return is_ours and is_local(node.host)
 
     def known_members(self) -> KnownMembers:
         """Read the membership changes recorded in the data directory's members.json."""
@@ -177,7 +212,7 @@ class ClusterHandle(NamedTuple):
                         f"{data} has data of {node.name} but no {KEY_FILE}: restore the key that"
                         " the node was started with, or delete the data with `kvorum wipe`"
                     )
-            if all(is_local(node.host) for node in nodes):
+            if all(map(self.runs, nodes)):
                 mark_first_start(data)
                 make_key(data)
         read_key(data)
@@ -193,6 +228,10 @@ class ClusterHandle(NamedTuple):
                 f"{self.data} has data of {', '.join(sorted(unknown))} but not of any configured"
                 " node: add those nodes to the config file, or use another data directory"
             )
+
+
+def _is_embedded(data: Path) -> bool:
+    return os.path.lexists(data / EMBEDDED_CONFIG)
 
 
 def _absolute(file: Path | None) -> Path | None:

@@ -5,7 +5,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from ..actors.host.members_file import KnownMembers, read_members_file, write_members_file
-from ..actors.net.keys import make_key, read_key
+from ..actors.net.keys import make_key, read_key, write_private_file
 from ..actors.net.member_key import create_member_key
 from ..client.revisions import fresh_revision
 from ..config import ConfigError
@@ -36,7 +36,7 @@ from ..storage.lmdb_env import ReadFailed
 from ..storage.log import LogStore
 from ..storage.peers import check_state
 from ..storage.state import StateStore
-from .data_directory import recovery_target
+from .data_directory import EMBEDDED_CONFIG, recovery_target
 from .salvage import RegionPlan, copy_peers, intact_peers, plan_regions
 
 RECOVERY_HINT = "recover from another node, or restore a backup"
@@ -83,6 +83,8 @@ def recover_cluster(data: Path, name: str, node: int, into: Path | None) -> Reco
             plan = plan_regions(catalog, node, held)
             if into is not None:
                 _copy(directory, name, into, read_members_file(data), plan)
+                if (data / EMBEDDED_CONFIG).exists():
+                    write_private_file(into / EMBEDDED_CONFIG, (data / EMBEDDED_CONFIG).read_text())
             return Recovery(*end, plan)
     except (Damaged, CorruptRecord, ReadFailed) as error:
         raise ConfigError(

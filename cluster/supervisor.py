@@ -23,16 +23,18 @@ from ..messages.client import Status
 from ..messages.hello import MemberStage
 from .child import REFUSED_CODE, SERVING_STATES, Child, ChildState, RestartPolicy
 from .control import ControlRequest, ControlSocket, Report
+from .handle import ClusterHandle
 from .logs import log_path, rotate_log
-from .network import is_local
 from .view import ClusterView, NodeView
 
-TURN_S = 0.1
 STATUS_INTERVAL_S = 0.2
 LOG_ROTATION_INTERVAL_S = 2.0
 
 HEALTHY_STATUS_INTERVAL_S = 0.8
 """How often a healthy cluster without a live view is polled. Polls cost an idle node much CPU."""
+
+STARTING_STATUS_INTERVAL_S = 0.04
+"""How often the nodes are polled during startup, when a caller is waiting for them."""
 
 STRAGGLER_WAIT_S = 1.0
 """Once the cluster is serving, how long startup waits for the other nodes to respond or exit."""
@@ -84,7 +86,7 @@ class Supervisor:
 
     def __init__(
         self,
-        config: Config,
+        cluster: ClusterHandle,
         node_command: Callable[[str], Sequence[str]],
         endpoint: str,
         observer: Observer,
@@ -93,22 +95,21 @@ class Supervisor:
         """Prepare to supervise the nodes whose host is this machine.
 
         Args:
-            config: The cluster's settings and current members.
+            cluster: The cluster's settings and current members.
             node_command: Returns the command line that runs the node with a given name.
             endpoint: The ipc:// endpoint on which to accept control requests.
             observer: Receives log messages and the cluster's status, for display.
             waiter: Is notified when startup has succeeded or failed.
         """
-        self._config = config
+        self._config = config = cluster.config
+        self._runs = cluster.runs
         self._node_command = node_command
         self._observer = observer
         self._waiter = waiter
         self._known_members = read_members_file(config.data_directory)
         self._members_index = 0  # the applied index of the newest member list seen
         self._non_voters: set[int] = set()
-        self._children = {
-            node.name: self._new_child(node.name) for node in config.nodes if is_local(node.host)
-        }
+        self._children = {node.name: self._new_child(node.name) for node in cluster.local_nodes}
         self._leaving: dict[str, Child] = {}  # nodes that were removed, or moved to another machine
         secret = operator_secret(read_key(config.data_directory).secret)
         self._control = ControlSocket(endpoint)
@@ -134,7 +135,8 @@ class Supervisor:
             for child in self._children.values():
                 self._emit(child.start(time.monotonic()))
             while not self._stops_handled or any(child.pid for child in self._all_children()):
-                for request in self._control.receive(TURN_S):
+                # One turn sends a status request, and the next reads the response.
+                for request in self._control.receive(self._status_interval_s() / 2):
                     self._control.respond(request, self._handle(request))
                 self._turn(time.monotonic())
                 self._observer.on_view(self._view())
@@ -187,8 +189,10 @@ class Supervisor:
                 rotate_log(log, self._config.logging.file_bytes_max)
 
     def _status_interval_s(self) -> float:
+        if not self._has_started:
+            return STARTING_STATUS_INTERVAL_S
         is_healthy = self._leadership.leader and len(self._statuses()) == len(self._config.nodes)
-        if self._has_started and is_healthy and not self._observer.wants_counters:
+        if is_healthy and not (self._observer.wants_counters or self._stops_handled):
             return HEALTHY_STATUS_INTERVAL_S
         return STATUS_INTERVAL_S
 
@@ -241,7 +245,7 @@ class Supervisor:
             self._reconcile_children(set(previous), now)
 
     def _reconcile_children(self, previous: set[NodeAddress], now: float) -> None:
-        local = {node.name: node for node in self._config.nodes if is_local(node.host)}
+        local = {node.name: node for node in self._config.nodes if self._runs(node)}
         previous_names = {node.name for node in previous}
         for name in previous_names & self._children.keys() - local.keys():
             self._emit(f"{name} was removed or moved to another machine")
@@ -356,8 +360,10 @@ class Supervisor:
         """Return whether startup is complete, which normally means that a quorum has a leader.
 
         If this machine runs fewer nodes than a quorum, it is enough that the local nodes are up.
+        The same goes for one node of several, which may be a learner.
         """
-        if len(self._children) < self._quorum():
+        is_one_of_several = len(self._children) == 1 < len(self._config.nodes)
+        if is_one_of_several or len(self._children) < self._quorum():
             # An election needs nodes on other machines, so wait only for the local ones.
             return all(map(self._is_up, self._local_nodes()))
         leader, term = self._leadership

@@ -6,6 +6,7 @@ Every host's data directory has a copy (decision 0019).
 import hmac
 import json
 import os
+import re
 import secrets
 import tempfile
 from collections.abc import Callable
@@ -96,10 +97,14 @@ def read_cluster_id(data: Path) -> str:
 
 def make_key(data: Path) -> ClusterKey:
     """Create cluster.key with mode 600 if it does not exist, and return the file's contents."""
-    cluster = secrets.token_hex(CLUSTER_BYTES)
-    with suppress(FileExistsError):
-        _write(data, ClusterKey(cluster, _new_secret()), os.link)
+    install_key(data, ClusterKey(secrets.token_hex(CLUSTER_BYTES), _new_secret()))
     return read_key(data)
+
+
+def install_key(data: Path, key: ClusterKey) -> None:
+    """Write cluster.key with mode 600, unless it exists."""
+    with suppress(FileExistsError):
+        _write(data, key, os.link)
 
 
 def renew_key(data: Path) -> None:
@@ -107,6 +112,38 @@ def renew_key(data: Path) -> None:
     key, before = read_key(data), (data / FILE).stat()
     _write(data, key._replace(secret=_new_secret()), os.replace)
     os.chown(data / FILE, before.st_uid, -1)  # root may be rotating a service's key
+
+
+def export_key(key: ClusterKey) -> str:
+    """Return the key as one word that needs no quoting in a shell or a config file."""
+    return f"{key.cluster}-{z85.decode(key.secret).hex()}"
+
+
+def import_key(text: str) -> ClusterKey:
+    """Parse the result of `export_key`, or raise a `ConfigError` that does not quote it."""
+    match = re.fullmatch(r"([0-9a-f]{12})-([0-9a-f]{64})", text.strip())
+    if not match:
+        raise ConfigError("the key is malformed: pass the output of `kvorum key export`")
+    return ClusterKey(match[1], z85.encode(bytes.fromhex(match[2])))
+
+
+def write_private_file(
+    path: Path, text: str, publish: Callable[[str, Path], None] = os.replace
+) -> None:
+    """Write a file with mode 600, atomically and durably.
+
+    `publish` gives a temporary file its final name. Pass `os.link` to fail if the file exists.
+    """
+    descriptor, temporary = tempfile.mkstemp(dir=path.parent, prefix=f"{path.name}.")
+    try:
+        with os.fdopen(descriptor, "w") as file:
+            file.write(text)
+            file.flush()
+            sync(descriptor)
+        publish(temporary, path)
+    finally:
+        Path(temporary).unlink(missing_ok=True)
+    sync_directory(path.parent)
 
 
 def sync_directory(data: Path) -> None:
@@ -129,22 +166,8 @@ def _key_pair(secret: bytes) -> CurveKeys:
 
 
 def _write(data: Path, key: ClusterKey, publish: Callable[[str, Path], None]) -> None:
-    """Write cluster.key atomically, through a temporary file.
-
-    `publish` gives the temporary file its final name. Pass `os.replace` to overwrite an existing
-    cluster.key, or `os.link` to fail if there is one.
-    """
     fields = {"cluster": key.cluster, "secret": key.secret.decode()}
-    descriptor, temporary = tempfile.mkstemp(dir=data, prefix=f"{FILE}.")  # mode 600
-    try:
-        with os.fdopen(descriptor, "w") as file:
-            file.write(json.dumps(fields) + "\n")
-            file.flush()
-            sync(descriptor)
-        publish(temporary, data / FILE)
-    finally:
-        Path(temporary).unlink(missing_ok=True)
-    sync_directory(data)
+    write_private_file(data / FILE, json.dumps(fields) + "\n", publish)
 
 
 def _parse(text: str) -> ClusterKey:

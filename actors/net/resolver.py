@@ -106,4 +106,9 @@ def connect_locally(config: Config, node: NodeAddress) -> None:
     """
     host, port = config.listen_address(node, "client")
     host = "127.0.0.1" if host == "0.0.0.0" else host  # noqa: S104 - only compared
-    _local_endpoints[node.client] = f"{host}:{port}"
+    redirect(node.client, f"{host}:{port}")
+
+
+def redirect(endpoint: str, destination: str) -> None:
+    """Make this process's connections to `endpoint`, including open ones, go to `destination`."""
+    _local_endpoints[endpoint] = destination

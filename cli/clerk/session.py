@@ -218,9 +218,10 @@ def _open_session(
 
 def _local_target(config: Path | None, data: Path | None) -> Target:
     file = config or find_config()
-    was_started_here = not config and (load(file).data_directory / LAUNCHER_RECORD).is_file()
-    if data is None and not was_started_here:
-        return load_target(file)
+    if data is None:
+        was_started_here = not config and (load(file).data_directory / LAUNCHER_RECORD).is_file()
+        if not was_started_here:
+            return load_target(file)
     # Imported on demand, because cluster/ would slow down the start of every command.
     from ...cluster.handle import Selector  # noqa: PLC0415
     from ..kvorum.selection import select_existing  # noqa: PLC0415

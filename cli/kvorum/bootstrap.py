@@ -6,6 +6,8 @@ import click
 
 from ...actors.net.keys import FILE as KEY_FILE
 from ...cluster.bootstrap import bootstrap_cluster
+from ...cluster.embedded.directory import is_empty
+from ...cluster.embedded.opening import attach
 from ...cluster.handle import ClusterHandle, Selector
 from ...config import ConfigError, seconds
 from ..commands import Command
@@ -31,20 +33,27 @@ NOTICE_DELAY_S = 5.0
     show_default=True,
     help="How long to wait for the nodes.",
 )
+@click.option(
+    "--embedded", is_flag=True, help="Create the first node for `kvorum.open`, in an empty --data."
+)
 @cluster_options
-def bootstrap(selector: Selector, timeout: float) -> None:
+def bootstrap(selector: Selector, timeout: float, *, embedded: bool) -> None:
     """Create a new cluster from running, empty nodes.
 
     Start every node in the config file, then run this once, on any host that has cluster.key. If
     the cluster already exists, the command changes nothing.
     """
     seconds("--timeout", timeout)
+    if embedded:
+        _bootstrap_embedded(selector)
+        return
     cluster = ClusterHandle.select(selector)
     config = cluster.config
     if cluster.selector.config is None and not (cluster.data / KEY_FILE).exists():
         raise ConfigError(
             f"there is no config file, and no {KEY_FILE} in {cluster.data}: run this in the"
-            " directory that `kvorum init` wrote, or pass --config and --data"
+            " directory that `kvorum init` wrote, or pass --config and --data. For `kvorum.open`,"
+            " pass --embedded and --data"
         )
     notice_at, shown = time.monotonic() + NOTICE_DELAY_S, set[str]()
 
@@ -59,4 +68,18 @@ def bootstrap(selector: Selector, timeout: float) -> None:
         f"bootstrapped cluster {config.cluster} with {', '.join(names)}; {leader} is the leader",
         nodes=names,
         leader=leader,
+    )
+
+
+def _bootstrap_embedded(selector: Selector) -> None:
+    if selector.data is None:
+        raise ConfigError("--embedded needs --data, the directory that the application will open")
+    if not is_empty(selector.data):
+        raise ConfigError(f"the cluster already exists in {selector.data}, so nothing was changed")
+    attach(selector.data).close()
+    name = ClusterHandle.select(selector).embedded_node
+    report(
+        f"bootstrapped a cluster in {selector.data}; `kvorum key export` prints its key",
+        nodes=[name],
+        leader=name,
     )

@@ -11,6 +11,7 @@ import click
 from ...actors.host.systemd import Notifier
 from ...cluster import data_directory, deployment, detach, operations
 from ...cluster.child import REFUSED_CODE, ChildState
+from ...cluster.embedded.steward import Steward
 from ...cluster.handle import ClusterHandle, OperationError, Selector
 from ...cluster.logs import LogTail, log_path, merge_tails
 from ...cluster.members import MembersPoller
@@ -54,9 +55,12 @@ LOG_POLL_INTERVAL_S = 0.2
     help="How long --detach waits.",
 )
 @click.option(detach.ARGUMENT, "result_fd", type=int, hidden=True)
+@click.option("--embedded", is_flag=True, hidden=True)
 @startup_options
 @cluster_options
-def up(selector: Selector, *, background: bool, timeout: float, result_fd: int | None) -> None:
+def up(
+    selector: Selector, *, background: bool, timeout: float, result_fd: int | None, embedded: bool
+) -> None:
     """Start a cluster.
 
     Runs the nodes whose host is this machine, and restarts any that crash. Without a config file,
@@ -65,10 +69,14 @@ def up(selector: Selector, *, background: bool, timeout: float, result_fd: int |
     waits for `kvorum bootstrap`.
     """
     seconds("--timeout", timeout)
+    if embedded:
+        detach.daemonize()
     cluster = _prepare(selector)
     if result_fd:
         waiter = StartupWaiter(time.monotonic() + timeout, detach.result_writer(result_fd))
-        _supervise(cluster, screen.EventPrinter(cluster.config.logging.format), waiter)
+        _supervise(
+            cluster, screen.EventPrinter(cluster.config.logging.format), waiter, embedded=embedded
+        )
         return
     warn_if_config_ignored(cluster)
     page = _page_url(cluster)
@@ -99,6 +107,11 @@ def up(selector: Selector, *, background: bool, timeout: float, result_fd: int |
 def down(selector: Selector) -> None:
     """Stop a cluster and keep its data."""
     cluster = select_local(selector)
+    if data_directory.is_attached(cluster.data):
+        raise ConfigError(
+            f"an application has {cluster.data} open, and would start its node again: stop the"
+            f" application, or use `kvorum node stop {cluster.embedded_node}`"
+        )
     with spinner("Stopping the nodes"):
         was_running = operations.shut_down(cluster)
     report("stopped" if was_running else f"no cluster is running in {cluster.data}")
@@ -249,7 +262,11 @@ def _start_detached(cluster: ClusterHandle, timeout: float) -> None:
 
 
 def _supervise(
-    cluster: ClusterHandle, observer: Observer, waiter: StartupWaiter | None = None
+    cluster: ClusterHandle,
+    observer: Observer,
+    waiter: StartupWaiter | None = None,
+    *,
+    embedded: bool = False,
 ) -> None:
     if not data_directory.acquire_supervisor_lock(cluster.data):
         raise ConfigError(f"a cluster is already running in {cluster.data}: see `kvorum status`")
@@ -262,12 +279,14 @@ def _supervise(
 
     notifier = Notifier() if waiter else Notifier.from_environment()  # only in the foreground
     waiter = waiter or StartupWaiter(math.inf, lambda error: None if error else notifier.ready())
-    supervisor = Supervisor(cluster.config, node_command, endpoint, observer, waiter)
 
     def stop(*_: object) -> None:
         notifier.stopping()
         supervisor.request_stop()
 
+    if embedded:
+        observer = Steward(cluster, observer, stop)
+    supervisor = Supervisor(cluster, node_command, endpoint, observer, waiter)
     for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
         signal.signal(number, stop)
     data_directory.write_record(cluster.data, cluster.record(pid, endpoint))

@@ -3,7 +3,7 @@
 import click
 
 from ...actors.host.first_start import mark_first_start
-from ...actors.net.keys import FILE, client_port_keys, make_key, read_key, renew_key
+from ...actors.net.keys import FILE, client_port_keys, export_key, make_key, read_key, renew_key
 from ...cluster import deployment
 from ...cluster.handle import ClusterHandle, Selector
 from ...cluster.operations import check_directory, check_stopped
@@ -16,7 +16,7 @@ from .selection import cluster_options
 
 @click.group(cls=Group)
 def key() -> None:
-    """Create, show or rotate the cluster key."""
+    """Create, show, export or rotate the cluster key."""
 
 
 @key.command(examples=["kvorum key create --data /var/lib/kvorum"])
@@ -50,6 +50,17 @@ def show(selector: Selector) -> None:
     check_directory(cluster)
     public_key = client_port_keys(read_key(cluster.data)).public.hex()
     report(public_key, public_key=public_key)
+
+
+@key.command(examples=['APP_CLUSTER_KEY="$(kvorum key export --data ./app-data)"'])
+@cluster_options
+def export(selector: Selector) -> None:
+    """Print the secret key, with which embedded nodes join.
+
+    Pass it to `kvorum.open` as `key`. Whoever has it has full access to the cluster.
+    """
+    secret = export_key(read_key(select_local(selector).data))
+    report(secret, key=secret)
 
 
 @key.command(examples=["kvorum down && kvorum key rotate"])

@@ -59,9 +59,10 @@ def recover(selector: Selector, name: str, into: Path | None, *, yes: bool) -> N
         )
     options = shlex.join(selector_arguments(cluster.selector._replace(data=into)))
     public_key = client_port_keys(read_key(into)).public.hex()
+    start = f"kvorum.open({str(into)!r})" if cluster.embedded_node else f"kvorum up {options}"
     report(
         f"recovered the data of {name} into a new cluster\n"
-        f"Start it with `kvorum up {options}`. The other nodes will rejoin with empty disks.\n"
+        f"Start it with `{start}`. The other nodes will rejoin with empty disks.\n"
         f"Other hosts need its {FILE}, and remote clients its public key: {public_key}{regions}",
         node=node_fields(node),
         done=True,

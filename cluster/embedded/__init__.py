@@ -1,0 +1,1 @@
+"""A node that an application starts with `kvorum.open` (decision 0078)."""

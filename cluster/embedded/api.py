@@ -1,0 +1,208 @@
+"""`kvorum.open` and `kvorum.open_async`."""
+
+import asyncio
+import os
+from collections.abc import Callable, Coroutine, Generator, Iterable
+from pathlib import Path
+from typing import Any, Literal, TypeVar, overload
+
+from ...client import AsyncClerk, Clerk, Target
+from ...client.codecs import resolve_codec
+from ...client.target import TIMEOUT_S
+from ...kv.clerk.op import Codec, Duration, V
+from ...platforms import check_platform
+
+C = TypeVar("C", Clerk[Any], AsyncClerk[Any])
+
+
+class Opening(Coroutine[Any, Any, AsyncClerk[V]]):
+    """The result of `open_async`: a coroutine that also works in `async with`."""
+
+    def __init__(self, open_clerk: Callable[[], AsyncClerk[V]]) -> None:
+        # After a cancellation, the thread's clerk is garbage, which detaches it.
+        self._coroutine = asyncio.to_thread(open_clerk)
+
+    def send(self, value: object) -> object:
+        return self._coroutine.send(value)
+
+    def throw(self, *error: Any) -> object:  # noqa: ANN401 - either form of `Coroutine.throw`
+        return self._coroutine.throw(*error)
+
+    def close(self) -> None:
+        self._coroutine.close()
+
+    def __await__(self) -> Generator[Any, None, AsyncClerk[V]]:
+        return self._coroutine.__await__()
+
+    async def __aenter__(self) -> AsyncClerk[V]:
+        self._clerk = await self
+        return self._clerk
+
+    async def __aexit__(self, *_: object) -> None:
+        self._clerk.close()
+
+
+@overload
+def open(
+    path: str | os.PathLike[str],
+    *,
+    address: str | None = None,
+    join: str | Iterable[str] | None = None,
+    key: str | None = None,
+    codec: Literal["bytes"] = "bytes",
+    timeout: Duration | None = TIMEOUT_S,
+) -> Clerk[bytes]: ...
+@overload
+def open(
+    path: str | os.PathLike[str],
+    *,
+    address: str | None = None,
+    join: str | Iterable[str] | None = None,
+    key: str | None = None,
+    codec: Literal["text"],
+    timeout: Duration | None = TIMEOUT_S,
+) -> Clerk[str]: ...
+@overload
+def open(
+    path: str | os.PathLike[str],
+    *,
+    address: str | None = None,
+    join: str | Iterable[str] | None = None,
+    key: str | None = None,
+    codec: Literal["json", "msgpack"],
+    timeout: Duration | None = TIMEOUT_S,
+) -> Clerk[Any]: ...
+@overload
+def open(
+    path: str | os.PathLike[str],
+    *,
+    address: str | None = None,
+    join: str | Iterable[str] | None = None,
+    key: str | None = None,
+    codec: Codec[V],
+    timeout: Duration | None = TIMEOUT_S,
+) -> Clerk[V]: ...
+def open(
+    path: str | os.PathLike[str],
+    *,
+    address: str | None = None,
+    join: str | Iterable[str] | None = None,
+    key: str | None = None,
+    codec: str | Codec[Any] = "bytes",
+    timeout: Duration | None = TIMEOUT_S,
+) -> Clerk[Any]:
+    """Return a clerk for the node in a directory, and start that node unless it is running.
+
+    Example:
+        >>> with kvorum.open("./app-data", codec="json") as db:
+        ...     db.put("greeting", "hello")
+
+    All processes that open a directory share its node. It is restarted if it crashes, and stops
+    five seconds after the last clerk was closed or its process has ended. On a host that is already
+    a member of a cluster, this call does not wait for the other hosts.
+
+    Args:
+        path: The data directory. It is created if necessary.
+        address: The `host` or `host:port` at which other hosts reach this one. The node listens on
+            that port, 7101 by default, and on the port 100 above it. With an address, an empty
+            directory never creates a cluster. Without one, the node keeps its previous address, or
+            chooses free loopback ports.
+        join: The addresses of one or more members, as a list or separated by commas. Only an empty
+            directory needs them, and they may include this host.
+        key: The cluster's secret key, as printed by `kvorum key export`.
+        codec: "bytes", "text", "json", "msgpack", or your own `Codec`.
+        timeout: The default timeout of the clerk's requests, in seconds. None waits forever.
+
+    Raises:
+        DirectoryLocked: Something other than an embedded node is using the directory.
+        DirectoryUnwritable: The directory is not writable, or belongs to another user.
+        ForeignDirectory: The directory has other contents.
+        WrongKey: The key is not that of the directory, or of the cluster to join.
+        ClusterUnreachable: An empty directory found no cluster to join within ten seconds.
+        OpenError: The node did not start for another reason. This is the base class of the above.
+        UnsupportedPlatform: This is Windows.
+        ValueError: An argument is invalid.
+    """
+    return _open(Clerk, path, address, join, key, resolve_codec(codec), timeout)
+
+
+@overload
+def open_async(
+    path: str | os.PathLike[str],
+    *,
+    address: str | None = None,
+    join: str | Iterable[str] | None = None,
+    key: str | None = None,
+    codec: Literal["bytes"] = "bytes",
+    timeout: Duration | None = TIMEOUT_S,
+) -> Opening[bytes]: ...
+@overload
+def open_async(
+    path: str | os.PathLike[str],
+    *,
+    address: str | None = None,
+    join: str | Iterable[str] | None = None,
+    key: str | None = None,
+    codec: Literal["text"],
+    timeout: Duration | None = TIMEOUT_S,
+) -> Opening[str]: ...
+@overload
+def open_async(
+    path: str | os.PathLike[str],
+    *,
+    address: str | None = None,
+    join: str | Iterable[str] | None = None,
+    key: str | None = None,
+    codec: Literal["json", "msgpack"],
+    timeout: Duration | None = TIMEOUT_S,
+) -> Opening[Any]: ...
+@overload
+def open_async(
+    path: str | os.PathLike[str],
+    *,
+    address: str | None = None,
+    join: str | Iterable[str] | None = None,
+    key: str | None = None,
+    codec: Codec[V],
+    timeout: Duration | None = TIMEOUT_S,
+) -> Opening[V]: ...
+def open_async(
+    path: str | os.PathLike[str],
+    *,
+    address: str | None = None,
+    join: str | Iterable[str] | None = None,
+    key: str | None = None,
+    codec: str | Codec[Any] = "bytes",
+    timeout: Duration | None = TIMEOUT_S,
+) -> Opening[Any]:
+    """Like `open`, but return an `AsyncClerk` without blocking the event loop.
+
+    Example:
+        >>> db = await kvorum.open_async("./app-data")
+        >>> async with kvorum.open_async("./app-data") as db:
+        ...     await db.put("greeting", "hello")
+    """
+    return Opening(
+        lambda: _open(AsyncClerk, path, address, join, key, resolve_codec(codec), timeout)
+    )
+
+
+def _open(
+    clerk_type: type[C],
+    path: str | os.PathLike[str],
+    address: str | None,
+    join: str | Iterable[str] | None,
+    key: str | None,
+    codec: Codec[Any],
+    timeout: Duration | None,
+) -> C:
+    check_platform()
+    from .opening import attach  # noqa: PLC0415 - it needs POSIX
+
+    if not os.fspath(path):
+        raise ValueError("the path is empty: pass the node's data directory")
+    clerk_type(Target([]), timeout=timeout).close()  # rejects a bad timeout before anything starts
+    attachment = attach(Path(path).expanduser(), address, join, key)
+    clerk = clerk_type(attachment.target, codec=codec, timeout=timeout)
+    clerk._link.call_on_close(attachment.close)  # noqa: SLF001 - not for applications
+    return clerk

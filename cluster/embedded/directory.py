@@ -1,0 +1,151 @@
+"""Checks and creates the data directory of an embedded node.
+
+It is an ordinary data directory that also holds its config file. That file lists only the
+directory's own node, and members.json lists the others.
+"""
+
+import os
+import secrets
+import socket
+from contextlib import suppress
+from pathlib import Path
+from typing import Any
+
+import yaml
+
+from ...actors.host import first_start, members_file
+from ...actors.net import keys
+from ...config import PEER_PORT_OFFSET, Config, NodeAddress, parse_node
+from ..data_directory import EMBEDDED_CONFIG, GITIGNORE, GITIGNORE_TEXT, has_supervisor
+from ..network import is_free
+from .errors import DirectoryLocked, DirectoryUnwritable, ForeignDirectory, OpenError, WrongKey
+
+PRIVATE_HOST = "127.0.0.1"
+PRIVATE_PORTS = range(12_000, 19_900)  # below those of test clusters, and the ephemeral range
+PORT_ATTEMPTS = 100
+
+DEBIAN_OWN_HOST = "127.0.1.1"
+"""What a Debian or Ubuntu machine resolves its own name to. Other hosts get its real address."""
+
+_HARMLESS_FILES = {"lost+found", ".DS_Store", ".gitkeep", ".keep", GITIGNORE}
+_SETUP_FILES = (first_start.FILE, keys.FILE, members_file.FILE, EMBEDDED_CONFIG)
+"""The prefixes of the files that an interrupted setup can leave behind."""
+
+
+def check(data: Path, key: keys.ClusterKey | None) -> None:
+    """Raise an `OpenError` unless the directory is missing, empty or an embedded node's."""
+    existing = next(path for path in (data, *data.parents) if path.exists())
+    if not existing.is_dir():
+        raise ForeignDirectory(f"{existing} is not a directory: choose another path")
+    is_read_only = not existing.stat().st_mode & 0o222  # `access` would let root ignore that
+    if is_read_only or not os.access(existing, os.W_OK | os.X_OK):
+        raise DirectoryUnwritable(f"{existing} is not writable: check its owner and permissions")
+    # List first: another process may be setting up, and writes the config before any other file.
+    names = {path.name for path in data.glob("*")} - _HARMLESS_FILES
+    if (data / EMBEDDED_CONFIG).exists():
+        if (owner := (data / EMBEDDED_CONFIG).stat().st_uid) != os.geteuid():
+            raise DirectoryUnwritable(
+                f"the node in {data} belongs to user {owner}: run as that user"
+            )
+    elif foreign := [name for name in names if not name.startswith(_SETUP_FILES)]:
+        if has_supervisor(data):
+            raise DirectoryLocked(
+                f"`kvorum up` is running a cluster in {data}: connect to it with kvorum.Clerk, or"
+                " choose another directory"
+            )
+        raise ForeignDirectory(
+            f"{data} contains {min(foreign)}, and was not created by kvorum.open: choose an empty"
+            " directory"
+        )
+    if key and keys.FILE in names and keys.read_key(data) != key:
+        raise WrongKey(
+            f"the key is not that of the cluster in {data}: pass the output of `kvorum key export`"
+            " for this directory, or use an empty directory to join another cluster"
+        )
+
+
+def is_empty(data: Path) -> bool:
+    """Return whether the directory has yet to create or join a cluster."""
+    return not (data / EMBEDDED_CONFIG).exists() or first_start.is_first_start(data)
+
+
+def create(data: Path) -> None:
+    """Set up an empty directory so that its supervisor bootstraps a cluster of one node."""
+    if (data / EMBEDDED_CONFIG).exists():
+        return
+    if (data / keys.FILE).exists() and not first_start.is_first_start(data):
+        raise ForeignDirectory(
+            f"{data} has the {keys.FILE} of an existing cluster: pass address, join and key to join"
+            " it, or choose an empty directory"
+        )
+    _make_private(data)
+    first_start.mark_first_start(data)
+    keys.make_key(data)
+    _write_config(data, _new_settings(Config().cluster), node_at(private_endpoint()))
+
+
+def create_member(
+    data: Path, key: keys.ClusterKey, cluster: str, node: NodeAddress, members: members_file.Nodes
+) -> None:
+    """Set up an empty directory so that `node` joins the existing `members`."""
+    _make_private(data)
+    first_start.end_first_start(data)
+    keys.install_key(data, key)
+    members_file.write_members_file(data, members_file.KnownMembers(key.cluster, members))
+    _write_config(data, _new_settings(cluster), node)
+
+
+def set_address(data: Path, node: NodeAddress) -> None:
+    """Record a new address for the directory's node, which must be stopped."""
+    _write_config(data, yaml.safe_load((data / EMBEDDED_CONFIG).read_text()), node)
+    known = members_file.read_members_file(data)
+    updated = tuple(node if other.node_id == node.node_id else other for other in known.updated)
+    members_file.write_members_file(data, known._replace(updated=updated))
+
+
+def node_at(endpoint: str, node_id: int = 1, name: str = "") -> NodeAddress:
+    """Return the node that serves clients on `host:port`, with the usual peer port."""
+    host, _, port = endpoint.rpartition(":")
+    ports = {"client_port": int(port), "peer_port": int(port) + PEER_PORT_OFFSET}
+    identity = {"name": name or f"node{node_id}", "id": node_id}
+    return parse_node("address", {**identity, "host": host, **ports})
+
+
+def private_endpoint() -> str:
+    """Choose a loopback address at which a node's ports are free."""
+    for _ in range(PORT_ATTEMPTS):
+        endpoint = f"{PRIVATE_HOST}:{secrets.choice(PRIVATE_PORTS)}"
+        if has_free_ports(node_at(endpoint)):
+            return endpoint
+    raise OpenError(f"cannot listen on {PRIVATE_HOST}: check that the loopback interface is up")
+
+
+def has_free_ports(node: NodeAddress) -> bool:
+    return is_free(node.client_port, node.host) and is_free(node.peer_port, node.host)
+
+
+def _make_private(data: Path) -> None:
+    with suppress(PermissionError):  # a volume may belong to root; the files are private as well
+        data.chmod(0o700)
+    if not (data / GITIGNORE).exists():
+        (data / GITIGNORE).write_text(GITIGNORE_TEXT)
+    keys.sync_directory(data.parent)
+
+
+def _new_settings(cluster: str) -> dict[str, Any]:
+    return {
+        "cluster": cluster,
+        "data_directory": ".",
+        # No login key has this digest. It enables authentication in the cluster's first log entry.
+        "security": {"client_encryption": "always", "initial_admin": secrets.token_hex(32)},
+        "web": {"access": "none"},
+    }
+
+
+def _write_config(data: Path, settings: dict[str, Any], node: NodeAddress) -> None:
+    entry = node._asdict()
+    entry["id"] = entry.pop("node_id")
+    settings = {**settings, "nodes": [entry]}
+    if node.host != DEBIAN_OWN_HOST and socket.gethostbyname(node.host) == DEBIAN_OWN_HOST:
+        settings.setdefault("host", {"listen_address": "0.0.0.0"})  # noqa: S104
+    keys.write_private_file(data / EMBEDDED_CONFIG, yaml.safe_dump(settings, sort_keys=False))

@@ -1,0 +1,127 @@
+"""Decides whether `kvorum.open` creates a cluster, joins one, moves its node or only attaches."""
+
+import errno
+from collections.abc import Iterable
+from pathlib import Path
+
+from ...actors.net.keys import ClusterKey, import_key, read_key
+from ...client.target import parse_endpoints
+from ...config import ConfigError
+from ..data_directory import has_supervisor, is_attached
+from ..handle import ClusterHandle, OperationError
+from ..operations import shut_down
+from . import directory, joining, startup
+from .attachment import Attachment
+from .errors import ClusterUnreachable, DirectoryLocked, DirectoryUnwritable, OpenError, WrongKey
+
+_UNWRITABLE = {errno.EACCES, errno.EPERM, errno.EROFS, errno.ENOSPC, errno.EDQUOT}
+
+
+def attach(
+    data: Path,
+    address: str | None = None,
+    join: str | Iterable[str] | None = None,
+    key: str | None = None,
+) -> Attachment:
+    """Attach to a directory's node, with the arguments and exceptions of `kvorum.open`."""
+    if join is not None and (address is None or key is None):
+        raise ValueError("join needs this host's address, and the key from `kvorum key export`")
+    endpoint = "" if address is None else _parse_address(address)
+    hosts = [] if join is None else parse_endpoints(join)
+    others = [host for host in hosts if host.lower() != endpoint]
+    try:
+        return _attach(data.resolve(), endpoint, others, None if key is None else _parse_key(key))
+    except OSError as error:
+        error_type = DirectoryUnwritable if error.errno in _UNWRITABLE else OpenError
+        raise error_type(f"cannot open {data}: {error}") from error
+    except (ConfigError, OperationError) as error:
+        raise OpenError(f"cannot open {data}: {error}") from error
+
+
+def _parse_address(address: str) -> str:
+    try:
+        return directory.node_at(parse_endpoints([address])[0].lower()).client
+    except ConfigError as error:
+        raise ValueError(str(error)) from None
+
+
+def _parse_key(text: str) -> ClusterKey:
+    try:
+        return import_key(text)
+    except ConfigError as error:
+        raise WrongKey(str(error)) from None
+
+
+def _attach(data: Path, endpoint: str, others: list[str], key: ClusterKey | None) -> Attachment:
+    directory.check(data, key)
+    must_join = bool(endpoint or key) and directory.is_empty(data)
+    remote = _find_cluster(data, endpoint, others, key) if must_join else None
+    data.mkdir(mode=0o700, parents=True, exist_ok=True)
+    with startup.startup_lock(data):
+        directory.check(data, key)  # another process may have set it up meanwhile
+        if not directory.is_empty(data):
+            if endpoint:
+                _move(startup.load(data), endpoint, others)
+        elif remote:
+            remote, node = joining.register(remote, endpoint)
+            directory.create_member(data, remote.key, remote.name, node, remote.members)
+        elif endpoint or key:
+            raise OpenError(f"{data} was deleted while it was being opened: try again")
+        else:
+            directory.create(data)
+        attachment = Attachment(data, keeps_address=bool(endpoint))
+    try:
+        if remote:
+            joining.wait_until_joined(startup.load(data))
+    except BaseException:
+        attachment.close()
+        raise
+    return attachment
+
+
+def _find_cluster(
+    data: Path, endpoint: str, others: list[str], key: ClusterKey | None
+) -> joining.RemoteCluster:
+    """Check everything that a join needs, before the directory or the cluster is changed."""
+    if not (key and others):
+        raise ClusterUnreachable(
+            f"{data} is empty, so it can only join a cluster: pass address and key, and another"
+            " host in join. To create a new cluster, run `kvorum bootstrap --embedded --data"
+            f" {data}`"
+        )
+    node = directory.node_at(endpoint)
+    try:
+        startup.check_can_listen(node)
+    except OpenError:
+        if directory.is_empty(data):  # or else another worker has just started the node
+            raise
+    remote = joining.find_cluster(others, key)
+    joining.check_reachable(remote, node.host)
+    return remote
+
+
+def _move(cluster: ClusterHandle, endpoint: str, others: list[str]) -> None:
+    """Give the directory's node the address `endpoint`, unless it has that or was removed."""
+    data, nodes = cluster.data, cluster.config.nodes
+    old = next((node for node in nodes if node.name == cluster.embedded_node), None)
+    if old is None or old.client.lower() == endpoint:
+        return
+    if is_attached(data) and not startup.is_private(cluster):
+        raise DirectoryLocked(
+            f"{data} is open with the address {old.client}: pass that, or stop the processes that"
+            " use it"
+        )
+    key, new = read_key(data), directory.node_at(endpoint, old.node_id, old.name)
+    startup.check_can_listen(new)
+    if cluster.known_members().updated:
+        members = [node.client for node in nodes if node != old]
+        if not members or joining.find_cluster(members, key).member_at(endpoint) != new:
+            raise OpenError(
+                f"the cluster knows {old.name} as {old.client}: pass that address, or first run"
+                f" `kvorum member move {old.name} {endpoint}` on a running host"
+            )
+    else:
+        joining.check_not_a_copy(new, others, key)
+    if has_supervisor(data):
+        shut_down(cluster)
+    directory.set_address(data, new)

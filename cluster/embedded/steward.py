@@ -1,0 +1,105 @@
+"""What the supervisor of an embedded node does besides running it."""
+
+import fcntl
+import os
+import time
+from collections.abc import Callable
+
+from ...client import Clerk, KvorumError
+from ...client.status import latest_members
+from ...client.target import operator_target
+from ...config import LAG_MAX
+from ...messages.client import ListedMember
+from ..child import ChildState
+from ..data_directory import ATTACH_LOCK, is_same_file, try_lock
+from ..handle import ClusterHandle
+from ..supervisor import Observer
+from ..view import ClusterView
+from .joining import VOTERS_MIN
+
+LINGER_S = 5.0
+"""How long a node outlives its last process, so that a worker's successor can still attach."""
+
+PROMOTION_INTERVAL_S = 1.0
+
+
+class Steward:
+    """Observes a supervisor, stops it once no process is attached, and promotes its learner.
+
+    Args:
+        cluster: The embedded node's cluster.
+        log: Receives the supervisor's events and the steward's own.
+        stop: Asks the supervisor to stop.
+    """
+
+    wants_counters = False
+
+    def __init__(self, cluster: ClusterHandle, log: Observer, stop: Callable[[], None]) -> None:
+        self._cluster = cluster
+        self._log = log
+        self._stop = stop
+        self._lock_path = cluster.data / ATTACH_LOCK
+        self._lock = os.open(self._lock_path, os.O_RDWR)
+        self._attached_at = time.monotonic()
+        self._opened_at = 0
+        self._is_stopping = False
+        self._promote_at = 0.0
+        self._last_error = ""
+
+    def on_event(self, event: str) -> None:
+        self._log.on_event(event)
+
+    def on_view(self, view: ClusterView) -> None:
+        if not is_same_file(self._lock_path, os.fstat(self._lock)):
+            # The directory was deleted. A clean stop could touch the files of its successor.
+            os._exit(1)
+        if self._is_stopping:
+            return
+        if reason := self._reason_to_stop(view):
+            self._is_stopping = True
+            self.on_event(reason)
+            self._stop()
+        elif time.monotonic() >= self._promote_at and (learner := self._ready_learner(view)):
+            self._promote(learner, view)
+            self._promote_at = time.monotonic() + PROMOTION_INTERVAL_S
+
+    def _reason_to_stop(self, view: ClusterView) -> str:
+        if {node.state for node in view.nodes if node.state} == {ChildState.REFUSED}:
+            return "the application will try to start the node again"
+        opened_at = os.fstat(self._lock).st_mtime_ns
+        if opened_at != self._opened_at or not try_lock(self._lock, fcntl.LOCK_EX):
+            self._opened_at, self._attached_at = opened_at, time.monotonic()
+        elif time.monotonic() - self._attached_at < LINGER_S:
+            fcntl.flock(self._lock, fcntl.LOCK_UN)
+        else:
+            # The lock is kept until this process exits, so nothing attaches to a stopping node.
+            return "no process is attached"
+        return ""
+
+    def _ready_learner(self, view: ClusterView) -> ListedMember | None:
+        """Return this directory's node if it is a learner, and enough members have caught up."""
+        name = self._cluster.embedded_node
+        reports = [node.response for node in view.nodes if node.response]
+        applied_index, members = latest_members(reports)
+        caught_up = {
+            report.status.name
+            for report in reports
+            if report.status.leader
+            and report.status.applied_index > max(0, applied_index - LAG_MAX)
+        }
+        if name not in caught_up or len(caught_up) < VOTERS_MIN:
+            return None
+        return next((one for one in members if (one.name, one.kind) == (name, "learner")), None)
+
+    def _promote(self, learner: ListedMember, view: ClusterView) -> None:
+        config = self._cluster.config.with_nodes(one.address for one in view.nodes if one.response)
+        try:
+            with Clerk(operator_target(config), timeout=PROMOTION_INTERVAL_S) as clerk:
+                # An outdated view must not undo a removal or a move.
+                if learner.peer and learner in clerk.admin.members():
+                    clerk.admin.set_member(learner.node, learner.name, learner.client, learner.peer)
+                    self.on_event(f"promoting {learner.name} to a voter")
+        except KvorumError as error:
+            if str(error) != self._last_error:
+                self._last_error = str(error)
+                self.on_event(f"cannot promote {learner.name} yet: {error}")

@@ -1,0 +1,264 @@
+"""`kvorum.open`, with real supervisors and nodes. tests/tutorials covers separate hosts."""
+
+import asyncio
+import fcntl
+import gc
+import os
+import shutil
+import signal
+import socket
+import subprocess
+import sys
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack
+from pathlib import Path
+from typing import Any, assert_type
+
+import pytest
+
+import kvorum
+from kvorum.cluster.data_directory import (
+    ATTACH_LOCK,
+    LOCK,
+    has_supervisor,
+    is_attached,
+    read_record,
+)
+from kvorum.cluster.embedded import joining, startup
+from kvorum.cluster.network import is_free
+from kvorum.cluster.operations import shut_down
+from kvorum.cluster.testing import LAUNCHER
+from tests.cluster.harness.cluster import until
+from tests.ports import reserve_base_port
+
+OTHER_KEY = f"{12 * 'a'}-{64 * 'b'}"
+
+APP = """
+import os, kvorum
+db = kvorum.open("data", timeout=60)
+def app(environ, start_response): ...
+"""
+
+HOOKS = """
+def post_worker_init(worker):
+    from app import db
+    db.put(f"workers/{worker.pid}", str(db.admin.status("node1", timeout=60).pid))
+    open(f"{worker.pid}.ready", "w").close()
+"""
+
+
+@pytest.fixture
+def data(tmp_path):
+    yield tmp_path / "data"
+    for lock in tmp_path.glob(f"*/{ATTACH_LOCK}"):
+        lock.unlink()  # its supervisor exits at once
+
+
+def run(data: Path, *words: str, code: int = 0) -> str:
+    program = ["-m", "kvorum.cli.clerk.main"] if words[0] == "clerk" else [str(LAUNCHER)]
+    command = [sys.executable, *program, *words[1:], f"--data={data}"]
+    done = subprocess.run(command, capture_output=True, text=True, timeout=120, check=False)
+    assert done.returncode == code, done.stderr
+    return (done.stderr if code else done.stdout).strip()
+
+
+def supervisor_pid(data: Path) -> int:
+    record = read_record(data)
+    assert record
+    return record.pid
+
+
+def kinds(db) -> list[str]:
+    return [member.kind for member in db.admin.members()]
+
+
+def assert_refused(error: type[Exception], text: str, data: Path, **options: Any) -> None:  # noqa: ANN401
+    def files():
+        paths = [
+            path for path in (data, *data.glob("*")) if path.exists() and path.suffix != ".log"
+        ]
+        return {path: (path.stat().st_mode, path.stat().st_mtime_ns) for path in paths}
+
+    before = files()
+    with pytest.raises(error, match=text):
+        kvorum.open(data, **options)
+    assert files() == before
+
+
+def test_a_star_import_keeps_the_builtin_open():
+    names: dict[str, object] = {}
+    exec("from kvorum import *", names)
+    assert "open_async" in names and "open" not in names
+
+
+def test_bad_arguments_and_directories_change_nothing(data, monkeypatch):
+    monkeypatch.setattr(joining, "JOIN_TIMEOUT_S", 0)
+    monkeypatch.setattr(joining, "ATTEMPT_S", 0.1)
+    base = reserve_base_port()
+    here, there = f"127.0.0.1:{base + 1}", f"127.0.0.1:{base + 2}"
+    assert_refused(ValueError, "codec", data, codec="xml")
+    assert_refused(ValueError, "timeout", data, timeout=0)
+    assert_refused(ValueError, "address.host", data, address="0.0.0.0")
+    assert_refused(ValueError, "join needs", data, address=here, join=there)
+    assert_refused(kvorum.WrongKey, "malformed", data, address=here, join=there, key="")
+    unreachable = kvorum.ClusterUnreachable
+    assert_refused(unreachable, "only join", data, address=here)
+    assert_refused(unreachable, "only join", data, key=OTHER_KEY)
+    assert_refused(unreachable, "only join", data, address=here, join=here, key=OTHER_KEY)
+    assert_refused(unreachable, there, data, address=here, join=there, key=OTHER_KEY)
+
+    data.mkdir(mode=0o555)
+    assert_refused(kvorum.DirectoryUnwritable, "not writable", data)
+    data.chmod(0o755)
+    (data / "cluster.key").touch()  # as after an interrupted join
+    assert_refused(kvorum.ForeignDirectory, "existing cluster", data)
+    (data / "notes.txt").touch()
+    assert_refused(kvorum.ForeignDirectory, "notes.txt", data)
+    assert_refused(kvorum.ForeignDirectory, "not a directory", data / "notes.txt")
+    with (data / LOCK).open("w") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        assert_refused(kvorum.DirectoryLocked, "kvorum up", data)
+
+
+@pytest.mark.slow
+def test_a_single_node_is_private_and_survives_crashes(data, tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    Path("config.yaml").write_text("data_directory: [invalid]")
+    monkeypatch.setenv("KVORUM_SECURITY_CLIENT_ENCRYPTION", "never")
+    monkeypatch.setenv("KVORUM_ENDPOINTS", "127.0.0.1:1")
+    with kvorum.open("data", codec="text", timeout=60) as db:
+        db.put("k", "v")
+        config = startup.load(data).config
+        node = config.nodes[0]
+        assert config.ports(node).keys() == {"client", "peer"}
+        assert [path for path in (data, *data.glob("node1*")) if path.stat().st_mode & 0o77] == []
+        with kvorum.Clerk(node.client, timeout=0.3) as other, pytest.raises(kvorum.Unavailable):
+            other.admin.members(node.client)
+        anonymous = db.target._replace(credentials=None)
+        with kvorum.Clerk(anonymous) as other, pytest.raises(kvorum.PermissionDenied):
+            other.get("k")
+        assert_refused(kvorum.WrongKey, "not that of the cluster", data, key=OTHER_KEY)
+
+        assert run(data, "clerk", "get", "k") == "v"
+        run(data, "kvorum", "backup", "create", "backup")
+        assert "stop the application" in run(data, "kvorum", "down", code=2)
+
+        os.kill(db.admin.status("node1", timeout=60).pid, signal.SIGKILL)
+        assert assert_type(db.get("k"), str) == "v"
+
+        with pytest.raises(ChildProcessError):  # so it cannot become a zombie
+            os.waitpid(supervisor_pid(data), os.WNOHANG)
+        with startup.startup_lock(data):
+            os.kill(supervisor_pid(data), signal.SIGKILL)
+            until(lambda: is_free(node.client_port))
+            squatter = socket.create_server((node.host, node.client_port))
+        with squatter:
+            assert db.get("k") == "v"
+    assert not is_attached(data)
+
+    async def reopen():
+        async with kvorum.open_async(data) as db:
+            assert await db.get("k") == b"v"
+        assert not is_attached(data)
+        return await asyncio.create_task(kvorum.open_async(data))
+
+    derived = asyncio.run(reopen()).space("other")
+    gc.collect()
+    assert is_attached(data)
+    del derived
+    gc.collect()
+    assert not is_attached(data)
+
+
+@pytest.mark.slow
+def test_the_node_lives_as_long_as_an_attached_process(data):
+    program = """if True:
+        import kvorum, os, signal, subprocess, sys
+        db = kvorum.open(sys.argv[1], timeout=60)
+        signal.signal(signal.SIGINT, lambda *_: None)
+        os.killpg(0, signal.SIGINT)
+        subprocess.Popen(["sleep", "600"], close_fds=False, stdout=subprocess.DEVNULL)
+        if os.fork():
+            db.close()
+        else:
+            input()
+            db.put("k", "from the child")
+            os.kill(os.getpid(), signal.SIGKILL)
+    """
+    command, pipe = [sys.executable, "-O", "-c", program, data], subprocess.PIPE
+    log = data / "launcher.log"
+    with subprocess.Popen(command, stdin=pipe, stdout=pipe, start_new_session=True) as parent:
+        try:
+            assert parent.wait(60) == 0
+            assert is_attached(data) and "stopping" not in log.read_text()
+            os.kill(supervisor_pid(data), signal.SIGKILL)  # only the forked child can replace it
+            parent.communicate(b"\n", 60)
+            assert has_supervisor(data)  # so it does not hold the pipe, which has ended
+            stopping = supervisor_pid(data)
+            until(lambda: "no process is attached" in log.read_text())
+        finally:
+            os.killpg(parent.pid, signal.SIGKILL)
+    with kvorum.open(data) as db:
+        assert supervisor_pid(data) != stopping
+        assert db.get("k") == b"from the child"
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("options", [[], ["--preload"]], ids=["plain", "preload"])
+def test_gunicorn_workers_share_one_node_across_a_reload(data, tmp_path, options):
+    (tmp_path / "app.py").write_text(APP)
+    (tmp_path / "gunicorn.conf.py").write_text(HOOKS)
+    command = [sys.executable, "-m", "gunicorn", "app:app", "-w8", "-b127.0.0.1:0", *options]
+    with subprocess.Popen(command, cwd=tmp_path, start_new_session=True) as master:
+        try:
+            until(lambda: len(list(tmp_path.glob("*.ready"))) == 8)
+            master.send_signal(signal.SIGHUP)
+            until(lambda: len(list(tmp_path.glob("*.ready"))) == 16)
+            with kvorum.open(data) as db:
+                assert len({item.value for item in db.scan("workers/")}) == 1
+        finally:
+            os.killpg(master.pid, signal.SIGKILL)
+    until(lambda: not is_attached(data))
+
+
+@pytest.mark.slow
+def test_a_node_grows_into_a_cluster_that_restarts_one_host_at_a_time(data, tmp_path):
+    base = reserve_base_port()
+    addresses = [f"127.0.0.1:{base + number}" for number in (1, 2, 3)]
+    paths = [data, tmp_path / "second", tmp_path / "third"]
+    run(data, "kvorum", "bootstrap", "--embedded")
+    key = run(data, "kvorum", "key", "export")
+    stack = ExitStack()
+
+    def start(host: int):
+        db = kvorum.open(
+            paths[host], address=addresses[host], join=addresses[0], key=key, timeout=60
+        )
+        return stack.enter_context(db)
+
+    with stack, kvorum.open(data, timeout=60) as old_worker, ThreadPoolExecutor() as pool:
+        old_worker.put("k", "v")
+        start(0)
+        assert old_worker.get("k") == b"v"
+
+        second = {"address": addresses[1], "join": addresses[0]}
+        assert_refused(kvorum.WrongKey, "rejected", paths[1], **second, key=OTHER_KEY)
+        copy = shutil.copytree(
+            data, tmp_path / "copy", ignore=shutil.ignore_patterns("*.ipc", "node1")
+        )
+        assert_refused(kvorum.ForeignDirectory, "a copy", copy, **second, key=key)
+        assert kinds(old_worker) == ["voter"]
+
+        list(pool.map(start, [1, 2, 1, 2]))
+        until(lambda: kinds(old_worker) == 3 * ["voter"])
+        assert [len(startup.load(path).reports()) for path in paths] == [1, 1, 1]
+    for path in paths:
+        shut_down(startup.load(path))
+
+    with stack:
+        db = start(2)  # returns without a quorum, and without the host that it joined through
+        start(1)
+        assert db.get("k") == b"v"
+        start(0).close()
+        run(paths[1], "kvorum", "member", "remove", "node1")
+        assert kinds(db) == 2 * ["voter"]
