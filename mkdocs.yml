@@ -80,11 +80,13 @@ nav:
       - Compared with other systems: comparison.md
       - Changelog: CHANGELOG.md
   - Tutorials:
+      - tutorials/embedded-app.md
       - tutorials/elect-a-leader.md
       - tutorials/python-service.md
       - tutorials/sharded-cluster.md
   - How-to guides:
       - Applications:
+          - Embed a node: embedded.md
           - Use the Python client: client.md
           - Use locks, elections and queues: recipes.md
           - Run scheduled jobs: scheduler.md
@@ -105,6 +107,7 @@ nav:
           - Use the web page: web.md
   - Reference:
       - Python API:
+          - api/embedded.md
           - api/clerk.md
           - api/async-clerk.md
           - api/op.md

@@ -1,17 +1,33 @@
-"""Runs the README's Python example against a real cluster."""
+"""Runs the README's Python examples against real nodes."""
 
 import re
+import shutil
+import subprocess
+import sys
+
+import pytest
 
 from kvorum import Cluster
 from tests import ROOT
 
+EMBEDDED, QUICK_START = re.findall(
+    r"^```python\n(.*?)^```", (ROOT / "README.md").read_text(), re.MULTILINE | re.DOTALL
+)
+
+
+@pytest.mark.slow
+def test_the_embedded_example_runs(tmp_path):
+    command = [sys.executable, "-c", EMBEDDED]
+    done = subprocess.run(command, cwd=tmp_path, capture_output=True, timeout=120, check=True)
+    shutil.rmtree(tmp_path / "app-data")
+
+    assert done.stdout.startswith(b"report 1\n")
+    assert done.stderr == b""
+
 
 def test_the_quick_start_example_runs(monkeypatch, capsys):
-    readme = (ROOT / "README.md").read_text()
-    (example,) = re.findall(r"^```python\n(.*?)^```", readme, re.MULTILINE | re.DOTALL)
-
     with Cluster(nodes=1) as cluster:
         monkeypatch.setenv("KVORUM_ENDPOINTS", ",".join(cluster.endpoints))
-        exec(compile(example, "README.md", "exec"), {})
+        exec(compile(QUICK_START, "README.md", "exec"), {})
 
     assert "b'session/42' b'ann'" in capsys.readouterr().out

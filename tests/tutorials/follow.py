@@ -1,7 +1,8 @@
 """Follows a tutorial as a reader would: `python follow.py PAGE`.
 
 Each command in a `console` block must print what the page shows, where `...` matches any text. It
-must succeed, unless the page shows an error message. The `python` blocks share one namespace.
+must succeed, unless the page shows an error message. The `python` blocks share one namespace. A
+block with a title is saved as that file.
 """
 
 import re
@@ -9,7 +10,7 @@ import subprocess
 import sys
 from pathlib import Path
 
-BLOCK = re.compile(r"^```(console|python)\n(.*?)^```", re.MULTILINE | re.DOTALL)
+BLOCK = re.compile(r'^```(console|python|\w+ title="(\S+)")\n(.*?)^```', re.MULTILINE | re.DOTALL)
 
 
 def check_command(command: str, shown: str) -> None:
@@ -31,7 +32,10 @@ def follow(page: Path) -> None:
     namespace: dict[str, object] = {}
     blocks = BLOCK.findall(page.read_text())
     assert blocks
-    for language, text in blocks:
+    for language, file, text in blocks:
+        if file:
+            Path(file).write_text(text)
+            continue
         if language == "python":
             exec(compile(text, page.name, "exec"), namespace)
             continue

@@ -11,7 +11,8 @@ from tests import ROOT
 
 ISOLATED = [
     *("unshare", "--map-root-user", "--net", "--pid", "--mount-proc", "--kill-child"),
-    *("sh", "-c", 'ip link set lo up && "$@"; exit', "sh"),  # the shell reaps orphans
+    # `ip netns` writes to /run, and the shell reaps orphans.
+    *("sh", "-c", 'mount -t tmpfs run /run && ip link set lo up && "$@"; exit', "sh"),
 ]
 
 
