@@ -101,6 +101,7 @@ class Validator:
 
     def __init__(self, limits: SizeLimits, *, reads: bool = False) -> None:
         self.changes_members = False
+        self._has_unknown_read = False
         self._reads = reads
         self._limits = limits
         self._txn_bytes_max = request_bytes_max(limits.value_bytes_max) - REQUEST_HEADER_BYTES
@@ -120,12 +121,13 @@ class Validator:
                 must be sent separately, such as range scans.
         """
         if not depth:
-            self.changes_members = False
+            self.changes_members = self._has_unknown_read = False
         allowed, is_costly = self._nestable if depth else self._allowed, False
         for index, operation in enumerate(operations):
             opcode = operation[OPCODE]
             if opcode not in allowed:
                 self._check_is_unknown_read(opcode, index)
+                self._has_unknown_read = True
                 continue
             try:
                 convert(operation, _schema(opcode, self._limits), builtin_types=_NO_TEXT)
@@ -166,6 +168,8 @@ class Validator:
         except UnknownOperation as unknown:
             unknown.index = index
             raise
+        if self._has_unknown_read:  # its fields are unchecked, so they cannot be measured
+            return True
         return depth > 1 or approximate_size(operation) <= self._txn_bytes_max
 
 

@@ -401,6 +401,15 @@ def test_an_unknown_read_does_not_affect_the_other_reads(node):
     assert values.values == (None, (ErrorCode.UNSUPPORTED, 0), (ErrorCode.UNSUPPORTED, 0))
 
 
+def test_the_fields_of_an_unknown_read_in_a_transaction_are_never_interpreted(node):
+    like_a_page = ((b"k", 0, 0, 0, 0, 0),) * 7
+    transaction = 16, (), ((99, like_a_page),), ()
+    node.send(b"clerk", get(7, b"k")._replace(operations=(transaction,)))
+
+    ((_, response),) = node.confirm_reads(0)
+    assert response.values == ((ErrorCode.UNSUPPORTED, 0),)
+
+
 def test_a_write_above_the_feature_level_is_refused(monkeypatch):
     append = encode_operation(Append(Key(b"k"), Value(b"v")))
     newer = COMMANDS[append[0]]._replace(feature_level=FEATURE_LEVEL + 1)
