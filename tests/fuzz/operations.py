@@ -127,7 +127,8 @@ def execute(data: bytes) -> None:
     for _, flags in zip(range(REQUESTS_MAX), choices, strict=False):
         client, operation = EVE if flags & 1 else OPERATOR, _operation(choices, 0)
         consistency = WAIT if flags & 6 == 6 else STALE
-        if operation[0] == UNKNOWN or not is_write(operation):
+        is_read_transaction = operation[0] == TRANSACTION and flags & 16
+        if is_read_transaction or operation[0] == UNKNOWN or not is_write(operation):
             frame = encode(ReadRequest(1, consistency, (operation,)))
         else:
             frame = encode(WriteRequest(1, sequence, sequence, (operation,)))

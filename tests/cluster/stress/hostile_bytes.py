@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterator
 from random import Random
 from typing import Any, get_args, get_origin, get_type_hints
 
-from kvorum.kv.commands import COMMANDS, Kind
+from kvorum.kv.commands import COMMANDS, TRANSACTION, Kind
 from kvorum.kv.commands.alarms import SetAlarm
 from kvorum.kv.commands.command import Bound, Key, Name, Signed, SpaceName, Value
 from kvorum.kv.commands.members import MoveLeader, RemoveMember
@@ -156,6 +156,9 @@ def _field(random: Random, hint: object) -> Any:  # noqa: ANN401 - any packable 
 def operation(random: Random, kind: Kind, depth: int) -> Operation:
     """Return a random operation, usually of the given kind and possibly with nested operations."""
     number, (command, actual_kind, *_) = random.choice([*COMMANDS.items()])
+    if number == TRANSACTION and kind is Kind.READ and depth < NESTING_MAX:
+        compares = tuple(_compare(random) for _ in range(random.randrange(2)))
+        return number, compares, tuple(operation(random, kind, depth + 1) for _ in range(3)), ()
     is_other_kind = (actual_kind is Kind.WRITE) != (kind is Kind.WRITE)
     if command in DISRUPTIVE_COMMANDS or (is_other_kind and random.random() < 0.95):
         return operation(random, kind, depth)

@@ -225,6 +225,19 @@ def test_a_paused_read_returns_and_reports_the_revision_at_which_it_started(clus
     assert (read_revision, sorted(item.key for item in items)) == (revision - 1, keys)
 
 
+def test_a_paused_read_only_transaction_reads_one_revision(cluster):
+    cluster.fill(150)
+    reads = op.txn(then=[SORT, op.get("log"), op.count("log")], consistency="stale")
+    call = pause(cluster, op.with_revision(reads))
+
+    revision = cluster.call(op.with_revision(op.delete("log"))).revision
+    cluster.flush()
+
+    assert call.outcome is None
+    read_revision, transaction = cluster.wait(call)
+    assert (read_revision, transaction.results[1:]) == (revision - 1, [b"w", 1])
+
+
 def test_a_paused_read_fails_if_its_revision_is_compacted(cluster):
     cluster.fill(150)
     call = pause(cluster, SORT)
