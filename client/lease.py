@@ -96,7 +96,7 @@ class BaseLease(AttributeHints):
         return self._is_held and time.monotonic() < self._valid_until
 
     def _on_renewed(self, requested_at: float) -> None:
-        self._valid_until = requested_at + self.ttl
+        self._valid_until = min(requested_at, self._last_renewal_at) + self.ttl
 
     def _invalidate(self) -> None:
         self._is_invalidated = True

@@ -38,6 +38,16 @@ def test_a_late_renewal_does_not_revive_a_lease_that_the_application_saw_lost():
     assert (lease.is_lost, bool(schedule)) == (True, False)
 
 
+def test_a_late_renewal_does_not_extend_the_time_limit():
+    granted_at = time.monotonic() - 1.5 * TTL_S
+    lease, schedule = BaseLease(1, Terms(TTL_S, granted_at, granted_at + 1)), RenewalSchedule()
+    schedule.add(lease, granted_at)
+
+    schedule.on_renewed([lease], [True], granted_at + TTL_S - 1)
+
+    assert lease.is_lost
+
+
 @pytest.mark.parametrize("has_loop", [False, True])
 def test_another_thread_can_forget_an_async_lease(cluster, has_loop):
     async def forget(lease) -> None:
