@@ -1,6 +1,7 @@
 """A durable job queue with at-least-once delivery. tickets.py describes its keys."""
 
 import math
+import os
 import secrets
 import time
 from collections.abc import AsyncIterator, Callable
@@ -78,6 +79,7 @@ class AsyncJob(AsyncLeaseHolder, Generic[V]):
         self._tickets = tickets
         self._ticket = ticket
         self._codec = clerk.codec
+        self._process = os.getpid()
         self._job_key = tickets.value_key(ticket.id)
         self._value = value
         self._is_finished = False
@@ -142,6 +144,8 @@ class AsyncJob(AsyncLeaseHolder, Generic[V]):
         return self
 
     async def __aexit__(self, _type: object, error: BaseException | None, *_: object) -> None:
+        if self._process != os.getpid():  # a forked child is exiting, and its parent has the job
+            return
         try:
             # After a failed `done`, completing the job here would lose that call's writes.
             if error is None and not (self._is_finished or self._was_done_called):

@@ -1,4 +1,4 @@
-"""How a queue stores its jobs, and when it retries them. This module does no I/O.
+"""How a queue stores its jobs, and when it retries them. This module sends no requests.
 
 A job's value stays under `job/ID`. Its *ticket* holds the rest, and moves between these keys:
 
@@ -11,6 +11,7 @@ Each step reads only the head of a range, so its cost does not depend on the len
 Times are Unix milliseconds on the cluster's wall clock.
 """
 
+import logging
 from collections.abc import Callable
 from typing import Any, Generic, NamedTuple, Self
 
@@ -19,6 +20,8 @@ from msgspec.structs import replace
 
 from ...kv.clerk import op
 from ...kv.clerk.op import Duration, Request, V
+
+logger = logging.getLogger("kvorum")
 
 BACKOFF_S_MAX = 3_600
 """A backoff stops doubling when it reaches this."""
@@ -117,12 +120,20 @@ class Tickets:
 
     def fail(self, ticket: Ticket, now_ms: int, error: str) -> Request[Any]:
         """Count a failed attempt, and schedule the next one or make the job a dead letter."""
-        failures, backoff = ticket.failures + 1, self._backoff
+        failures = ticket.failures + 1
         ticket = replace(ticket, failures=failures, error=error)
         if self._max_attempts is not None and failures >= self._max_attempts:
             return _store(self.dead_key(ticket.id), ticket)
-        wait = backoff(failures) if callable(backoff) else _doubled(backoff, failures - 1)
-        return self.enqueue(ticket, now_ms, delay_ms(wait, "backoff"))
+        return self.enqueue(ticket, now_ms, self._backoff_ms(failures))
+
+    def _backoff_ms(self, failures: int) -> int:
+        if not callable(self._backoff):
+            return delay_ms(_doubled(self._backoff, failures - 1))
+        try:
+            return delay_ms(self._backoff(failures), "backoff")
+        except Exception:  # it would otherwise fail every `take` that tries to recover the job
+            logger.exception("backoff(%d) has failed, so the default backoff applies", failures)
+            return delay_ms(default_backoff(failures))
 
 
 def _store(key: bytes, ticket: Ticket) -> Request[Any]:

@@ -9,6 +9,7 @@ from contextlib import suppress
 import pytest
 
 from kvorum import Clerk, LeaseExpired, UsageError, op
+from tests.client.conftest import run_in_fork
 from tests.cluster.harness.cluster import until
 
 FAULT_POINTS = range(1, 8)
@@ -151,6 +152,24 @@ def test_interrupted_job_keeps_its_attempts(clerk):
     with suppress(KeyboardInterrupt), queue.take():
         raise KeyboardInterrupt
     assert queue.take(timeout=0).attempt == 1
+
+
+def test_a_broken_backoff_function_does_not_block_the_queue(clerk, caplog):
+    queue = clerk.queue("backoff", backoff=lambda failures: [0][failures])
+    queue.put("job")
+    queue.take().lease.revoke()
+    assert queue.take(timeout=0).attempt == 2 and "IndexError" in caplog.text
+
+
+def test_a_forked_child_that_leaves_the_block_does_not_release_the_job(clerk):
+    def exit_child():
+        with suppress(SystemExit), job:
+            raise SystemExit
+
+    clerk.queue("fork").put("job")
+    job = clerk.queue("fork").take()
+    assert run_in_fork(exit_child) == 0
+    assert clerk.queue("fork").counts().running == 1
 
 
 def test_queue_uses_the_clerks_space(cluster, clerk):
