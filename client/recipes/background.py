@@ -48,11 +48,11 @@ class AsyncGroup:
                     future.set_exception(error)
 
         if inspect.iscoroutinefunction(function):
-            await function()
+            await _await(function())
             return
         threading.Thread(target=copy_context().run, args=(run,), daemon=True).start()
-        if inspect.isawaitable(result := await asyncio.wrap_future(future)):
-            await result
+        if inspect.isawaitable(result := await _await(asyncio.wrap_future(future))):
+            await _await(result)
 
 
 class Group:
@@ -91,5 +91,11 @@ class Group:
             asyncio.run(_await(result))
 
 
-async def _await(awaitable: Awaitable[object]) -> None:
-    await awaitable
+async def _await(awaitable: Awaitable[object]) -> object:
+    """Await something. If it is cancelled and the current task is not, that is an error."""
+    try:
+        return await awaitable
+    except asyncio.CancelledError as error:
+        if (task := asyncio.current_task()) and task.cancelling():
+            raise
+        raise RuntimeError("the job has awaited something that was cancelled") from error

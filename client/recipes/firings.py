@@ -113,10 +113,11 @@ class JobState(Struct):
 
     def adopt(self, schedule: Schedule, now_ms: int) -> None:
         """Switch to a schedule from now on. A firing that is already overdue stays due."""
-        if self.schedule != str(schedule):
-            if not self.schedule or self.next_ms > now_ms:
-                self.next_ms = schedule.after(max(now_ms, self.fired_ms))
-            self.schedule = str(schedule)
+        if not self.schedule:  # if the job was removed, its earlier firings may have run
+            self.fired_ms, self.next_ms = now_ms, schedule.after(now_ms)
+        elif self.schedule != str(schedule) and self.next_ms > now_ms:
+            self.next_ms = schedule.after(max(now_ms, self.fired_ms))
+        self.schedule = str(schedule)
 
     def expire(self, live: Container[str], now_ms: int) -> list[Attempt]:
         """End the attempts whose claims are not in `live`, and return them."""

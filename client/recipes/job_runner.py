@@ -183,6 +183,8 @@ class JobRunner:
             try:
                 self._group.call(partial(job.function, run) if job.takes_run else job.function)
             except (Exception, SystemExit) as error:
+                if self.process != os.getpid():  # a child that the job has forked is exiting
+                    raise
                 logger.exception("%r has failed", run)
                 failure = describe_error(error)
             self._finish(run, claim, failure)
@@ -191,6 +193,7 @@ class JobRunner:
 
     def _finish(self, run: Run, claim: str, failure: str) -> None:
         """Record a run's outcome. It keeps trying, because the firing would otherwise run again."""
+        give_up_at = deadline_after(run.lease.ttl)
         while True:
             try:
                 draft = self._store.load(run.name)
@@ -203,6 +206,6 @@ class JobRunner:
             except KvorumError as error:
                 logger.warning("could not record the outcome of %r: %s", run, error)
                 is_hopeless = isinstance(error, ClerkClosed | NoSuchSpace | PermissionDenied)
-                if is_hopeless or (self.is_stopping and run.is_lost):
+                if is_hopeless or (self.is_stopping and time.monotonic() >= give_up_at):
                     return
                 time.sleep(RETRY_S)

@@ -16,15 +16,15 @@ class Process:
     def __init__(self, state, schedule, now_ms, **options: object) -> None:
         defaults = Options(3, overlap=False, coalesce=True, time_limit=None)
         self._job = Definition("job", print, False, schedule, defaults._replace(**options))  # type: ignore[arg-type]
-        self._state, self._since_ms = state, now_ms
+        self.state, self._since_ms = state, now_ms
         state.adopt(schedule, now_ms)
 
     def run(self, now_ms, *, finish=True) -> list[Attempt]:
         attempts = []
-        while self._state.due_ms(self._job, self._since_ms) <= now_ms:
-            attempts.append(self._state.start(self._job, self._since_ms, now_ms, str(now_ms), ""))
+        while self.state.due_ms(self._job, self._since_ms) <= now_ms:
+            attempts.append(self.state.start(self._job, self._since_ms, now_ms, str(now_ms), ""))
             if finish:
-                self._state.finish(str(now_ms), "succeeded", now_ms)
+                self.state.finish(str(now_ms), "succeeded", now_ms)
         return attempts
 
 
@@ -96,3 +96,10 @@ def test_neither_a_new_schedule_nor_a_slow_clock_fires_in_the_past():
     for expression, start in ("0 4 * * *", "12:00"), ("0 3 * * *", "02:00"):
         process = Process(state, Cron(expression, "UTC"), at(f"2027-01-01T{start}"))
         assert not process.run(at("2027-01-01T13:00"))
+
+
+def test_removing_a_job_does_not_repeat_the_firings_of_another_schedule():
+    old = Process(JobState(), Interval(2), 0, coalesce=False)
+    assert seconds(old.run(5_000)) == [2, 4]
+    old.state = Process(JobState(), Interval(60), 5_000).state
+    assert seconds(old.run(6_000)) == [6]

@@ -1,6 +1,7 @@
 """Schedulers on a real cluster. test_firings.py covers the rules that depend on dates."""
 
 import asyncio
+import os
 import threading
 import time
 from contextlib import ExitStack
@@ -9,7 +10,8 @@ from queue import SimpleQueue
 
 import pytest
 
-from kvorum import Run, UsageError
+from kvorum import QuotaExceeded, Run, UsageError
+from kvorum.client.recipes.job_store import JobStore
 from tests.client.conftest import run_in_fork
 from tests.cluster.harness.cluster import until
 
@@ -102,6 +104,46 @@ def test_forked_child_starts_its_own_scheduler(clerk):
         assert run_in_fork(child) == 0
         with pytest.raises(UsageError, match="already running"):
             scheduler.start()
+
+
+def outcome_of(scheduler, function):
+    """Run a function as a job, and return the outcome of its first attempt."""
+    scheduler.cron("@yearly", name="job")(function)
+    with scheduler:
+        scheduler.trigger("job")
+        until(lambda: any(each.finished_at for each in scheduler.history("job")))
+    return scheduler.history("job")[0].outcome
+
+
+def test_a_run_does_not_end_when_its_forked_child_exits(clerk):
+    def job():
+        if not (child := os.fork()):
+            threading.excepthook = lambda _: os._exit(0)
+            threading.Timer(WAIT_S, os._exit, [1]).start()
+            raise SystemExit
+        os.waitpid(child, 0)
+
+    assert outcome_of(clerk.scheduler("child"), job) == "succeeded"
+
+
+def test_awaiting_something_cancelled_is_a_failure(clerk):
+    async def job():
+        future = asyncio.Future[None]()
+        future.cancel()
+        await future
+
+    assert outcome_of(clerk.scheduler("cancelled"), job) == "failed"
+
+
+def test_stop_gives_up_on_an_outcome_that_the_cluster_keeps_refusing(clerk, monkeypatch):
+    def refuse(*_: object):
+        was_refused.set()
+        raise QuotaExceeded("a NOSPACE alarm is active")
+
+    scheduler, was_refused = clerk.scheduler("full", ttl=1), threading.Event()
+    scheduler.every(0.1, name="job")(lambda: monkeypatch.setattr(JobStore, "save", refuse))
+    scheduler.start()
+    assert was_refused.wait(WAIT_S) and scheduler.stop(timeout=WAIT_S)
 
 
 def test_bad_definitions_are_refused(clerk):
