@@ -209,7 +209,8 @@ class Lease(BaseLease):
 
         Use this to let the lease expire, or after a transaction has already revoked the lease.
         """
-        self._keeper.forget(self)
+        if self._is_held:  # a forked child must not wait for its parent's lock
+            self._keeper.forget(self)
 
     def __enter__(self) -> Self:
         return self

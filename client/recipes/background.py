@@ -2,6 +2,7 @@
 
 import asyncio
 import inspect
+import os
 import threading
 import time
 from collections.abc import Awaitable, Callable, Coroutine
@@ -61,15 +62,17 @@ class Group:
     def __init__(self) -> None:
         self._running: set[threading.Thread] = set()
         self._changed = threading.Condition()
+        self._process = os.getpid()
 
     def spawn(self, function: Callable[[], None], name: str) -> None:
         def run() -> None:
             try:
                 function()
             finally:
-                with self._changed:
-                    self._running.discard(thread)
-                    self._changed.notify_all()
+                if self._process == os.getpid():  # a forked child may have inherited a held lock
+                    with self._changed:
+                        self._running.discard(thread)
+                        self._changed.notify_all()
 
         thread = threading.Thread(target=run, name=name, daemon=True)
         with self._changed:

@@ -121,7 +121,7 @@ def test_a_run_does_not_end_when_its_forked_child_exits(clerk):
             threading.excepthook = lambda _: os._exit(0)
             threading.Timer(WAIT_S, os._exit, [1]).start()
             raise SystemExit
-        os.waitpid(child, 0)
+        assert os.waitpid(child, 0) == (child, 0)
 
     assert outcome_of(clerk.scheduler("child"), job) == "succeeded"
 
