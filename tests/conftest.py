@@ -42,6 +42,7 @@ settings.load_profile("reproducible")
 
 SLOW = (
     "tests/bench/",
+    "tests/client/faults/",
     "tests/cluster/backup/",
     "tests/cluster/coordination/",
     "tests/cluster/etcd/",

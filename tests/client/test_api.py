@@ -16,6 +16,7 @@ TWINS = ["Admin", "Clerk", "Pipeline", "Transaction"]
 
 NOT_COROUTINES = {"as_user", "close", "lease", "pipeline", "scan", "space", "submit"}
 NOT_COROUTINES |= {"transaction", "watch", "with_codec", "cache", "election", "lock", "queue"}
+NOT_COROUTINES |= {"scheduler", "semaphore"}
 
 
 def public_methods(cls: type) -> dict[str, Callable[..., object]]:

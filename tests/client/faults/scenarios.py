@@ -29,7 +29,7 @@ async def until(condition: Callable[[], object]) -> None:
     deadline = time.monotonic() + WAIT_S
     while not condition():
         assert time.monotonic() < deadline
-        await asyncio.sleep(0.001)
+        await asyncio.sleep(0.005)
 
 
 def count(trial: Trial) -> int:
