@@ -10,6 +10,7 @@ from .child import REFUSED_CODE
 from .logs import last_reason
 
 LAUNCHER = Path(__file__).parent.parent / "launcher.py"
+"""The script that supervisors, nodes and gateways are started with."""
 
 ARGUMENT = "--result-fd"
 """The command-line option that gives a supervisor a pipe for reporting its startup result."""

@@ -14,13 +14,11 @@ from typing import Any
 import click
 
 from ...actors.net.keys import FILE as KEY_FILE
+from ...cluster.detach import LAUNCHER
 from ...cluster.handle import ClusterHandle, Selector
 from ...config import BASE_PORT, CONFIG_FILE, ConfigError, NodeAddress, variable_warnings
 from ..files import FILE, STANDARD_STREAM
 from ..output import report, wants_json, warn
-
-LAUNCHER = Path(__file__).parents[2] / "launcher.py"
-"""The script that supervisors, nodes and gateways are started with."""
 
 ETCD_PORT = 2379
 
