@@ -153,10 +153,10 @@ def is_attached(data: Path) -> bool:
 
 
 def is_same_file(path: Path, opened: os.stat_result) -> bool:
-    """Whether a file that was opened earlier is still at `path`."""
+    """Whether a file that was opened earlier is still accessible at `path`."""
     try:
         return os.path.samestat(path.stat(), opened)
-    except (FileNotFoundError, NotADirectoryError):
+    except (FileNotFoundError, NotADirectoryError, PermissionError):
         return False
 
 

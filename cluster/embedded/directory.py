@@ -42,12 +42,13 @@ def check(data: Path, key: keys.ClusterKey | None) -> None:
         raise DirectoryUnwritable(f"{existing} is not writable: check its owner and permissions")
     # List first: another process may be setting up, and writes the config before any other file.
     names = {path.name for path in data.glob("*")} - _HARMLESS_FILES
-    if (data / EMBEDDED_CONFIG).exists():
-        if (owner := (data / EMBEDDED_CONFIG).stat().st_uid) != os.geteuid():
+    for name in names & {EMBEDDED_CONFIG, keys.FILE}:  # whoever wrote them could connect
+        if (owner := (data / name).stat().st_uid) != os.geteuid():
             raise DirectoryUnwritable(
                 f"the node in {data} belongs to user {owner}: run as that user"
             )
-    elif foreign := [name for name in names if not name.startswith(_SETUP_FILES)]:
+    foreign = [name for name in names if not name.startswith(_SETUP_FILES)]
+    if foreign and not (data / EMBEDDED_CONFIG).exists():
         if has_supervisor(data):
             raise DirectoryLocked(
                 f"`kvorum up` is running a cluster in {data}: connect to it with kvorum.Clerk, or"

@@ -5,7 +5,7 @@ import time
 from collections.abc import Sequence
 from typing import NamedTuple
 
-from ...actors.net.curve import ALWAYS, Encryption
+from ...actors.net.curve import ALWAYS, Encryption, configured_encryption
 from ...actors.net.keys import ClusterKey, client_port_keys
 from ...client import Clerk, Credentials, ErrorCode, KvorumError, Target, Unavailable
 from ...client.status import poll_once
@@ -90,13 +90,20 @@ def check_reachable(cluster: RemoteCluster, host: str) -> None:
         raise OpenError(f"the other hosts cannot reach {host}: pass this host's network address")
 
 
-def check_not_a_copy(node: NodeAddress, endpoints: Sequence[str], key: ClusterKey) -> None:
-    """Raise `ForeignDirectory` if `node` is already running at one of the other hosts."""
-    others = {endpoint: endpoint for endpoint in endpoints}
-    for endpoint, report in poll_once(others, ATTEMPT_S / 2, _target([], key).encryption).items():
-        if report.status.node == node.node_id:
+def check_not_a_copy(cluster: ClusterHandle, endpoints: Sequence[str]) -> None:
+    """Raise `ForeignDirectory` if a single node's cluster is running elsewhere without it.
+
+    The node would elect itself, and accept writes that the other hosts never see.
+    """
+    if cluster.known_members().updated:
+        return
+    node_id, others = cluster.config.nodes[0].node_id, {each: each for each in endpoints}
+    encryption = configured_encryption(cluster.config)
+    for endpoint, report in poll_once(others, ATTEMPT_S / 2, encryption).items():
+        if report.status.node == node_id or report.status.leader not in {0, node_id}:
             raise ForeignDirectory(
-                f"the directory is a copy of that of {endpoint}: join with an empty one"
+                f"{cluster.data} is a copy from the cluster that is running at {endpoint}: join"
+                " with an empty directory"
             )
 
 

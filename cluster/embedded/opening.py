@@ -105,6 +105,8 @@ def _move(cluster: ClusterHandle, endpoint: str, others: list[str]) -> None:
     data, nodes = cluster.data, cluster.config.nodes
     old = next((node for node in nodes if node.name == cluster.embedded_node), None)
     if old is None or old.client.lower() == endpoint:
+        if old and not has_supervisor(data):
+            joining.check_not_a_copy(cluster, others)
         return
     if is_attached(data) and not startup.is_private(cluster):
         raise DirectoryLocked(
@@ -120,8 +122,7 @@ def _move(cluster: ClusterHandle, endpoint: str, others: list[str]) -> None:
                 f"the cluster knows {old.name} as {old.client}: pass that address, or first run"
                 f" `kvorum member move {old.name} {endpoint}` on a running host"
             )
-    else:
-        joining.check_not_a_copy(new, others, key)
+    joining.check_not_a_copy(cluster, others)
     if has_supervisor(data):
         shut_down(cluster)
     directory.set_address(data, new)

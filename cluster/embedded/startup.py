@@ -9,7 +9,7 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from ...config import PREFIX, NodeAddress
-from ..data_directory import has_running_node, has_supervisor, try_lock
+from ..data_directory import has_running_node, has_supervisor, read_record, try_lock
 from ..detach import LAUNCHER, start_daemon
 from ..handle import ClusterHandle, NoSupervisorError, Selector
 from ..logs import log_path
@@ -82,17 +82,24 @@ def ensure_running(data: Path, *, keeps_address: bool) -> None:
             return
         _check_can_start(cluster)
         node = cluster.local_nodes[0]
-        if keeps_address or not is_private(cluster):
-            check_can_listen(node)
-        elif not directory.has_free_ports(node):
+        may_move = is_private(cluster) and not keeps_address
+        # A copy has the same key, so it would accept the requests that are meant for the original.
+        if may_move and (_was_copied(cluster) or not directory.has_free_ports(node)):
             endpoint = directory.private_endpoint()
             directory.set_address(data, directory.node_at(endpoint, node.node_id, node.name))
         elif failure:
             break  # another attempt helps only after losing a race for a port
+        elif not may_move:
+            check_can_listen(node)
         if not (failure := _start(data)):
             return
         wait_until(lambda: not has_supervisor(data), RELEASE_S)
     raise OpenError(f"the node in {data} did not start: {failure}")
+
+
+def _was_copied(cluster: ClusterHandle) -> bool:
+    record = read_record(cluster.data)
+    return record is not None and record.config != str(cluster.selector.config)
 
 
 def _is_supervised(cluster: ClusterHandle) -> bool:

@@ -1,0 +1,78 @@
+"""What `kvorum.open` checks before it starts a node. No process is started here."""
+
+import os
+import shutil
+from pathlib import Path
+from unittest.mock import Mock
+
+import pytest
+
+import kvorum
+from kvorum.actors.host.first_start import end_first_start, mark_first_start
+from kvorum.actors.net.keys import export_key, make_key, read_key
+from kvorum.cluster.data_directory import is_same_file, write_record
+from kvorum.cluster.embedded import directory, joining, startup
+from tests.ports import reserve_base_port
+
+
+@pytest.fixture(autouse=True)
+def start(monkeypatch):
+    start = Mock(return_value="")
+    monkeypatch.setattr(startup, "start_daemon", start)
+    return start
+
+
+@pytest.fixture
+def data(tmp_path):
+    """The directory of a stopped single node."""
+    data = tmp_path / "data"
+    (data / "node1" / "log").mkdir(parents=True)
+    directory.create(data)
+    directory.set_address(data, directory.node_at(f"127.0.0.1:{reserve_base_port() + 1}"))
+    end_first_start(data)
+    write_record(data, startup.load(data).record(0, ""))
+    return data
+
+
+def address(data: Path) -> str:
+    return startup.load(data).config.nodes[0].client
+
+
+def test_a_key_that_another_user_has_planted_is_refused(tmp_path, monkeypatch):
+    mark_first_start(tmp_path)
+    make_key(tmp_path)
+    monkeypatch.setattr(os, "geteuid", lambda: os.getuid() + 1)
+    with pytest.raises(kvorum.DirectoryUnwritable, match="belongs to user"):
+        kvorum.open(tmp_path)
+
+
+def test_a_copy_does_not_answer_at_the_address_of_its_original(data, tmp_path):
+    before, copy = address(data), shutil.copytree(data, tmp_path / "copy")
+    kvorum.open(copy).close()
+    kvorum.open(data).close()
+    assert address(copy) != address(data) == before
+
+
+@pytest.mark.parametrize("host", ["127.0.0.1", "localhost"], ids=["same address", "new address"])
+def test_a_copy_from_before_the_cluster_grew_is_refused(data, monkeypatch, start, host):
+    status = Mock(node=2, leader=3)
+    monkeypatch.setattr(joining, "poll_once", lambda *_: {"h2:7101": Mock(status=status)})
+    here, key = address(data).replace("127.0.0.1", host), export_key(read_key(data))
+    with pytest.raises(kvorum.ForeignDirectory, match="a copy"):
+        kvorum.open(data, address=here, join="h2", key=key)
+    start.assert_not_called()
+
+    for status.leader in (0, 1):  # a learner that joined just before this node crashed
+        kvorum.open(data, address=here, join="h2", key=key).close()
+
+
+def test_a_failed_start_at_a_fixed_address_is_not_repeated(data, start):
+    start.return_value = "timed out"
+    with pytest.raises(kvorum.OpenError, match="timed out"):
+        kvorum.open(data, address=address(data))
+    start.assert_called_once()
+
+
+def test_a_worker_that_dropped_its_privileges_sees_the_lock_as_gone(data):
+    unreadable = Mock(stat=Mock(side_effect=PermissionError))
+    assert not is_same_file(unreadable, data.stat())
