@@ -56,6 +56,7 @@ from .kvserver import KVServerActor
 from .log_writer import LogWriterActor
 from .net.curve import port_keys
 from .net.member_key import create_member_key, read_member_keys
+from .net.peers import PeerTransport
 from .net.sockets import Context
 from .ports import new_bootstrap, open_peer_port
 from .process import CLEAN, CORRUPTION_ERRORS, FAILED, FINISHED, REFUSED, NodeProcess, Plan
@@ -154,6 +155,7 @@ class Node:
             directory.path, directory.member.state.incarnation, process.key
         )
         self._directory = directory
+        self._transport: PeerTransport | None = None  # opened by the Raft thread
         self._state = StateStore(directory.state, config.storage.disk_reserve_bytes // 2)
         self._log_store = LogStore(directory.log, config.storage.disk_reserve_bytes)
         logs = self._log_store.load_all()
@@ -307,7 +309,7 @@ class Node:
         ]
         self._release_entries()
         bootstrap = new_bootstrap(self._process, self._directory.member.state)
-        transport = open_peer_port(self._process, self._member_keys, bootstrap)
+        transport = self._transport = open_peer_port(self._process, self._member_keys, bootstrap)
         search = MemberSearch(self._context, config, self._key)
         store = Store(rafts, config.raft.tick_ms, time.monotonic_ns)
         if store.system.raft.membership.servers() == {self._server}:
@@ -333,6 +335,8 @@ class Node:
         return (
             *measure(self._process.path, started_at),
             *self._writer.verification.counters(),
+            *self._writer.flushes.counters("flushes"),
+            *(self._transport.counters() if self._transport else ()),
             ("repairs", self._process.repairs),
             *reported_settings(self._config, self._address),
         )

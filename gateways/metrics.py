@@ -283,8 +283,7 @@ class NodeMetrics(Collector):
         for definition in HISTOGRAMS:
             histogram = HistogramMetricFamily(*definition[:2], labels=_labels(definition))
             for labels, name in self._series(definition):
-                total_s = self._counters[f"{name}_ns"] / NS
-                histogram.add_metric(labels, self._buckets(name), total_s)
+                add_durations(histogram, labels, self._counters, name)
             yield histogram
 
     def _fill(
@@ -308,14 +307,17 @@ class NodeMetrics(Collector):
         elif source in self._counters:
             yield [], source
 
-    def _buckets(self, name: str) -> list[tuple[str, float]]:
-        """Return the cumulative buckets as (upper bound in seconds, count)."""
-        cumulative = sum(self._counters.get(f"{name}_ns_{n}", 0) for n in range(BUCKETS.start))
-        buckets: list[tuple[str, float]] = []
-        for n in BUCKETS:
-            cumulative += self._counters.get(f"{name}_ns_{n}", 0)
-            buckets.append((str(2**n / NS), cumulative))
-        return [*buckets, ("+Inf", self._counters[name])]
+
+def add_durations(
+    histogram: HistogramMetricFamily, labels: list[str], counters: Counters, name: str
+) -> None:
+    """Add the histogram that `counters` reports under `name` as one series."""
+    cumulative = sum(counters.get(f"{name}_ns_{n}", 0) for n in range(BUCKETS.start))
+    buckets: list[tuple[str, float]] = []
+    for n in BUCKETS:
+        cumulative += counters.get(f"{name}_ns_{n}", 0)
+        buckets.append((str(2**n / NS), cumulative))
+    histogram.add_metric(labels, [*buckets, ("+Inf", counters[name])], counters[f"{name}_ns"] / NS)
 
 
 def _labels(definition: Definition) -> list[str]:

@@ -250,6 +250,7 @@ class Store:
             to_writer += for_writer
             if RoleChanged in map(type, for_server) and region in self._traces:
                 self._traces[region].on_role_changed(peer.raft)
+                self.counters.on_role_changed(self.system.raft)
         if self._has_ticked or self._elections_due:
             self._after_ticks()
         self._active.clear()

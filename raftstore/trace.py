@@ -300,6 +300,7 @@ class RaftCounters:
         self._append_last = 0  # the last index of the append being timed, or 0
         self._last_index = 0
         self._snapshot_bytes = 0
+        self._leader_changes = self._leader_term = 0
 
     def counters(self) -> CounterList:
         """Return the name and value of every counter."""
@@ -311,7 +312,14 @@ class RaftCounters:
             *self._syncs.counters("syncs"),
             *self._commits.counters("commits"),
             ("snapshot_bytes", self._snapshot_bytes),
+            ("leader_changes", self._leader_changes),
         )
+
+    def on_role_changed(self, system: Raft) -> None:
+        """Count the system region's leader, once per term."""
+        if system.leader_id != NOBODY and system.current_term > self._leader_term:
+            self._leader_term = system.current_term
+            self._leader_changes += 1
 
     def on_turn(self, duration_ns: int) -> None:
         """Count an event loop iteration."""

@@ -10,6 +10,7 @@ It uses no sockets, so the simulator can run the same code.
 from collections.abc import Callable, Mapping
 from typing import Generic, Protocol, TypeVar
 
+from ..messages.client import Durations
 from ..messages.history import CorruptRecord
 from ..messages.local import (
     ChunkRead,
@@ -112,6 +113,7 @@ class StateWriter(Generic[StateT]):
     Attributes:
         verification: The background check for corruption. The caller should run its steps while no
             request is waiting.
+        flushes: How long the flushes took.
     """
 
     def __init__(
@@ -126,6 +128,7 @@ class StateWriter(Generic[StateT]):
     ) -> None:
         self._states = dict(states)
         self.verification = Verification(self._states, verify_interval_s, clock, log_event)
+        self.flushes = Durations()
         self._peers = peers
         self._copies: dict[int, StateCopy[StateT]] = {}  # by the parent's region
         self._held_creations: dict[int, CreateState] = {}  # by peer; they wait for disk space
@@ -294,8 +297,9 @@ class StateWriter(Generic[StateT]):
             self._states[region].flush()
         except OutOfSpace:
             return FlushFailed(region)
-        flush_ms = round((self._clock() - started) * 1000)
-        self._log_event("state_flushed", "debug", flush_ms=flush_ms, region=region)
+        elapsed_s = self._clock() - started
+        self.flushes.add(round(elapsed_s * 1e9))
+        self._log_event("state_flushed", "debug", flush_ms=round(elapsed_s * 1000), region=region)
         return StateFlushed(region)
 
     def _read_chunk(self, region: int, chunk: InstallSnapshot) -> ChunkRead | SnapshotUnavailable:

@@ -6,13 +6,14 @@ Connections are one-way: a response is sent on the responder's own outgoing sock
 """
 
 import time
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Callable, Iterable, Mapping
 from functools import partial
 from threading import Event
 
 import zmq
 
+from ...messages.client import CounterList
 from ...messages.codec import MEMBERS_MAX, CodecError
 from ...messages.envelope import (
     ENVELOPE_BYTES_MAX,
@@ -41,6 +42,7 @@ from .keys import ClusterKey, CurveKeys, peer_port_keys
 from .listener import Listener
 from .resolver import resolve
 from .sockets import PEER_DOMAIN, Context, Socket, get_option, tcp_dealer
+from .traffic import PeerTraffic
 
 CONNECT_S = 2.0
 """How long a node may be unreachable at one address of its host name before the next is tried."""
@@ -102,7 +104,13 @@ class PeerTransport:
         self._connected_at: dict[int, float] = {}  # when each was opened, or last seen connected
         self._bulk_connections: dict[int, Socket] = {}
         self._seeds = dict(endpoints)
+        self._traffic = defaultdict[int, PeerTraffic](PeerTraffic)  # by node ID
         self.set_endpoints({})
+
+    def counters(self) -> CounterList:
+        """Return the counters of the traffic with each node. Any thread may call this."""
+        peers = self._traffic.copy().items()
+        return tuple(counter for node, traffic in peers for counter in traffic.counters(node))
 
     def set_endpoints(self, endpoints: Mapping[int, str]) -> None:
         """Update the addresses of the other nodes, and reconnect where an address has changed.
@@ -167,7 +175,9 @@ class PeerTransport:
         except CodecError as error:
             self.refused[str(error)] += 1
             return [], NOBODY
-        if not is_member(envelope.source):
+        if is_member(envelope.source):
+            self._traffic[node_of(envelope.source)].on_received(len(frames[-1]), messages)
+        else:
             messages = self._drop_region_messages(messages)
         return messages, NOBODY
 
@@ -182,6 +192,8 @@ class PeerTransport:
         ID in the main group (the system region). `servers` returns a dict from node ID to that ID.
         """
         if self._partitioned.is_set():
+            for message in messages:
+                self._traffic[node_of(message.target)].on_send_failed()
             return set()
         by_connection: dict[tuple[bool, int], list[PeerMessage]] = {}
         by_node: Mapping[int, int] = {}
@@ -202,7 +214,10 @@ class PeerTransport:
             incarnations = (self._state.incarnation, incarnation)
             for frame in pack_messages(self._cluster, self._server, peer, incarnations, batch):
                 is_sent = send(connection, [frame])
-                if not is_sent:
+                if is_sent:
+                    self._traffic[node].on_sent(len(frame), batch)
+                else:
+                    self._traffic[node].on_send_failed()
                     lost.add(peer)
                 if not is_bulk:
                     (self.unreachable.discard if is_sent else self.unreachable.add)(node)

@@ -13,7 +13,7 @@ from enum import IntEnum
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from google.protobuf.message import Message
-from prometheus_client.registry import Collector
+from prometheus_client.core import Metric
 
 from ...messages.client import VALUE_BYTES_LIMIT
 
@@ -91,19 +91,20 @@ class UnaryMethod(NamedTuple):
 
 
 class StreamMethod(NamedTuple):
-    """A bidirectional streaming RPC method. The fields match those of `UnaryMethod`."""
+    """An RPC method that streams its responses. The first fields match those of `UnaryMethod`."""
 
     path: str
     json_path: str
     request: type[Message]
     handler: Stream
+    is_bidirectional: bool = True
 
 
 Method = UnaryMethod | StreamMethod
 
 
-async def _no_metrics() -> None:
-    return None
+async def _no_metrics() -> list[Metric]:
+    return []
 
 
 class Api(NamedTuple):
@@ -112,9 +113,9 @@ class Api(NamedTuple):
     Attributes:
         methods: The RPC methods.
         request_bytes_max: Returns the current size limit for write requests.
-        node_metrics: Fetches the metrics of the gateway's node, or None if they are unavailable.
+        node_metrics: Fetches the metrics of the gateway's node, as far as they are available.
     """
 
     methods: Sequence[Method]
     request_bytes_max: Callable[[], int] = lambda: VALUE_BYTES_LIMIT
-    node_metrics: Callable[[], Awaitable[Collector | None]] = _no_metrics
+    node_metrics: Callable[[], Awaitable[list[Metric]]] = _no_metrics

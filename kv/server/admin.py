@@ -290,6 +290,8 @@ class AdminService:
             ("waiting_write_bytes", self._host.write_budget.used_bytes),
             ("waiting_reads", sum(region.reads.waiting for region in regions)),
             ("waiting_for_leader", sum(len(region.replica.parked) for region in regions)),
+            ("data_bytes", self._system.state.data_bytes),
+            ("quota_bytes", self._host.limits.quota_bytes),
             ("disk_full", int(not self._host.disk.has_space)),
             ("backup_time_s", machine.catalog.backups.backup_time_ms // 1000),
             ("auth_enabled", int(machine.auth.is_enabled)),

@@ -4,12 +4,12 @@ import asyncio
 from collections.abc import AsyncGenerator, AsyncIterator
 from contextlib import suppress
 
-from prometheus_client.registry import Collector
+from prometheus_client.core import Metric
 
 from ....client import AsyncClerk, KvorumError
-from ...metrics import node_metrics
 from ..calls import CallFailed, Context, StatusCode
 from ..protobuf.healthpb_pb2 import HealthCheckRequest, HealthCheckResponse
+from .metrics import has_leader, member_metrics
 from .view import ClusterView
 
 COUNTERS_TIMEOUT_S = 1.0
@@ -46,18 +46,19 @@ class HealthService:
                 yield HealthCheckResponse(status=status)
                 await self._view.until(lambda: self._status() != status)  # noqa: B023
 
-    async def node_metrics(self) -> Collector | None:
+    async def node_metrics(self) -> list[Metric]:
         """Return the metrics of the Kvorum node that this gateway belongs to.
 
-        Returns None if that node is down, or if the gateway runs on its own, without a node.
+        A node that does not respond counts as having no leader, so that an alert fires. A
+        standalone gateway reports only whether the cluster has a leader.
         """
         status = self._view.statuses().get(self._view.own or 0)
         if status is None:
-            return None
+            return [has_leader(0 if self._view.own else self._view.leader)]
         counters, endpoint = {}, self._view.nodes[status.node].client
         with suppress(KvorumError):
             counters = await self._operator.admin.counters(endpoint, timeout=COUNTERS_TIMEOUT_S)
-        return node_metrics(status, counters)
+        return list(member_metrics(status, counters))
 
     def _status(self) -> HealthCheckResponse.ServingStatus:
         statuses, own = self._view.statuses(), self._view.own

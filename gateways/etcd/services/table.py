@@ -190,7 +190,8 @@ def _method(
     path = f"/{descriptor.containing_service.full_name}/{method}"
     json_path = json_path and f"/v3/{json_path}"
     if descriptor.server_streaming:
-        return StreamMethod(path, json_path, request, _streaming(handler, callers))
+        stream = _streaming(handler, callers)
+        return StreamMethod(path, json_path, request, stream, descriptor.client_streaming)
     may_block = name in ("Lock/Lock", "Election/Campaign")
     return UnaryMethod(path, json_path, request, _unary(handler, view, callers), may_block)
 

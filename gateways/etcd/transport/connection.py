@@ -25,6 +25,7 @@ from ..calls import (
 )
 from ..composite import Composite, is_large
 from ..wakeup import Wakeup
+from .call_metrics import CallMetrics
 from .fairness import BYTES_PER_CALL, PENALTY_S, MalformedCount, Scheduler
 from .grpc import (
     CONTENT_TYPE,
@@ -79,14 +80,16 @@ class OpenCall:
         "method",
         "requests",
         "size",
+        "started_ns",
         "stream",
         "unread",
         "weight",
         "work",
     )
 
-    def __init__(self, stream: int, method: Method, context: Context) -> None:
+    def __init__(self, stream: int, method: Method, context: Context, started_ns: int) -> None:
         self.stream, self.method, self.context = stream, method, context
+        self.started_ns = started_ns
         self.unread = bytearray()
         self.requests: RequestStream | None = None
         self.size = self.weight = 0
@@ -133,6 +136,7 @@ class GrpcConnection(asyncio.Protocol):
         tracker: Enforces the port's limits.
         scheduler: Shares the gateway between the port's connections.
         message_bytes_max: Returns the current size limit for one request message.
+        metrics: Counts the calls and the traffic.
     """
 
     def __init__(
@@ -141,9 +145,11 @@ class GrpcConnection(asyncio.Protocol):
         tracker: ConnectionTracker,
         scheduler: Scheduler,
         message_bytes_max: Callable[[], int],
+        metrics: CallMetrics,
     ) -> None:
         self._methods, self._tracker, self._scheduler = methods, tracker, scheduler
         self._message_bytes_max = message_bytes_max
+        self._metrics = metrics
         self._loop = asyncio.get_running_loop()
         self._http2 = Http2Connection()
         self._calls: dict[int, OpenCall] = {}
@@ -174,6 +180,7 @@ class GrpcConnection(asyncio.Protocol):
 
     def data_received(self, data: bytes) -> None:
         """Process HTTP/2 frames, which start calls, carry their requests or cancel them."""
+        self._metrics.on_received(len(data))
         self._unread += data
         if not self._is_reading_paused:
             self._process_slice()
@@ -218,7 +225,8 @@ class GrpcConnection(asyncio.Protocol):
         if method is None:
             self._fail(stream, CallFailed(StatusCode.UNIMPLEMENTED, f"unknown method {path}"))
             return
-        call = self._calls[stream] = OpenCall(stream, method, Context(metadata, *self._identity))
+        context, started_ns = Context(metadata, *self._identity), self._metrics.on_started(method)
+        call = self._calls[stream] = OpenCall(stream, method, context, started_ns)
         timeout = metadata.get(b"grpc-timeout")
         if timeout and (timeout_s := parse_timeout(timeout)) is not None:
             call.deadline = self._loop.time() + timeout_s
@@ -253,7 +261,7 @@ class GrpcConnection(asyncio.Protocol):
         """Cancel the call on a stream, if it is still open, without sending a response."""
         if stream in self._calls:
             work = self._calls[stream].work
-            self._close(stream)
+            self._close(stream, StatusCode.CANCELLED)
             if work is not None:
                 work.cancel()
 
@@ -418,7 +426,7 @@ class GrpcConnection(asyncio.Protocol):
             self._http2.send_trailers(stream, trailers)
         else:
             self._http2.send_headers(stream, (*RESPONSE_HEADERS, *trailers), is_last=True)
-        self._close(stream)
+        self._close(stream, error.code)
 
     def _set_timer(self, deadline: float) -> None:
         if deadline < self._timer_at:
@@ -447,12 +455,13 @@ class GrpcConnection(asyncio.Protocol):
         if work is not None:
             work.cancel()
 
-    def _close(self, stream: int) -> None:
+    def _close(self, stream: int, code: StatusCode = StatusCode.OK) -> None:
         """Stop tracking the call on a stream. Response data that is queued is still sent."""
         self._flush_soon()
         call = self._calls.pop(stream, None)
         if call is None:
             return
+        self._metrics.on_handled(call.method, call.started_ns, code)
         if call.unread:
             self._http2.acknowledge(stream, len(call.unread))
             call.unread.clear()
@@ -478,6 +487,7 @@ class GrpcConnection(asyncio.Protocol):
         try:
             while not self._is_socket_full and (data := self._http2.data_to_send(WRITE_BYTES)):
                 self._transport.write(data)
+                self._metrics.on_sent(len(data))
         except Http2Error:
             self.abort()
             return

@@ -5,7 +5,7 @@ Field names match the .proto files, bytes are base64-encoded and 64-bit integers
 
 import asyncio
 import json
-from collections.abc import AsyncGenerator, AsyncIterator, Iterable, Iterator, Mapping
+from collections.abc import AsyncGenerator, AsyncIterator, Iterator, Mapping, Sequence
 from contextlib import aclosing
 from itertools import islice
 from typing import Any
@@ -24,6 +24,7 @@ from ..calls import (
     UnaryMethod,
 )
 from ..composite import Composite, Response, is_large, parsed
+from .call_metrics import CallMetrics
 from .probes import Probes
 
 JSON = "application/json"
@@ -60,7 +61,8 @@ class MalformedRequestResponse(HttpResponse):
 class JsonApi:
     """Translates JSON requests into calls to etcd API methods."""
 
-    def __init__(self, methods: Iterable[Method]) -> None:
+    def __init__(self, methods: Sequence[Method], metrics: CallMetrics | None = None) -> None:
+        self._metrics = metrics or CallMetrics(methods)
         self._methods = {method.json_path: method for method in methods if method.json_path}
         self._probes = Probes(self._call)
 
@@ -84,7 +86,7 @@ class JsonApi:
         try:
             count = None if isinstance(method, StreamMethod) else 1
             messages = list(islice(_messages(request.body, method.request), count))
-            return await _dispatch(method, messages, _context(request.headers))
+            return await _dispatch(method, messages, _context(request.headers), self._metrics)
         except MalformedRequest as failure:
             return MalformedRequestResponse(*_error_response(failure))
         except CallFailed as failure:
@@ -112,29 +114,33 @@ def _canonical_path(path: str) -> str:
     return path.replace("/v3beta/", "/v3/", 1).replace("/v3/kv/lease/", "/v3/lease/", 1)
 
 
-async def _dispatch(method: Method, requests: list[Message], context: Context) -> HttpResponse:
+async def _dispatch(
+    method: Method, requests: list[Message], context: Context, metrics: CallMetrics
+) -> HttpResponse:
     if isinstance(method, StreamMethod):
-        return HttpResponse(200, JSON, _stream_responses(method, requests, context))
+        return HttpResponse(200, JSON, _stream_responses(method, requests, context, metrics))
     request = requests[0] if requests else method.request()
-    response = await method.handler(request, context)
+    with metrics.counting(method):
+        response = await method.handler(request, context)
     if is_large(response):
         return HttpResponse(200, JSON, _large_line(response))
     return _json(200, _as_json(response))
 
 
 async def _stream_responses(
-    method: StreamMethod, requests: list[Message], context: Context
+    method: StreamMethod, requests: list[Message], context: Context, metrics: CallMetrics
 ) -> AsyncGenerator[bytes, None]:
     """Yield a stream's responses as newline-delimited JSON."""
     try:
-        async with aclosing(method.handler(_async_iter(requests), context)) as responses:
-            async for response in responses:
-                if is_large(response):
-                    async for piece in _large_line(response, b'{"result":', b"}"):
-                        yield piece
-                else:
-                    yield _line({"result": _as_json(response)})
-                del response  # an idle stream must not keep its spooled data alive
+        with metrics.counting(method):
+            async with aclosing(method.handler(_async_iter(requests), context)) as responses:
+                async for response in responses:
+                    if is_large(response):
+                        async for piece in _large_line(response, b'{"result":', b"}"):
+                            yield piece
+                    else:
+                        yield _line({"result": _as_json(response)})
+                    del response  # an idle stream must not keep its spooled data alive
     except CallFailed as failure:
         status = _http_status(failure)
         error = {"grpc_code": failure.code, "http_code": status, "message": failure.message}

@@ -16,11 +16,11 @@ DROP_REASONS = {"refused": REFUSED, "idle": EVICTED, "memory": OVER_BUDGET, "mal
 class GatewayMetrics(Collector):
     """A Prometheus collector for the client connections on one port of the etcd gateway.
 
-    If the collector `node` is given, its metrics are included too.
+    The metrics in `others` are included too.
     """
 
-    def __init__(self, tracker: ConnectionTracker, node: Collector | None) -> None:
-        self._tracker, self._node = tracker, node
+    def __init__(self, tracker: ConnectionTracker, others: list[Metric]) -> None:
+        self._tracker, self._others = tracker, others
 
     def respond(self, request: HttpRequest) -> HttpResponse:
         """Return the metrics in the exposition format that the request accepts."""
@@ -49,5 +49,4 @@ class GatewayMetrics(Collector):
         for reason, event in DROP_REASONS.items():
             dropped.add_metric([reason], tracker.dropped[event])
         yield dropped
-        if self._node is not None:
-            yield from self._node.collect()
+        yield from self._others

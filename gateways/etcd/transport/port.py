@@ -14,6 +14,7 @@ from ....platforms import keep_alive
 from ...connections import MALFORMED, ConnectionTracker, connection_limit
 from ...http import HttpRequest, HttpResponse, HttpServer
 from ..calls import Api
+from .call_metrics import CallMetrics
 from .connection import GrpcConnection
 from .fairness import PENALTY_S, MalformedCount, Scheduler
 from .http2 import PREFACE
@@ -56,7 +57,8 @@ class Port:
         self.connections = connections or ConnectionTracker(connection_limit())
         self._api = api
         self._methods = {method.path: method for method in api.methods}
-        self._json_api = JsonApi(api.methods)
+        self._metrics = CallMetrics(api.methods)
+        self._json_api = JsonApi(api.methods, self._metrics)
         self._scheduler = Scheduler()
 
     async def open(self, listener: socket.socket, tls: ssl.SSLContext | None = None) -> None:
@@ -87,7 +89,8 @@ class Port:
 
     async def _handle_http(self, malformed: MalformedCount, request: HttpRequest) -> HttpResponse:
         if request.path == "/metrics":
-            return GatewayMetrics(self.connections, await self._api.node_metrics()).respond(request)
+            others = [*await self._api.node_metrics(), *self._metrics.collect()]
+            return GatewayMetrics(self.connections, others).respond(request)
         if request.method == "POST":  # health checks are no reason to limit other connections
             self._scheduler.on_call(self._json_api)
         response = await self._json_api.handle(request)
@@ -101,7 +104,11 @@ class Port:
     def _protocol_for(self, first_bytes: bytes) -> asyncio.Protocol:
         if first_bytes.startswith(PREFACE):
             return GrpcConnection(
-                self._methods, self.connections, self._scheduler, self._message_bytes_max
+                self._methods,
+                self.connections,
+                self._scheduler,
+                self._message_bytes_max,
+                self._metrics,
             )
         body_bytes_max = JSON_EXPANSION * self._message_bytes_max()
         handle = partial(self._handle_http, MalformedCount())

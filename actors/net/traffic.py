@@ -1,0 +1,48 @@
+"""Measures the traffic between this node and another."""
+
+import time
+from collections.abc import Iterable
+
+from ...messages.client import CounterList, Durations
+from ...messages.peer import SYSTEM_REGION, Heartbeat, HeartbeatReply, PeerMessage
+
+
+class PeerTraffic:
+    """Counts the Raft traffic to and from one node, and times one heartbeat at a time."""
+
+    def __init__(self) -> None:
+        self._sent_bytes = self._received_bytes = self._send_failures = 0
+        self._round_trips = Durations()
+        self._timed: tuple[int, int] | None = None  # the heartbeat's term and round
+        self._sent_at_ns = 0
+
+    def counters(self, node: int) -> CounterList:
+        """Return the counters, named after the other node's ID. Any thread may call this."""
+        return (
+            (f"peer_sent_bytes_{node}", self._sent_bytes),
+            (f"peer_received_bytes_{node}", self._received_bytes),
+            (f"peer_send_failures_{node}", self._send_failures),
+            *self._round_trips.counters(f"peer_round_trips_{node}"),
+        )
+
+    def on_send_failed(self) -> None:
+        self._send_failures += 1
+
+    def on_sent(self, size: int, messages: Iterable[PeerMessage]) -> None:
+        self._sent_bytes += size
+        if self._timed:
+            return
+        for message in messages:
+            if type(message) is Heartbeat and message.group == SYSTEM_REGION and message.read_round:
+                self._timed = message.term, message.read_round
+                self._sent_at_ns = time.monotonic_ns()
+
+    def on_received(self, size: int, messages: Iterable[PeerMessage]) -> None:
+        self._received_bytes += size
+        for message in messages:
+            if self._timed and type(message) is HeartbeatReply and message.group == SYSTEM_REGION:
+                answered = message.term, message.read_round
+                if answered == self._timed:
+                    self._round_trips.add(time.monotonic_ns() - self._sent_at_ns)
+                if answered >= self._timed:  # after a later reply, the timed one will never come
+                    self._timed = None

@@ -1,0 +1,89 @@
+"""A node's metrics under the names that etcd's dashboard and alerts use. See docs/etcd.md."""
+
+from collections.abc import Iterator
+
+from prometheus_client.core import (
+    CounterMetricFamily,
+    GaugeMetricFamily,
+    HistogramMetricFamily,
+    Metric,
+)
+
+from ....client import Status
+from ...metrics import Counters, Definition, add_durations, node_metrics
+
+DISK_HISTOGRAMS = (
+    Definition("etcd_disk_wal_fsync_duration_seconds", "Time to write and sync the log.", "syncs"),
+    Definition("etcd_disk_backend_commit_duration_seconds", "Time to flush the state.", "flushes"),
+)
+
+PEER_COUNTERS = (
+    Definition("etcd_network_peer_sent_bytes_total", "Raft bytes sent.", "peer_sent_bytes", "To"),
+    Definition(
+        "etcd_network_peer_received_bytes_total",
+        "Raft bytes received.",
+        "peer_received_bytes",
+        "From",
+    ),
+    Definition(
+        "etcd_network_peer_sent_failures_total",
+        "Failed sends to a member.",
+        "peer_send_failures",
+        "To",
+    ),
+)
+
+
+def has_leader(leader: int) -> Metric:
+    """Return the one metric that is exported even without a node. `leader` is an ID, or 0."""
+    return GaugeMetricFamily("etcd_server_has_leader", "1 if a leader is known.", bool(leader))
+
+
+def member_metrics(status: Status, counters: Counters) -> Iterator[Metric]:
+    """Yield a node's metrics under both Kvorum's and etcd's names. `counters` may be empty."""
+    yield from node_metrics(status, counters).collect()
+    yield has_leader(status.leader)
+    yield GaugeMetricFamily("etcd_server_is_leader", "1 on the leader.", status.role == "leader")
+    if counters:
+        yield CounterMetricFamily(
+            "etcd_server_leader_changes_seen_total",
+            "Terms in which this member has known a leader.",
+            counters["leader_changes"],
+        )
+        yield from _storage_metrics(counters)
+        yield from _peer_metrics(counters)
+
+
+def _storage_metrics(counters: Counters) -> Iterator[Metric]:
+    size, quota = counters["data_bytes"], counters["quota_bytes"]
+    # A difference between the two would make an alert ask for Defragment, which does nothing.
+    for name in ("etcd_mvcc_db_total_size_in_bytes", "etcd_mvcc_db_total_size_in_use_in_bytes"):
+        yield GaugeMetricFamily(name, "Size of the data that counts toward the quota.", size)
+    if quota or "disk_free_bytes" in counters:
+        yield GaugeMetricFamily(
+            "etcd_server_quota_backend_bytes",
+            "The quota, or else the size at which the data would fill the disk.",
+            quota or size + counters["disk_free_bytes"],
+        )
+    for name, description, source, _ in DISK_HISTOGRAMS:
+        histogram = HistogramMetricFamily(name, description)
+        add_durations(histogram, [], counters, str(source))
+        yield histogram
+
+
+def _peer_metrics(counters: Counters) -> Iterator[Metric]:
+    prefix = "peer_sent_bytes_"
+    peers = [int(name.removeprefix(prefix)) for name in counters if name.startswith(prefix)]
+    for name, description, source, label in PEER_COUNTERS:
+        family = CounterMetricFamily(name, description, labels=[label])
+        for peer in peers:
+            family.add_metric([f"{peer:x}"], counters[f"{source}_{peer}"])
+        yield family
+    round_trips = HistogramMetricFamily(
+        "etcd_network_peer_round_trip_time_seconds",
+        "Time from a heartbeat to its reply, measured by the leader.",
+        labels=["To"],
+    )
+    for peer in peers:
+        add_durations(round_trips, [f"{peer:x}"], counters, f"peer_round_trips_{peer}")
+    yield round_trips
