@@ -41,6 +41,12 @@ def main() -> int:
         use_environment(missing)
 
 
+def etcd() -> int:
+    """Run `kvorum etcd serve` as `kvorum-etcd`, for tools that need the path of an executable."""
+    sys.argv[1:1] = ["etcd", "serve"]
+    return main()
+
+
 if __name__ == "__main__":
     import_checkout()
     sys.exit(main())

@@ -3,9 +3,15 @@
 Kvorum itself is imported only when a fixture is used, so unrelated test runs do not pay for it.
 """
 
+import json
+import os
+import select
+import subprocess
+import sys
 from collections.abc import Iterator
 from contextlib import ExitStack, closing
-from typing import TYPE_CHECKING
+from tempfile import TemporaryDirectory
+from typing import TYPE_CHECKING, NamedTuple
 
 import pytest
 
@@ -14,6 +20,23 @@ if TYPE_CHECKING:
     from .testing import Cluster
 
 TIMEOUT_S = 30.0
+
+
+class EtcdServer(NamedTuple):
+    """The address of the server that the `kvorum_etcd` fixture runs."""
+
+    host: str
+    port: int
+
+    @property
+    def endpoint(self) -> str:
+        """The address as `host:port`."""
+        return f"{self.host}:{self.port}"
+
+    @property
+    def url(self) -> str:
+        """The address as `http://host:port`."""
+        return f"http://{self.endpoint}"
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
@@ -77,6 +100,37 @@ def kvorum_async_clerk(kvorum_cluster: "Cluster") -> Iterator["AsyncClerk"]:
     # A clerk belongs to no event loop, so a plain fixture works with every asyncio plugin.
     with closing(kvorum_cluster.async_clerk(TIMEOUT_S)) as clerk:
         yield clerk
+
+
+@pytest.fixture
+def kvorum_etcd() -> Iterator[EtcdServer]:
+    """A new, empty server for etcd clients, with the attributes host, port, endpoint and url."""
+    from ..platforms import check_platform, child_options  # noqa: PLC0415
+
+    check_platform()
+    from .testing import LAUNCHER  # noqa: PLC0415
+
+    command = [sys.executable, str(LAUNCHER), "etcd", "serve", "--json", "--log-level=warn"]
+    command += ["--listen-client-urls=http://127.0.0.1:0", f"--supervisor={os.getpid()}"]
+    variables = {name: value for name, value in os.environ.items() if not name.startswith("ETCD_")}
+    with (
+        TemporaryDirectory(prefix="kvorum-") as data,
+        subprocess.Popen(  # noqa: S603 - our own command
+            [*command, f"--data-dir={data}"],
+            stdout=subprocess.PIPE,
+            env=variables,
+            **child_options(),
+        ) as process,
+    ):
+        try:
+            assert process.stdout
+            readable, _, _ = select.select([process.stdout], [], [], TIMEOUT_S)
+            result = json.loads(process.stdout.readline() or "{}") if readable else {}
+            if not result.get("done"):
+                pytest.fail(f"kvorum_etcd did not start: {result.get('message', 'no response')}")
+            yield EtcdServer("127.0.0.1", int(result["urls"][0].rpartition(":")[2]))
+        finally:
+            process.terminate()
 
 
 def _reset(cluster: "Cluster") -> bool:

@@ -30,7 +30,7 @@ from .selection import ETCD_PORT, cluster_options, require_etcd_extra, startup_o
 PEM_FILE = click.Path(path_type=Path)
 
 
-@click.group(cls=Group)
+@click.group(cls=Group, lazy_commands={"serve": f"{__package__}.etcd_serve"})
 def etcd() -> None:
     """Serve the etcd API, or import keys from etcd."""
 
@@ -81,8 +81,8 @@ def gateway(
     To run a gateway next to every node instead, use `kvorum up --etcd` or set etcd.port in the
     config file.
     """
-    _prepare_process()
-    from ...gateways.etcd.gateway import cluster_at, serve  # noqa: PLC0415 - needs the extra
+    prepare_gateway_process()
+    from ...gateways.etcd.gateway import Listener, cluster_at, serve  # noqa: PLC0415 - the extra
 
     config = ClusterHandle.select(selector, use_record=False).config
     tls, connection = _tls(cert, key, client_ca), effective(connection)
@@ -107,7 +107,7 @@ def gateway(
         txn_ops_max=txn_ops_max or config.etcd.txn_ops_max,
     )
     drops = _drop_reporter(config, "etcd-gateway")
-    serve(listener, cluster, target, tls, None, drops)
+    serve([Listener(listener, tls)], cluster, target, None, drops)
 
 
 @etcd.command(hidden=True, examples=["kvorum etcd sidecar node1 3 4"])
@@ -118,8 +118,8 @@ def gateway(
 @cluster_options
 def sidecar(selector: Selector, name: str, listener_fd: int, stop_fd: int) -> None:
     """Serve the etcd API on a socket inherited from a node, until that node exits."""
-    _prepare_process()
-    from ...gateways.etcd.gateway import ServedCluster, serve  # noqa: PLC0415 - needs the extra
+    prepare_gateway_process()
+    from ...gateways.etcd.gateway import Listener, ServedCluster, serve  # noqa: PLC0415 - the extra
 
     config = ClusterHandle.select(selector, use_record=False).config
     connect_locally(config, config.node(name))
@@ -133,7 +133,7 @@ def sidecar(selector: Selector, name: str, listener_fd: int, stop_fd: int) -> No
     tls = _tls(config.etcd.cert, config.etcd.key, config.etcd.client_ca)
     listener, stopping = socket.socket(fileno=listener_fd), socket.socket(fileno=stop_fd)
     target, drops = operator_target(config), _drop_reporter(config, name)
-    serve(listener, cluster, target, tls, stopping, drops)
+    serve([Listener(listener, tls)], cluster, target, stopping, drops)
 
 
 @etcd.command("import", examples=["kvorum etcd import 10.0.0.5:2379"])
@@ -164,7 +164,7 @@ def import_(selector: Selector, connection: ConnectionOptions, source: str) -> N
     )
 
 
-def _prepare_process() -> None:
+def prepare_gateway_process() -> None:
     require_etcd_extra()
     from ...gateways.etcd.gateway import exit_on_stop_signals  # noqa: PLC0415 - needs the extra
 

@@ -4,7 +4,7 @@ import asyncio
 import os
 import signal
 import socket
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from pathlib import Path
 from ssl import SSLContext
 from typing import NamedTuple
@@ -14,8 +14,10 @@ import uvloop
 from ...client import AsyncClerk, Encryption, Target, poll_once
 from ...config import NodeAddress
 from ..connections import ConnectionTracker, DropReporter, connection_limit
+from .services.cluster import SoleMember
 from .services.table import TXN_OPS_MAX, serving
-from .transport.port import Port
+from .services.watch import PROGRESS_S
+from .transport.port import Access, Port
 
 DISCOVERY_TIMEOUT_S = 2.0
 """How long a standalone gateway waits at startup for the nodes to report their names and IDs."""
@@ -37,6 +39,20 @@ class ServedCluster(NamedTuple):
 
     txn_ops_max: int = TXN_OPS_MAX
     """The most compares, or operations per branch, in a transaction."""
+
+    progress_s: float = PROGRESS_S
+    """The interval of progress notifications for idle watches."""
+
+    sole_member: SoleMember | None = None
+    """How to list the node, if the cluster has only one and cannot grow."""
+
+
+class Listener(NamedTuple):
+    """A bound socket on which to accept clients, with its TLS context or None for plaintext."""
+
+    socket: socket.socket
+    tls: SSLContext | None
+    access: Access = Access.FULL
 
 
 def exit_on_stop_signals() -> None:
@@ -66,10 +82,9 @@ def cluster_at(endpoints: list[str], url: str, encryption: Encryption) -> Served
 
 
 def serve(
-    listener: socket.socket,
+    listeners: Sequence[Listener],
     cluster: ServedCluster,
     operator: Target,
-    tls: SSLContext | None = None,
     stopping: socket.socket | None = None,
     report: DropReporter | None = None,
 ) -> None:
@@ -78,22 +93,20 @@ def serve(
     The connection limit is derived from the soft file descriptor limit, so raise that first.
 
     Args:
-        listener: The bound socket on which to accept clients.
+        listeners: Where to accept clients.
         cluster: The nodes to forward requests to.
         operator: The gateway's own client settings and credentials. They are used for background
             work and to log in users who present a TLS client certificate.
-        tls: The TLS context, or None for plaintext.
-        stopping: A socket that becomes readable when the parent node exits.
+        stopping: A socket that becomes readable when the gateway's node exits.
         report: Called when a limit refuses or closes a connection.
     """
-    uvloop.run(_serve(listener, cluster, operator, tls, stopping, report))
+    uvloop.run(_serve(listeners, cluster, operator, stopping, report))
 
 
 async def _serve(
-    listener: socket.socket,
+    listeners: Sequence[Listener],
     cluster: ServedCluster,
     operator: Target,
-    tls: SSLContext | None,
     stopping: socket.socket | None,
     report: DropReporter | None,
 ) -> None:
@@ -118,11 +131,14 @@ async def _serve(
             cluster.own,
             directory=cluster.directory,
             txn_ops_max=cluster.txn_ops_max,
+            progress_s=cluster.progress_s,
+            sole_member=cluster.sole_member,
         ) as api,
     ):
         if stopped.is_set():
             return
         port = Port(api, ConnectionTracker(connection_limit(), report=report))
-        await port.open(listener, tls)
+        for listener in listeners:
+            await port.open(*listener)
         await stopped.wait()
         await port.close()

@@ -2,11 +2,12 @@
 
 from collections.abc import Sequence
 from contextlib import suppress
+from typing import NamedTuple
 from urllib.parse import urlsplit
 
 from ....client import AsyncClerk, KvorumError, ListedMember, op
 from ....config import LAG_MAX, NodeAddress
-from ..calls import Context
+from ..calls import CallFailed, Context, StatusCode
 from ..protobuf.etcdserverpb_pb2 import (
     Member,
     MemberAddRequest,
@@ -37,6 +38,14 @@ CHANGE_TIMEOUT_S = 5.0
 """How long a call such as MemberAdd waits for its change to appear in the polled member list."""
 
 
+class SoleMember(NamedTuple):
+    """The name and URLs that etcd clients see instead of those of a private node."""
+
+    name: str
+    peer_urls: Sequence[str]
+    client_urls: Sequence[str]
+
+
 async def register_node(clerk: AsyncClerk, view: ClusterView, own: NodeAddress) -> None:
     """Fill in this node's name and client address in the cluster's member list, if missing.
 
@@ -63,7 +72,8 @@ async def register_node(clerk: AsyncClerk, view: ClusterView, own: NodeAddress) 
 class ClusterService:
     """Implements MemberList, MemberAdd, MemberRemove, MemberUpdate and MemberPromote."""
 
-    def __init__(self, callers: Callers, view: ClusterView) -> None:
+    def __init__(self, callers: Callers, view: ClusterView, sole: SoleMember | None = None) -> None:
+        self._sole = sole
         self._callers = callers
         self._view = view
 
@@ -135,6 +145,9 @@ class ClusterService:
         Raises CallFailed unless there is exactly one valid URL, or if a member other than `node`
         already has that address.
         """
+        if self._sole:
+            reason = "`kvorum etcd serve` has no peers: use `kvorum up --etcd` for a cluster"
+            raise CallFailed(StatusCode.UNIMPLEMENTED, reason)
         (peer,) = map(_parse_address, urls) if len(urls) == 1 else ("",)
         if not peer:
             raise failed(MEMBER_BAD_URLS)
@@ -153,6 +166,9 @@ class ClusterService:
 
     def _members(self) -> list[Member]:
         """Return all members, including those that are down or were never started."""
+        if self._sole:
+            name, peers, clients = self._sole
+            return [Member(ID=self._view.member_id, name=name, peerURLs=peers, clientURLs=clients)]
         return [
             Member(
                 ID=node,

@@ -18,7 +18,7 @@ from ..protobuf import etcdserverpb_pb2, healthpb_pb2, v3electionpb_pb2, v3lockp
 from ..spool import Spool
 from .auth import AuthService
 from .callers import Callers
-from .cluster import ClusterService, register_node
+from .cluster import ClusterService, SoleMember, register_node
 from .concurrency import Candidates, ElectionService, LockService
 from .errors import to_etcd_error
 from .health import HealthService
@@ -52,6 +52,7 @@ async def serving(
     directory: Path | None = None,
     txn_ops_max: int = TXN_OPS_MAX,
     progress_s: float = PROGRESS_S,
+    sole_member: SoleMember | None = None,
 ) -> AsyncIterator[Api]:
     """Start the etcd services, yield the `Api` that exposes them, and stop them on exit.
 
@@ -63,6 +64,7 @@ async def serving(
         directory: Where to create temporary files for large responses, or None for the default.
         txn_ops_max: The maximum length of a transaction's compare list and of each branch.
         progress_s: The interval of progress notifications for idle watches.
+        sole_member: How to list the node, if the cluster has only one and cannot grow.
     """
     view, callers = ClusterView(nodes, client_url, own, clerk.target.encryption), Callers(clerk)
     spool, health = Spool(directory), HealthService(clerk, view)
@@ -75,7 +77,7 @@ async def serving(
         **_lease_handlers(leases),
         **_concurrency_handlers(LockService(candidates, kv), ElectionService(candidates)),
         **_cluster_handlers(
-            ClusterService(callers, view), MaintenanceService(callers, view, directory)
+            ClusterService(callers, view, sole_member), MaintenanceService(callers, view, directory)
         ),
         **_auth_handlers(AuthService(callers, view)),
         "Health/Check": ("", health.check),

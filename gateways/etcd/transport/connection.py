@@ -137,6 +137,7 @@ class GrpcConnection(asyncio.Protocol):
         scheduler: Shares the gateway between the port's connections.
         message_bytes_max: Returns the current size limit for one request message.
         metrics: Counts the calls and the traffic.
+        has_certificate_login: Whether a client's certificate identifies a user.
     """
 
     def __init__(
@@ -146,10 +147,13 @@ class GrpcConnection(asyncio.Protocol):
         scheduler: Scheduler,
         message_bytes_max: Callable[[], int],
         metrics: CallMetrics,
+        *,
+        has_certificate_login: bool,
     ) -> None:
         self._methods, self._tracker, self._scheduler = methods, tracker, scheduler
         self._message_bytes_max = message_bytes_max
         self._metrics = metrics
+        self._has_certificate_login = has_certificate_login
         self._loop = asyncio.get_running_loop()
         self._http2 = Http2Connection()
         self._calls: dict[int, OpenCall] = {}
@@ -175,7 +179,8 @@ class GrpcConnection(asyncio.Protocol):
         """Record the client's identity and start tracking the connection."""
         self._transport = cast("Transport", transport)
         host, port, *_ = transport.get_extra_info("peername") or ("", 0)  # None if disconnected
-        self._identity = f"{host}:{port}", _common_name(transport.get_extra_info("peercert") or {})
+        certificate = transport.get_extra_info("peercert") if self._has_certificate_login else None
+        self._identity = f"{host}:{port}", _common_name(certificate or {})
         self._tracker.admit(self)
 
     def data_received(self, data: bytes) -> None:

@@ -6,6 +6,7 @@ import ssl
 from asyncio import StreamReader, StreamReaderProtocol, Transport
 from collections.abc import Callable
 from contextlib import suppress
+from enum import Enum, auto
 from functools import partial
 from pathlib import Path
 from typing import cast
@@ -43,6 +44,16 @@ batch would exhaust the reserved descriptors.
 KEEPALIVE_IDLE_S, KEEPALIVE_INTERVAL_S, KEEPALIVE_PROBES = 30, 10, 3
 """These disconnect a client that is unreachable or stops reading for a minute."""
 
+MONITORING_PATHS = ("/metrics", "/health", "/livez", "/readyz")
+
+
+class Access(Enum):
+    """What the clients of a listening socket can do."""
+
+    FULL = auto()
+    NO_CERTIFICATE_LOGIN = auto()  # a certificate admits a client, but does not identify a user
+    MONITORING = auto()  # only metrics and health checks
+
 
 class Port:
     """Serves etcd API methods over gRPC and JSON, and the gateway's `/metrics`, on one port.
@@ -60,13 +71,19 @@ class Port:
         self._metrics = CallMetrics(api.methods)
         self._json_api = JsonApi(api.methods, self._metrics)
         self._scheduler = Scheduler()
+        self._servers: list[asyncio.Server] = []
 
-    async def open(self, listener: socket.socket, tls: ssl.SSLContext | None = None) -> None:
-        """Start accepting connections on a bound socket."""
+    async def open(
+        self,
+        listener: socket.socket,
+        tls: ssl.SSLContext | None = None,
+        access: Access = Access.FULL,
+    ) -> None:
+        """Start accepting connections on a bound socket. Several sockets share the limits."""
         # uvloop accepts only one connection per socket and iteration, so use several duplicates.
-        self._servers = [
+        self._servers += [
             await asyncio.get_running_loop().create_server(
-                lambda: ProtocolDetector(self.connections, self._protocol_for),
+                lambda: ProtocolDetector(self.connections, partial(self._protocol_for, access)),
                 sock=duplicate,
                 backlog=socket.SOMAXCONN,
                 ssl=tls,
@@ -87,7 +104,11 @@ class Port:
         for connection in self.connections:
             connection.abort()
 
-    async def _handle_http(self, malformed: MalformedCount, request: HttpRequest) -> HttpResponse:
+    async def _handle_http(
+        self, access: Access, malformed: MalformedCount, request: HttpRequest
+    ) -> HttpResponse:
+        if access is Access.MONITORING and not request.path.startswith(MONITORING_PATHS):
+            return HttpResponse(404, "text/plain", b"Not Found\n")
         if request.path == "/metrics":
             others = [*await self._api.node_metrics(), *self._metrics.collect()]
             return GatewayMetrics(self.connections, others).respond(request)
@@ -101,17 +122,18 @@ class Port:
                 return response._replace(headers=(("Connection", "close"),))
         return response
 
-    def _protocol_for(self, first_bytes: bytes) -> asyncio.Protocol:
-        if first_bytes.startswith(PREFACE):
+    def _protocol_for(self, access: Access, first_bytes: bytes) -> asyncio.Protocol:
+        if first_bytes.startswith(PREFACE) and access is not Access.MONITORING:
             return GrpcConnection(
                 self._methods,
                 self.connections,
                 self._scheduler,
                 self._message_bytes_max,
                 self._metrics,
+                has_certificate_login=access is Access.FULL,
             )
         body_bytes_max = JSON_EXPANSION * self._message_bytes_max()
-        handle = partial(self._handle_http, MalformedCount())
+        handle = partial(self._handle_http, access, MalformedCount())
         server = HttpServer(handle, body_bytes_max, self.connections)
         return StreamReaderProtocol(StreamReader(), server.serve)
 

@@ -1,0 +1,342 @@
+"""`kvorum etcd serve`: a single node that takes the place of the etcd binary (decision 0082)."""
+
+import os
+import re
+import socket
+import ssl
+import tempfile
+from contextlib import ExitStack, suppress
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, NamedTuple
+from urllib.parse import urlsplit
+
+import click
+
+from ...actors.host.logging import EventLog
+from ...actors.host.systemd import Notifier
+from ...client.target import operator_target
+from ...cluster.private_node import has_data, private_node
+from ...config import BYTES_MAX, ConfigError, EtcdSettings, LimitSettings
+from ...kv.commands.validate import LIST_LENGTH_MAX
+from ...messages.client import VALUE_BYTES_LIMIT
+from ...platforms import exit_with_parent
+from ..commands import VERSION, Command
+from ..output import ExitCode, report, warn
+from .etcd import prepare_gateway_process
+from .etcd_flags import read_flags
+from .selection import require_etcd_extra
+
+if TYPE_CHECKING:
+    from ...gateways.etcd.gateway import Listener
+
+DEFAULT_QUOTA_BYTES = 2 * 2**30
+FOREVER_MS = 10**12
+
+UNITS_S = {"h": 3_600, "ms": 1e-3, "m": 60, "s": 1, "us": 1e-6, "ns": 1e-9}
+TLS_VERSIONS = {"TLS1.2": ssl.TLSVersion.TLSv1_2, "TLS1.3": ssl.TLSVersion.TLSv1_3}
+LOG_LEVELS = {"debug": "debug", "info": "info", "warn": "warning"} | dict.fromkeys(
+    ("error", "panic", "fatal"), "error"
+)
+
+PEM_FILE = click.Path(exists=True, dir_okay=False, path_type=Path)
+
+
+class Url(NamedTuple):
+    """An address in a flag such as --listen-client-urls."""
+
+    scheme: str
+    host: str
+    port: int
+
+    def __str__(self) -> str:
+        host = f"[{self.host}]" if ":" in self.host else self.host
+        return f"{self.scheme}://{host}:{self.port}"
+
+
+class Options(NamedTuple):
+    """The values of the supported flags."""
+
+    name: str
+    data_dir: Path | None
+    listen_client_urls: list[Url]
+    listen_client_http_urls: list[Url]
+    listen_metrics_urls: list[Url]
+    advertise_client_urls: list[Url]
+    listen_peer_urls: str
+    initial_advertise_peer_urls: str
+    initial_cluster: str
+    initial_cluster_state: str
+    cert_file: Path | None
+    key_file: Path | None
+    trusted_ca_file: Path | None
+    client_cert_auth: bool
+    auto_tls: bool
+    tls_min_version: str
+    tls_max_version: str
+    quota_backend_bytes: int
+    max_request_bytes: int
+    max_txn_ops: int
+    auto_compaction_mode: str
+    auto_compaction_retention: str
+    watch_progress_notify_interval: str
+    log_level: str
+    log_format: str
+
+
+class EtcdCommand(Command):
+    """A command whose options are given as etcd's flags, variables or config file."""
+
+    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        if ctx.resilient_parsing:
+            return super().parse_args(ctx, args)
+        for argument in args:
+            if match := re.fullmatch(r"--?(h|help|version)(=true)?", argument):
+                return super().parse_args(ctx, ["--version" if match[1] == "version" else "--help"])
+        names = {name.removeprefix("--") for option in self.params for name in option.opts}
+        others = [argument for argument in args if argument != "--json"]
+        flags = read_flags(others, os.environ, names - {"json", "version"}, warn)
+        options = [f"--{name}={value}" for name, value in flags.items()]
+        return super().parse_args(ctx, ["--json", *options] if "--json" in args else options)
+
+
+def _urls(text: str) -> list[Url]:
+    return [_url(part.strip()) for part in text.split(",")] if text else []
+
+
+def _url(text: str) -> Url:
+    with suppress(ValueError):
+        url = urlsplit(text)
+        is_http = url.scheme in {"http", "https"} and url.path in {"", "/"}
+        if is_http and url.hostname and url.port is not None:
+            return Url(url.scheme, url.hostname, url.port)
+    raise ValueError(f"{text!r} must be http://HOST:PORT or https://HOST:PORT")
+
+
+def _print_version(ctx: click.Context, _: click.Parameter, is_given: bool) -> None:  # noqa: FBT001
+    if is_given and not ctx.resilient_parsing:
+        require_etcd_extra()
+        from ...gateways.etcd.services import maintenance  # noqa: PLC0415 - needs the extra
+
+        click.echo(f"etcd Version: {maintenance.VERSION}\nKvorum Version: {VERSION}")
+        ctx.exit()
+
+
+URLS: dict[str, Any] = {"type": _urls, "metavar": "URLS"}
+BOOLEAN: dict[str, Any] = {"type": bool, "default": False, "metavar": "[=BOOL]"}
+
+
+@click.command(
+    cls=EtcdCommand,
+    context_settings={"show_default": True},
+    examples=[
+        "kvorum etcd serve --data-dir /tmp/etcd --listen-client-urls http://127.0.0.1:2379",
+        "TEST_ASSET_ETCD=$(which kvorum-etcd) go test ./...",
+    ],
+    exit_codes={ExitCode.OK: "Stopped by a signal.", ExitCode.FAILED: "The node failed."},
+)
+@click.option("--name", default="default", help="The member's name.")
+@click.option(
+    "--data-dir", type=click.Path(file_okay=False, path_type=Path), help="Default: NAME.etcd."
+)
+@click.option("--config-file", metavar="FILE", expose_value=False, help="Replaces all other flags.")
+@click.option(
+    "--listen-client-urls", **URLS, default="http://localhost:2379", help="Port 0 is any free port."
+)
+@click.option("--listen-client-http-urls", **URLS, default="", help="More URLs for clients.")
+@click.option("--listen-metrics-urls", **URLS, default="", help="For metrics and health checks.")
+@click.option("--advertise-client-urls", **URLS, default="", help="Default: the listen URLs.")
+@click.option("--listen-peer-urls", default="http://localhost:2380", help="Listed, but not opened.")
+@click.option("--initial-advertise-peer-urls", default="", help="Default: --listen-peer-urls.")
+@click.option("--initial-cluster", default="", help="May name only this member.")
+@click.option("--initial-cluster-state", type=click.Choice(["new", "existing"]), default="new")
+@click.option("--cert-file", type=PEM_FILE, help="The certificate chain for https URLs.")
+@click.option("--key-file", type=PEM_FILE, help="Its private key.")
+@click.option("--trusted-ca-file", type=PEM_FILE, help="Require client certificates from this CA.")
+@click.option("--client-cert-auth", **BOOLEAN, help="Identify users by their certificates.")
+@click.option("--auto-tls", **BOOLEAN, help="Generate a certificate at every start.")
+@click.option("--tls-min-version", type=click.Choice(TLS_VERSIONS), default="TLS1.2")
+@click.option("--tls-max-version", type=click.Choice(TLS_VERSIONS), default="TLS1.3")
+@click.option("--quota-backend-bytes", default=DEFAULT_QUOTA_BYTES, help="Negative for no quota.")
+@click.option(
+    "--max-request-bytes", type=click.IntRange(1), default=LimitSettings().value_bytes_max
+)
+@click.option("--max-txn-ops", type=click.IntRange(1), default=EtcdSettings().txn_ops_max)
+@click.option(
+    "--auto-compaction-mode", type=click.Choice(["periodic", "revision"]), default="periodic"
+)
+@click.option("--auto-compaction-retention", default="0", help="Such as 5m. 0 keeps all history.")
+@click.option(
+    "--watch-progress-notify-interval",
+    "--experimental-watch-progress-notify-interval",
+    default="1m",
+)
+@click.option("--log-level", type=click.Choice(LOG_LEVELS), default="info")
+@click.option("--log-format", type=click.Choice(["console", "json"]), default="console")
+@click.option("--supervisor", type=int, hidden=True)
+@click.option(
+    "--version",
+    is_flag=True,
+    expose_value=False,
+    callback=_print_version,
+    help="Print the version.",
+)
+def serve(supervisor: int | None, **flags: Any) -> None:  # noqa: ANN401 - typed by Options
+    """Run a single node in place of the etcd binary.
+
+    It accepts etcd's flags, ETCD_* variables and config file. An etcd flag that is not listed here
+    is an error if ignoring it would weaken security or durability, and a warning otherwise. The
+    program `kvorum-etcd` is the same command, for tools that need the path of an executable.
+    """
+    if supervisor:
+        exit_with_parent(supervisor)
+    prepare_gateway_process()
+    from ...gateways.etcd import gateway  # noqa: PLC0415 - needs the extra
+    from ...gateways.etcd.services.cluster import SoleMember  # noqa: PLC0415
+    from ...gateways.etcd.services.watch import PROGRESS_S  # noqa: PLC0415
+
+    options, notifier = Options(**flags), Notifier.from_environment()
+    directory = options.data_dir or Path(f"{options.name}.etcd")
+    _check_membership(options, directory)
+    settings = _node_settings(options)
+    progress_s = _seconds(
+        "--watch-progress-notify-interval", options.watch_progress_notify_interval, "ns"
+    )
+    with ExitStack() as stack:
+        listeners, urls = _listen(options, stack)
+        config, exited = stack.enter_context(private_node(directory, settings))
+        advertised = [str(url) for url in options.advertise_client_urls if url.port] or urls
+        peers = options.initial_advertise_peer_urls or options.listen_peer_urls
+        cluster = gateway.ServedCluster(
+            config.nodes,
+            config.etcd_url,
+            config.nodes[0].node_id,
+            config.data_directory,
+            config.etcd.txn_ops_max,
+            max(progress_s or PROGRESS_S, 0.1),  # etcd has the same minimum
+            SoleMember(options.name, peers.split(","), advertised),
+        )
+        log = EventLog(options.name, config.logging.level, config.logging.format)
+        report(f"ready to serve client requests at {','.join(urls)}", urls=urls)
+        notifier.ready()
+        gateway.serve(listeners, cluster, operator_target(config), exited, log.report_growth)
+
+
+def _check_membership(options: Options, directory: Path) -> None:
+    names = {member.partition("=")[0] for member in options.initial_cluster.split(",") if member}
+    if others := sorted(names - {options.name}):
+        raise ConfigError(
+            f"--initial-cluster lists {', '.join(others)}, but this command runs only the single"
+            f" member {options.name}: use `kvorum up --etcd` for a replicated cluster"
+        )
+    if options.initial_cluster_state == "existing" and not has_data(directory):
+        raise ConfigError(
+            f"--initial-cluster-state is existing, but {directory} has no Kvorum data, and this"
+            " command cannot join a cluster"
+        )
+
+
+def _node_settings(options: Options) -> dict[str, object]:
+    history_s = _seconds("--auto-compaction-retention", options.auto_compaction_retention, "h")
+    if history_s and options.auto_compaction_mode == "revision":
+        warn("ignoring --auto-compaction-mode=revision: history is kept until a client compacts it")
+        history_s = 0
+    quota_bytes = max(0, options.quota_backend_bytes or DEFAULT_QUOTA_BYTES)
+    request_bytes = _at_most("--max-request-bytes", options.max_request_bytes, VALUE_BYTES_LIMIT)
+    return {
+        "storage": {
+            "quota_bytes": _at_most("--quota-backend-bytes", quota_bytes, BYTES_MAX),
+            "history_ms": round(min(history_s * 1_000 or FOREVER_MS, FOREVER_MS)),
+            "history_bytes": BYTES_MAX,
+        },
+        "limits": {"value_bytes_max": request_bytes},
+        "etcd": {"txn_ops_max": _at_most("--max-txn-ops", options.max_txn_ops, LIST_LENGTH_MAX)},
+        "logging": {
+            "level": LOG_LEVELS[options.log_level],
+            "format": "json" if options.log_format == "json" else "human",
+        },
+    }
+
+
+def _at_most(flag: str, value: int, limit: int) -> int:
+    if value > limit:
+        warn(f"lowering {flag} to {limit}, which is Kvorum's maximum")
+    return min(value, limit)
+
+
+def _seconds(flag: str, text: str, default_unit: str) -> float:
+    part = rf"(\d+(?:\.\d+)?)({'|'.join(UNITS_S)})"
+    duration = text + default_unit if text.isdecimal() else text
+    if not re.fullmatch(f"(?:{part})+", duration):
+        raise ConfigError(f"{flag} is {text!r}: it must be a duration such as 500ms or 1h30m")
+    return sum(float(number) * UNITS_S[unit] for number, unit in re.findall(part, duration))
+
+
+def _listen(options: Options, stack: ExitStack) -> tuple[list["Listener"], list[str]]:
+    """Open all ports. Also return --listen-client-urls, with the ports that were assigned."""
+    from ...gateways.etcd.gateway import Listener  # noqa: PLC0415 - needs the extra
+    from ...gateways.etcd.transport.port import Access  # noqa: PLC0415
+
+    clients = options.listen_client_urls + options.listen_client_http_urls
+    _check_tls_flags(options, clients)
+    tls = _tls(options)
+    client_access = Access.FULL if options.client_cert_auth else Access.NO_CERTIFICATE_LOGIN
+    listeners, bound = [], []
+    for urls, access in (
+        (clients, client_access),
+        (options.listen_metrics_urls, Access.MONITORING),
+    ):
+        for url in urls:
+            if url.scheme == "https" and not tls:
+                raise ConfigError(f"{url} needs --cert-file and --key-file, or --auto-tls")
+            server = stack.enter_context(_bind(url))
+            listeners.append(Listener(server, tls if url.scheme == "https" else None, access))
+            bound.append(str(url._replace(port=server.getsockname()[1])))
+    return listeners, bound[: len(options.listen_client_urls)]
+
+
+def _bind(url: Url) -> socket.socket:
+    family = socket.AF_INET6 if ":" in url.host else socket.AF_INET
+    is_dual = url.host == "::" and socket.has_dualstack_ipv6()
+    try:
+        return socket.create_server((url.host, url.port), family=family, dualstack_ipv6=is_dual)
+    except OSError as error:
+        raise ConfigError(f"cannot listen at {url}: {error.strerror}") from None
+
+
+def _check_tls_flags(options: Options, clients: list[Url]) -> None:
+    if options.client_cert_auth and not options.trusted_ca_file:
+        raise ConfigError("--client-cert-auth needs --trusted-ca-file")
+    if options.tls_min_version > options.tls_max_version:
+        raise ConfigError("--tls-min-version must not be greater than --tls-max-version")
+    if options.cert_file or options.key_file or options.trusted_ca_file or options.auto_tls:
+        plain = [url for url in clients if url.scheme == "http"]
+        if plain == clients:
+            raise ConfigError(
+                "the TLS flags would have no effect: use https in --listen-client-urls"
+            )
+        for url in plain:
+            warn(f"{url} serves clients without TLS or client certificates")
+
+
+def _tls(options: Options) -> ssl.SSLContext | None:
+    from ...gateways.etcd.transport.port import tls_context  # noqa: PLC0415 - needs the extra
+
+    try:
+        if options.cert_file:
+            context = tls_context(options.cert_file, options.key_file, options.trusted_ca_file)
+        elif options.auto_tls:
+            from ...gateways.etcd.certificates import issue, new_authority  # noqa: PLC0415
+
+            with tempfile.NamedTemporaryFile("w") as file:
+                file.write(issue(new_authority("etcd"), "etcd", options.listen_client_urls[0].host))
+                file.flush()
+                context = tls_context(Path(file.name), None, options.trusted_ca_file)
+        else:
+            return None
+    except OSError as error:
+        raise ConfigError(
+            f"cannot load --cert-file, --key-file or --trusted-ca-file: {error}"
+        ) from None
+    context.minimum_version = TLS_VERSIONS[options.tls_min_version]
+    context.maximum_version = TLS_VERSIONS[options.tls_max_version]
+    return context

@@ -1,0 +1,151 @@
+"""The single node behind `kvorum etcd serve`, which only its owner can reach (decision 0082)."""
+
+import os
+import socket
+import subprocess
+import sys
+from collections.abc import Iterator, Mapping
+from contextlib import ExitStack, closing, contextmanager, suppress
+from pathlib import Path
+from typing import NamedTuple
+
+import yaml
+
+from ..actors.host.first_start import is_first_start
+from ..actors.net.curve import configured_encryption
+from ..actors.net.keys import FILE as KEY_FILE
+from ..actors.net.keys import sync_directory
+from ..client.status import StatusPoller
+from ..config import CONFIG_FILE, PREFIX, Config, ConfigError, load, local_nodes
+from ..platforms import child_options
+from ..storage.identity import has_joined
+from .bootstrap import bootstrap_new_nodes
+from .data_directory import GITIGNORE, GITIGNORE_TEXT, LOCK, acquire_supervisor_lock, read_record
+from .handle import ClusterHandle, OperationError, Selector
+from .testing import EXIT_TIMEOUT_S, LAUNCHER, ClusterFailed, reserve_ports
+
+SUBDIRECTORY = "kvorum"
+POLL_INTERVAL_S = 0.05
+
+
+class PrivateNode(NamedTuple):
+    """A running node's config, and a socket that becomes readable when the node exits."""
+
+    config: Config
+    exited: socket.socket
+
+
+def has_data(directory: Path) -> bool:
+    """Return whether `private_node` has created a cluster in this directory."""
+    return has_joined(directory / SUBDIRECTORY / "node1")
+
+
+@contextmanager
+def private_node(directory: Path, settings: Mapping[str, object]) -> Iterator[PrivateNode]:
+    """Run a one-node cluster in a child process, and enter the `with` body once it has a leader.
+
+    Args:
+        directory: The data is kept in a subdirectory of it. Both are created if necessary.
+        settings: Sections of config.yaml. KVORUM_* variables have no effect.
+
+    Raises:
+        ConfigError: The directory is in use, or holds other or incomplete data.
+        OperationError: The node failed.
+    """
+    data = _claim(directory.absolute())
+    with ExitStack() as stack:
+        try:
+            config = _write_config(data, settings, reserve_ports(1, stack))
+        except ClusterFailed as error:
+            raise OperationError(str(error)) from None
+        ClusterHandle(config, Selector()).ensure_key()
+        is_new = is_first_start(data)
+        if not is_new and not has_data(directory):
+            raise ConfigError(
+                f"{data} has lost its node's data: restore it, or delete the directory"
+            )
+        exited, held_by_node = socket.socketpair()
+        stack.enter_context(exited)
+        with held_by_node:
+            process = _spawn(data, held_by_node)
+        stack.callback(_stop, process)
+        if is_new:
+            bootstrap_new_nodes(config, float("inf"), lambda: process.poll() is None)
+        _wait_for_leader(config, process)
+        yield PrivateNode(config, exited)
+    if process.returncode:
+        raise _failure(process)
+
+
+def _claim(directory: Path) -> Path:
+    # Starting empty next to existing data would look as if all keys had been lost.
+    if (directory / "member").is_dir():
+        raise ConfigError(
+            f"{directory} holds etcd's data, which Kvorum cannot open: use another --data-dir, and"
+            " copy the data with `kvorum etcd import`"
+        )
+    if (directory / KEY_FILE).exists():
+        raise ConfigError(
+            f"{directory} is the data directory of a Kvorum cluster: use another --data-dir, or run"
+            " `kvorum up --etcd`"
+        )
+    data = directory / SUBDIRECTORY
+    if read_record(data) or (any(data.glob("*")) and not (data / LOCK).exists()):
+        raise ConfigError(f"{data} holds other files: use another --data-dir")
+    for path in reversed((data, *data.parents)):
+        if not path.exists():
+            path.mkdir(mode=0o700, exist_ok=True)
+            sync_directory(path.parent)
+    if not acquire_supervisor_lock(data):
+        raise ConfigError(f"{directory} is in use: stop that server, or use another --data-dir")
+    (data / GITIGNORE).write_text(GITIGNORE_TEXT)
+    return data
+
+
+def _write_config(data: Path, settings: Mapping[str, object], base_port: int) -> Config:
+    node = local_nodes(base_port, 1)[0]._asdict()
+    node["id"] = node.pop("node_id")
+    private = {
+        "data_directory": ".",
+        "nodes": [node],
+        # The handshake needs the port's public key, which only cluster.key reveals. Without
+        # encryption, any local user could bypass the gateway's client certificates.
+        "security": {"client_encryption": "always"},
+        "web": {"access": "none"},
+    }
+    file = data / CONFIG_FILE
+    file.write_text("# Rewritten at every start.\n" + yaml.safe_dump({**settings, **private}))
+    return load(file, environment={})
+
+
+def _spawn(data: Path, inherited: socket.socket) -> subprocess.Popen[bytes]:
+    command = [sys.executable, str(LAUNCHER), "node", "run", "node1"]
+    command += ["--config", str(data / CONFIG_FILE), "--supervisor", str(os.getpid())]
+    return subprocess.Popen(  # noqa: S603 - our own command
+        command,
+        stdin=subprocess.DEVNULL,
+        env={name: value for name, value in os.environ.items() if not name.startswith(PREFIX)},
+        pass_fds=[inherited.fileno()],
+        **child_options(),
+    )
+
+
+def _wait_for_leader(config: Config, process: subprocess.Popen[bytes]) -> None:
+    endpoints = {node.name: node.client for node in config.nodes}
+    with closing(StatusPoller(endpoints, POLL_INTERVAL_S, configured_encryption(config))) as poller:
+        while not any(report.status.leader for report in poller.reports().values()):
+            if process.poll() is not None:
+                raise _failure(process)
+            poller.turn(POLL_INTERVAL_S)
+
+
+def _stop(process: subprocess.Popen[bytes]) -> None:
+    process.terminate()
+    with suppress(subprocess.TimeoutExpired):
+        process.wait(EXIT_TIMEOUT_S)
+    process.kill()
+    process.wait()
+
+
+def _failure(process: subprocess.Popen[bytes]) -> OperationError:
+    return OperationError(f"the node exited with status {process.returncode}: see its log above")
