@@ -21,8 +21,9 @@ from ..platforms import child_options
 from ..storage.identity import has_joined
 from .bootstrap import bootstrap_new_nodes
 from .data_directory import GITIGNORE, GITIGNORE_TEXT, LOCK, acquire_supervisor_lock, read_record
+from .detach import LAUNCHER
 from .handle import ClusterHandle, OperationError, Selector
-from .testing import EXIT_TIMEOUT_S, LAUNCHER, ClusterFailed, reserve_ports
+from .testing import EXIT_TIMEOUT_S, ClusterFailed, reserve_ports
 
 SUBDIRECTORY = "kvorum"
 POLL_INTERVAL_S = 0.05
