@@ -44,7 +44,7 @@ CONFIG = {
     "web": {"access": "none"},
     # Flushes, snapshots and the removal of sealed regions must all happen within a short run.
     "storage": {"flush_ms": 1000, "history_ms": 120_000},
-    "replication": {"log_trailing_entries": 200, "log_behind_bytes_max": 0},
+    "replication": {"log_trailing_entries": 0},
 }
 
 
