@@ -17,7 +17,7 @@ PYTEST := $(BIN)/python -m pytest --numprocesses=$(WORKERS) --dist=worksteal
 NEEDED := Kvorum needs Python 3.11 or newer with its venv module: \
 	install python3.11 and python3.11-venv, or choose another one with make PYTHON=...
 
-.PHONY: help env up test sim lint coverage docs check wheel check-compiled clean
+.PHONY: help env up test sim lint coverage docs check wheel check-compiled etcd-reference clean
 
 help:
 	@echo 'make up        Install into .venv and run a three-node cluster'
@@ -30,6 +30,7 @@ help:
 	@echo 'make check     Run lint, docs, test and coverage, then the slow tests (what CI runs)'
 	@echo 'make wheel     Build a compiled wheel into build/wheel; needs a C compiler'
 	@echo 'make check-compiled  Run the torture and the cluster tests on that wheel'
+	@echo 'make etcd-reference  Build etcd 3.7 and etcdutl into build/reference; needs Go'
 	@echo 'make clean     Remove .venv and the caches'
 
 env: $(TOOLS)
@@ -83,6 +84,10 @@ wheel: $(NODES)
 check-compiled: env $(if $(WHEEL),,wheel)
 	@$(BIN)/python -m tests.compiled $(or $(WHEEL),build/wheel/*.whl) \
 		--numprocesses=$(WORKERS) --dist=worksteal $(TESTS)
+
+etcd-reference:
+	go build -C tests/etcd/reference -o '$(CURDIR)/build/reference/etcd' go.etcd.io/etcd/server/v3
+	go build -C tests/etcd/reference -o '$(CURDIR)/build/reference/etcdutl' go.etcd.io/etcd/etcdutl/v3
 
 clean:
 	rm -rf .venv .coverage .hypothesis .mypy_cache .pytest_cache .ruff_cache build
