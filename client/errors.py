@@ -216,6 +216,8 @@ EXCEPTIONS: dict[ErrorCode, type[NotApplied]] = {
     ErrorCode.NOT_LEADER: Unavailable,
     ErrorCode.STOPPING: Unavailable,
     ErrorCode.REGION_NOT_FOUND: Unavailable,
+    ErrorCode.IMPORTING: Unavailable,
+    ErrorCode.NOT_EMPTY: InvalidRequest,
     ErrorCode.OVERLOADED: Overloaded,
     ErrorCode.QUEUE_FULL: Overloaded,
     ErrorCode.DISK_FULL: DiskFull,

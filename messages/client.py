@@ -313,6 +313,7 @@ class Status(NamedTuple):
     regions: Natural = 0  # in this node's catalog; 0 unless a sharded space exists
     size: Natural = 0  # the bytes of the region's current keys and values, without users and roles
     keys: Natural = 0  # the number of those keys
+    importing: Natural = 0  # 1 while an unfinished import keeps clients out
 
 
 class BootstrapRequest(NamedTuple):

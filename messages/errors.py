@@ -85,6 +85,16 @@ class ErrorCode(IntEnum):
         "a region needs this node for its quorum; repair or move its peers, or force the change",
     )
 
+    # Imports.
+    IMPORTING = 45, "an import has not finished; wait for it, or run `kvorum etcd import` again"
+    NOT_EMPTY = (
+        46,
+        (
+            "the cluster is not empty: it has keys, leases or spaces, or has already reached the"
+            " source's revision; import into a new cluster"
+        ),
+    )
+
     # Detected by the client; these never appear on the wire.
     UNAVAILABLE = 64, "no leader responded before the timeout; the cluster may have no quorum"
     ENCRYPTED = 65, "this is a peer port, not a client port, or the servers require public_key"

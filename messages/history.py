@@ -73,6 +73,12 @@ class Record(NamedTuple):
         """
         return max(0, -self.expiry)
 
+    def is_possible_at(self, revision: int) -> bool:
+        """Return whether a store at `revision` could have a key with these revisions."""
+        return (
+            0 < self.create_revision <= self.mod_revision <= revision and 0 < self.version < 2**62
+        )
+
 
 class Chunk(NamedTuple):
     """The result of one storage read: as many keys of a range as a bounded amount of work allows.

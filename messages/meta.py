@@ -92,7 +92,7 @@ Nodes that are not listed have the addresses in config.yaml.
 
 
 class BackupRecord(NamedTuple):
-    """Records when the cluster was last backed up, and which backup was last restored.
+    """Records when the cluster was last backed up, and what was last restored or imported.
 
     The record itself is not included in backups.
     """
@@ -101,6 +101,8 @@ class BackupRecord(NamedTuple):
     restore_fingerprint: int = 0  # identifies the backup that was restored
     restore_revision: int = 0  # at which the restore began or finished; 0 if there is none
     is_restore_finished: int = 0
+    import_fingerprint: int = 0  # identifies the data that was imported
+    is_importing: int = 0  # that import has begun and not finished
 
 
 class Meta(NamedTuple):

@@ -38,6 +38,8 @@ REJECTED = {
     ErrorCode.LAST_VOTER,
     ErrorCode.MEMBER_EXISTS,
     ErrorCode.REGION_AT_RISK,
+    ErrorCode.IMPORTING,
+    ErrorCode.NOT_EMPTY,
     ErrorCode.BAD_REQUEST,
 }
 """The codes with which a server can reject one operation."""

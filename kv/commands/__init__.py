@@ -16,6 +16,7 @@ from .command import Command, Noop
 from .compact import Compact, RaiseRevision
 from .delete import Delete, DeleteRange
 from .get import Get, Lookup
+from .imports import BeginImport, FinishImport, HashImport, ImportKey, ImportLease
 from .increment import Increment
 from .leases import Grant, ListLeases, Renew, Revoke, TimeToLive
 from .members import MoveLeader, RemoveMember, SetLearner, SetMember, SetOutage
@@ -140,6 +141,11 @@ COMMANDS: dict[int, Spec] = {
     48: Spec(CancelMove, Kind.WRITE, on_full_disk=True, needs_admin=True),
     49: Spec(MoveFirst, Kind.WRITE, Cost.HEAVY, adds_data=True),
     50: Spec(WallClock, Kind.READ, on_full_disk=True),
+    51: Spec(BeginImport, Kind.WRITE, needs_admin=True),
+    52: Spec(ImportLease, Kind.WRITE, adds_data=True, needs_admin=True),
+    53: Spec(ImportKey, Kind.WRITE, adds_data=True, needs_admin=True),
+    54: Spec(HashImport, Kind.READ, Cost.HEAVY, on_full_disk=True, needs_admin=True),
+    55: Spec(FinishImport, Kind.WRITE, needs_admin=True),
 }
 """All commands by opcode. Opcodes are part of the wire and log formats: never reuse one."""
 

@@ -20,6 +20,7 @@ from .command import (
     Value,
     approximate_size,
 )
+from .imports import IMPORT_COMMANDS
 from .leases import LeaseIds
 from .members import RemoveMember, SetLearner, SetMember, SetOutage
 from .transaction import RELATIONS, UNCHANGED, VALUE, Compare
@@ -36,6 +37,7 @@ _COSTLY = {TRANSACTION} | {code for code, spec in COMMANDS.items() if spec.cost 
 _WRITES = {opcode for opcode, spec in COMMANDS.items() if spec.kind is Kind.WRITE}
 _READS = {TRANSACTION} | (COMMANDS.keys() - _WRITES)
 _WATCHES = {opcode for opcode, spec in COMMANDS.items() if spec.kind is Kind.WATCH}
+_IMPORTS = {OPCODES[each] for each in IMPORT_COMMANDS}
 _DETERMINISTIC = COMMANDS.keys() - {OPCODES[WallClock]}
 _NO_TEXT = (bytes,)  # otherwise msgspec accepts base64 text in place of bytes
 
@@ -106,7 +108,7 @@ class Validator:
         self._limits = limits
         self._txn_bytes_max = request_bytes_max(limits.value_bytes_max) - REQUEST_HEADER_BYTES
         self._allowed = _READS if reads else _WRITES
-        self._nestable = (_READS if reads else _DETERMINISTIC) - _WATCHES
+        self._nestable = (_READS if reads else _DETERMINISTIC) - _WATCHES - _IMPORTS
 
     def first_too_large(self, operations: tuple[Operation, ...], depth: int = 0) -> int | None:
         """Validate a request, and return the index of its first oversized operation, or None.
@@ -147,7 +149,8 @@ class Validator:
         if opcode in COMMANDS:
             raise CodecError(
                 f"opcode {opcode} is misplaced: reads and writes need separate requests,"
-                " a transaction cannot contain a watch, and only a read-only one can read the time"
+                " a transaction cannot contain a watch or an import,"
+                " and only a read-only one can read the time"
             )
         if not self._reads:
             raise UnknownOperation(opcode, index)

@@ -84,6 +84,11 @@ class Renewals:
             replica.refuse(client, 0, request.request_id, ErrorCode.TOO_LARGE)
         elif len(self._promised) + count > PROMISED_MAX or not replica.is_caught_up_leader:
             replica.refuse(client, 0, request.request_id, ErrorCode.OVERLOADED)
+        elif replica.machine.catalog.backups.is_importing:  # the leases may be yet to come
+            errors = ((ErrorCode.IMPORTING, 0),) * len(request.operations)
+            self._host.outbox.replies.append(
+                (client, ReadResponse(request.request_id, 0, 0, errors))
+            )
         else:
             self._last_needed = self._proposals.last_proposed + 1
             guard, expired_ms = replica.machine.auth.guard(user), self._latest_expired_deadline()

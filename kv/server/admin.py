@@ -243,6 +243,7 @@ class AdminService:
             regions=len(catalog.regions.regions),
             size=sum(keyspace.live_bytes for keyspace in keyspaces),
             keys=sum(keyspace.live_keys for keyspace in keyspaces),
+            importing=catalog.backups.is_importing,
         )
 
     def _changing_members(self) -> list[tuple[str, int]]:

@@ -113,6 +113,9 @@ class Keyspace(Protocol):
         The result lists the deleted keys without their values, and the range that remains.
         """
 
+    def restore(self, key: bytes, record: Record) -> int:
+        """Store a key with the given revisions. The keyspace must have had no ordinary write."""
+
     def changes_in(self, revision: int) -> int:
         """Return the number of changes that the transaction in progress has made at `revision`."""
 

@@ -286,7 +286,7 @@ class StateMachine:
         result is None if nothing is waiting to expire.
         """
         timeout_ms, earliest_ms = self.sessions.clock_interval_ms, self.deadlines.earliest_ms
-        lease_ms = self.leases.next_expiry_ms
+        lease_ms = None if self.catalog.backups.is_importing else self.leases.next_expiry_ms
         for due_ms in (lease_ms and lease_ms + lease_grace_ms, earliest_ms and earliest_ms + 1):
             if due_ms is not None:
                 remaining_ms = max(0, due_ms - self.sessions.clock_ms)
@@ -474,7 +474,7 @@ class StateMachine:
             yield len(leases)
         while deleted < EXPIRED_KEYS_MAX:
             lease = self.leases.next_expired(now_ms - lease_grace_ms)
-            if lease is None:
+            if lease is None or self.catalog.backups.is_importing:
                 break
             txn = WriteTxn(self, None, now_ms)
             yield from txn.leases().revoke(lease)
@@ -670,6 +670,8 @@ class StateMachine:
         must run before anything reads the keys, and therefore before the entry pauses.
         """
         if self.catalog.alarms or self.settings.quotas.bytes_per_space:
+            return 0
+        if self.catalog.backups.is_importing:
             return 0
         spaces, guard = self.catalog.spaces, self.auth.guard(user)
         for count, operation in enumerate(operations):

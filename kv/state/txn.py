@@ -38,6 +38,7 @@ from ..commands.command import (
 )
 from ..commands.compact import REVISION_MAX
 from . import index
+from .imports import Importer, hash_import
 from .keyspace import Keyspace
 from .leases import ALLOCATED_ID_MAX, Lease, encode_lease
 from .members import MemberEditor
@@ -132,11 +133,13 @@ class ReadView:
             raise Rejected(ErrorCode.PERMISSION_DENIED)
 
     def lease_ids(self, after: int, limit: int) -> Sliced[list[int]]:
+        self.check_not_importing()
         _, end = index.LEASES
         keys = yield from self.index_keys((index.lease_key(after + 1), end), limit)
         return list(map(index.number_in, keys))
 
     def lease_times(self, lease: int) -> tuple[int, int] | None:
+        self.check_not_importing()
         state = self.lease(lease)
         if state is None:
             return None
@@ -180,12 +183,27 @@ class ReadView:
         keyspace = self.machine.keyspaces[INDEX_DATABASE]
         return index.first_keys(keyspace, keys, limit, self._index_position)
 
+    def check_not_importing(self) -> None:
+        """Reject the command if an import has begun and not finished."""
+        if self.catalog.backups.is_importing:
+            raise Rejected(ErrorCode.IMPORTING)
+
+    def import_hash(self) -> Sliced[bytes]:
+        """Return the hash of an unfinished import. The user must be an administrator."""
+        if self.guard is not None:
+            raise Rejected(ErrorCode.PERMISSION_DENIED)
+        if not self.backups.is_importing:
+            raise Rejected(ErrorCode.BAD_REQUEST)
+        return hash_import(self.machine)
+
     def _index_position(self) -> Position:
         return position_of(self.machine.index_revision + 1, 0)
 
     def _space(self, name: bytes | None) -> Space:
         if self.guard is not None and name == USERS:
             raise Rejected(ErrorCode.PERMISSION_DENIED)
+        if self.catalog.backups.is_importing and name != USERS:
+            raise Rejected(ErrorCode.IMPORTING)
         space = self.catalog.spaces.get(name or b"")
         if space is None:
             sharded = self.regions.spaces.get(name or b"")
@@ -230,6 +248,7 @@ class WriteTxn(ReadView):
 
     def leases(self) -> "LeaseWriter":
         if self._leases is None:
+            self.check_not_importing()
             self._leases = LeaseWriter(self)
             self.defer(self._leases.commit)
         return self._leases
@@ -614,8 +633,13 @@ class AdminWriter:
         self._txn = txn
         self._machine = txn.machine
 
+    def importer(self) -> Importer:
+        return Importer(self._txn)
+
     def create_space(self, name: bytes, history: int, value_bytes_max: int) -> bool:
         txn = self._txn
+        if name != USERS:
+            txn.check_not_importing()
         if name in txn.catalog.spaces or name in txn.regions.spaces:
             return False
         revision = (txn.users_revision if name == USERS else txn.revision) + 1
@@ -627,6 +651,7 @@ class AdminWriter:
         return True
 
     def create_sharded_space(self, space: ShardedSpace, revision_min: int) -> bool:
+        self._txn.check_not_importing()
         if space.name == USERS:
             raise Rejected(ErrorCode.PERMISSION_DENIED)
         if space.name in self._txn.catalog.spaces or space.name in self._txn.regions.spaces:
@@ -673,6 +698,7 @@ class AdminWriter:
         self._txn.defer(partial(self._machine.compact, revision, keep_events=keep_events))
 
     def raise_revision(self, revision: int) -> bool:
+        self._txn.check_not_importing()
         if revision > REVISION_MAX:
             raise Rejected(ErrorCode.FUTURE_REVISION, REVISION_MAX)
         if revision <= self._txn.revision:
@@ -693,6 +719,7 @@ class AdminWriter:
         self._txn.defer(partial(self._machine.request_leader_transfer, node))
 
     def record_restore(self, fingerprint: int, revision: int, is_finished: int) -> None:
+        self._txn.check_not_importing()
         record = BackupRecord(self._txn.backups.backup_time_ms, fingerprint, revision, is_finished)
         self._txn.update_catalog(self._txn.catalog._replace(backups=record))
 

@@ -20,6 +20,7 @@ from ...kv.commands.backups import GetBackupRecord, RecordBackup, RecordRestore
 from ...kv.commands.command import Bound, Command, Key, Name, Noop, Signed, SpaceName, Value
 from ...kv.commands.delete import Delete
 from ...kv.commands.get import Get
+from ...kv.commands.imports import IMPORT_COMMANDS
 from ...kv.commands.increment import Increment
 from ...kv.commands.leases import Grant, LeaseIds, ListLeases, Renew, TimeToLive
 from ...kv.commands.members import MoveLeader, RemoveMember, SetLearner, SetMember, SetOutage
@@ -61,6 +62,7 @@ OPERATOR_COMMANDS = (
     RecordBackup,
     RecordRestore,
     GetBackupRecord,
+    *IMPORT_COMMANDS,
 )
 
 UNSHARDED_COMMANDS = [

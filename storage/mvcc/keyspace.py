@@ -23,6 +23,7 @@ from ...messages.history import (
     Record,
     Row,
     position_of,
+    split_position,
 )
 from .database import Database
 from .gaps import GAP_KEYS_MIN, Gaps
@@ -214,14 +215,16 @@ class Keyspace:
         return Chunk(_without_values(heads), rest, work + 2 * len(heads))
 
     def restore(self, key: bytes, record: Record | None) -> int:
-        """Store a key copied from a region that is being split, keeping its original revisions.
+        """Store a key from an import or a split region, keeping its original revisions.
 
         A `record` of None deletes the key. Return the expiry (encoded lease or TTL) of the record
         that was replaced, or 0.
 
         Use this only to fill a new keyspace before any ordinary write, because it bypasses the MVCC
-        history. After the last key, call `skip_to` to set the current revision.
+        history. The keys are stored at positions before the first revision.
         """
+        if last := self.last:  # an import continues after a restart
+            self._revision, self._index = split_position(last)
         head = self._head(key, LATEST)
         if head is not None:
             self._delete_all(0, [head])

@@ -11,6 +11,7 @@ from typing import Any, get_args, get_origin, get_type_hints
 from kvorum.kv.commands import COMMANDS, TRANSACTION, Kind
 from kvorum.kv.commands.alarms import SetAlarm
 from kvorum.kv.commands.command import Bound, Key, Name, Signed, SpaceName, Value
+from kvorum.kv.commands.imports import BeginImport
 from kvorum.kv.commands.members import MoveLeader, RemoveMember
 from kvorum.messages.client import (
     ClientReply,
@@ -44,7 +45,7 @@ NESTING_MAX = 3
 FRAMES = 200
 """The average number of frames per connection."""
 
-DISRUPTIVE_COMMANDS: set[type[Any]] = {MoveLeader, RemoveMember, SetAlarm}
+DISRUPTIVE_COMMANDS: set[type[Any]] = {BeginImport, MoveLeader, RemoveMember, SetAlarm}
 """Admin commands that would succeed, and disrupt the cluster, with authentication disabled."""
 
 ZMTP_SIGNATURE = b"\xff" + bytes(7) + b"\x01\x7f"

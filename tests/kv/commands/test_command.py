@@ -3,8 +3,16 @@
 import pytest
 
 from kvorum.kv.clerk import op
-from kvorum.kv.commands import COMMANDS, FEATURE_LEVEL, LARGE_RESULTS_MAX, decode, encode, regions
-from kvorum.kv.commands.command import Key, Name, Noop
+from kvorum.kv.commands import (
+    COMMANDS,
+    FEATURE_LEVEL,
+    LARGE_RESULTS_MAX,
+    decode,
+    encode,
+    imports,
+    regions,
+)
+from kvorum.kv.commands.command import Key, Name, Noop, Value
 from kvorum.kv.commands.validate import SizeLimits, UnknownOperation, Validator
 from kvorum.messages.client import Operation
 from kvorum.messages.codec import INTEGER_MAX, CodecError
@@ -81,6 +89,14 @@ GOLDEN = [
     (op.backup_record(), (46,)),
     (op.set_outage(4, active=True), (47, 4, 1, 0)),
     (op.Request(regions.CancelMove(7, 5, 1, 2)), (48, 7, 5, 1, 2)),
+    (op.Request(imports.BeginImport(5, 7)), (51, 5, 7)),
+    (op.Request(imports.ImportLease(5, 7)), (52, 5, 7)),
+    (
+        op.Request(imports.ImportKey(Key(b"k"), 2, 3, 4, Value(b"v"), 5)),
+        (53, b"k", 2, 3, 4, b"v", 5),
+    ),
+    (op.Request(imports.HashImport()), (54,)),
+    (op.Request(imports.FinishImport()), (55,)),
 ]
 """An example of every command. Logs on disk and clients in other languages rely on this format."""
 
@@ -135,6 +151,7 @@ INVALID_WRITES: dict[str, Operation] = {
     "negative revision": (5, -1),
     "lease ID that is not an integer": (9, (b"7",)),
     "read": GET,
+    "import in a transaction, which could not roll it back": (16, (), ((51, 5, 7),), ()),
 }
 
 

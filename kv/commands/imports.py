@@ -1,0 +1,89 @@
+"""Commands that fill an empty cluster with another store's keys, keeping their revisions.
+
+From BeginImport to FinishImport, all other access to keys and leases fails with IMPORTING, and no
+lease expires. These commands cannot be part of a transaction (decision 0081).
+"""
+
+from hashlib import sha256
+from typing import TYPE_CHECKING, NamedTuple
+
+from msgspec import msgpack
+
+from ...messages.history import Record, Row
+from .command import Key, Sliced, Value
+
+if TYPE_CHECKING:
+    from ..state.txn import ReadView, WriteTxn
+
+
+class BeginImport(NamedTuple):
+    """Raise the store's revision to `revision`, and close the store to clients.
+
+    `fingerprint` identifies the data. Repeating the command for an unfinished import has no effect.
+    """
+
+    fingerprint: int
+    revision: int
+
+    def apply(self, txn: "WriteTxn") -> bool:
+        txn.admin().importer().begin(self.fingerprint, self.revision)
+        return True
+
+
+class ImportLease(NamedTuple):
+    """Store a lease that has no owner. Returns False if it was already imported."""
+
+    lease: int
+    ttl_ms: int
+
+    def apply(self, txn: "WriteTxn") -> bool:
+        return txn.admin().importer().add_lease(self.lease, self.ttl_ms)
+
+
+class ImportKey(NamedTuple):
+    """Store a key in the default space. Returns False if it was already imported."""
+
+    key: Key
+    create_revision: int
+    mod_revision: int
+    version: int
+    value: Value
+    lease: int
+
+    def apply(self, txn: "WriteTxn") -> bool:
+        record = Record(
+            self.create_revision, self.mod_revision, self.version, self.value, self.lease
+        )
+        return txn.admin().importer().add_key(self.key, record)
+
+
+class HashImport(NamedTuple):
+    """Read all leases and keys back, and return their `ImportHash`."""
+
+    def apply(self, view: "ReadView") -> Sliced[bytes]:
+        return view.import_hash()
+
+
+class FinishImport(NamedTuple):
+    """Open the store to clients, and start the TTLs of all leases."""
+
+    def apply(self, txn: "WriteTxn") -> bool:
+        txn.admin().importer().finish()
+        return True
+
+
+IMPORT_COMMANDS = BeginImport, ImportLease, ImportKey, HashImport, FinishImport
+
+
+class ImportHash:
+    """The SHA-256 of all leases in order of ID, followed by all keys in order."""
+
+    def __init__(self) -> None:
+        self._hash = sha256()
+
+    def add(self, fields: tuple[int, int] | Row) -> None:
+        """Add the fields of an `ImportLease` or an `ImportKey`."""
+        self._hash.update(msgpack.encode(fields))
+
+    def digest(self) -> bytes:
+        return self._hash.digest()

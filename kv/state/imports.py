@@ -1,0 +1,100 @@
+"""Executes the commands of kv/commands/imports.py."""
+
+from typing import TYPE_CHECKING
+
+from ...messages.access import USERS
+from ...messages.errors import ErrorCode
+from ...messages.history import KEY, KeyRange, Record
+from ...messages.meta import DEFAULT_SPACE, INDEX_DATABASE, INITIAL_REVISION, expiry_key
+from ..commands.command import Rejected, Sliced, complete
+from ..commands.compact import REVISION_MAX
+from ..commands.imports import ImportHash
+from . import index
+from .leases import ALLOCATED_ID_MAX, Lease, encode_lease
+
+if TYPE_CHECKING:
+    from .machine import StateMachine
+    from .txn import WriteTxn
+
+
+class Importer:
+    """Writes imported data. It cannot be rolled back, so each method checks before it writes."""
+
+    def __init__(self, txn: "WriteTxn") -> None:
+        self._txn = txn
+        self._machine = txn.machine
+        self._keyspace = txn.machine.keyspaces[DEFAULT_SPACE.database]
+
+    def begin(self, fingerprint: int, revision: int) -> None:
+        txn, machine = self._txn, self._machine
+        if txn.backups.is_importing:
+            if (fingerprint, revision) != (txn.backups.import_fingerprint, txn.revision):
+                raise Rejected(ErrorCode.IMPORTING)
+            return
+        if revision > REVISION_MAX:
+            raise Rejected(ErrorCode.FUTURE_REVISION, REVISION_MAX)
+        spaces = {*txn.catalog.spaces, *txn.regions.spaces} - {DEFAULT_SPACE.name, USERS}
+        # Clients may have seen the current revision, so it must not get different contents.
+        is_unused = revision > txn.revision or revision == txn.revision == INITIAL_REVISION
+        if spaces or self._keyspace.live_keys or len(machine.leases) or not is_unused:
+            raise Rejected(ErrorCode.NOT_EMPTY)
+        txn.check_quota()
+        machine.keyspaces.clear(DEFAULT_SPACE.database)  # deleted keys may have left history
+        machine.raise_revision(revision)
+        record = txn.backups._replace(import_fingerprint=fingerprint, is_importing=1)
+        txn.update_catalog(txn.catalog._replace(backups=record))
+
+    def add_lease(self, lease: int, ttl_ms: int) -> bool:
+        txn, leases = self._txn, self._machine.leases
+        if not (txn.backups.is_importing and lease and ttl_ms):
+            raise Rejected(ErrorCode.BAD_REQUEST)
+        if leases.get(lease):
+            return False
+        txn.check_quota()
+        state = Lease(ttl_ms, txn.now_ms, None)
+        txn.write_index(index.lease_key(lease), encode_lease(state))
+        leases.commit({lease: state}, max(leases.last_id, lease if lease < ALLOCATED_ID_MAX else 0))
+        return True
+
+    def add_key(self, key: bytes, record: Record) -> bool:
+        txn, keyspace = self._txn, self._keyspace
+        if not (txn.backups.is_importing and record.is_possible_at(txn.revision)):
+            raise Rejected(ErrorCode.BAD_REQUEST)
+        if keyspace.record(key, value=False):
+            return False
+        txn.check_quota()
+        if record.lease:
+            if txn.lease(record.lease) is None:
+                raise Rejected(ErrorCode.LEASE_NOT_FOUND)
+            txn.write_index(expiry_key(record.lease, DEFAULT_SPACE.id, key), b"")
+        keyspace.restore(key, record)
+        # The apply loop hashes only the changes of new revisions.
+        complete(self._machine.hashes.add_changes(keyspace, keyspace.last))
+        return True
+
+    def finish(self) -> None:
+        txn = self._txn
+        if not txn.backups.is_importing:
+            raise Rejected(ErrorCode.BAD_REQUEST)
+        self._machine.leases.renew_all(txn.now_ms)
+        txn.update_catalog(txn.catalog._replace(backups=txn.backups._replace(is_importing=0)))
+
+
+def hash_import(machine: "StateMachine") -> Sliced[bytes]:
+    """Return the `ImportHash` of the stored leases and keys."""
+    stored = ImportHash()
+    rest: KeyRange | None = index.LEASES
+    while rest is not None:
+        rows, rest, work = machine.keyspaces[INDEX_DATABASE].scan(*rest, values=False)
+        for row in rows:
+            lease = index.number_in(row[KEY])
+            if state := machine.leases.get(lease):
+                stored.add((lease, state.ttl_ms))
+        yield work
+    rest = b"", b""
+    while rest is not None:
+        rows, rest, work = machine.keyspaces[DEFAULT_SPACE.database].scan(*rest)
+        for row in rows:
+            stored.add(row)
+        yield work + len(rows)
+    return stored.digest()

@@ -1,0 +1,116 @@
+"""The commands that import keys with their revisions."""
+
+from typing import Any
+
+import pytest
+
+from kvorum.kv.clerk import op
+from kvorum.kv.commands import encode
+from kvorum.kv.commands.command import Command, Key, Rejected, Value
+from kvorum.kv.commands.imports import BeginImport, FinishImport, HashImport, ImportKey, ImportLease
+from kvorum.kv.state.machine import StateMachine
+from kvorum.messages.access import AUTH_ENABLED, USERS
+from kvorum.messages.errors import ErrorCode
+from kvorum.messages.payload import SessionOpen
+from kvorum.sim.nodes.store import SimulatedStore, StateDisk
+from tests.kv.conftest import rows_of
+from tests.kv.state.conftest import FAR_FUTURE, INITIAL, apply, execute, put, read
+
+BEGIN, LEASE = BeginImport(fingerprint=1, revision=100), ImportLease(5, 2_000)
+KEYS = [ImportKey(Key(b"%d" % n), 2 + n, 100 - n, 3, Value(b"v" * 9 * n), 0) for n in range(8)]
+LEASED = ImportKey(Key(b"leased"), 50, 50, 1, Value(b"v"), LEASE.lease)
+
+
+def codes(machine, *commands: Command):
+    return {result.code for result in execute(machine, *commands)}
+
+
+def run(commands, *, restarts):
+    """Execute commands, optionally with a flush and a restart after each."""
+    disk = StateDisk()
+    store = SimulatedStore(disk)
+    machine = StateMachine(store.keyspaces, INITIAL, b"")
+    apply(machine, SessionOpen(7, FAR_FUTURE))
+    for command in commands:
+        assert codes(machine, command) == {ErrorCode.OK}
+        if restarts:
+            store.freeze(machine.meta(), machine.applied, machine.retention_by_database())
+            store.flush()
+            disk.verify()
+            store = SimulatedStore(disk)
+            machine = StateMachine(store.keyspaces, machine.applied, disk.durable.meta)
+    return machine
+
+
+def test_a_repeated_import_gives_the_same_state_whenever_a_replica_restarts():
+    history = [put(b"old", b"1"), op.delete("1").command]
+    attempts = [BEGIN, LEASE, *KEYS[:3], BEGIN, LEASE, *KEYS, LEASED, FinishImport()]
+    commands = [*history, *attempts, put(b"new", b"7"), op.revoke(LEASE.lease).command]
+
+    steady, restarted = run(commands, restarts=False), run(commands, restarts=True)
+
+    assert steady.meta() == restarted.meta()
+    for machine in (steady, restarted):
+        page = op.page(revision=100)
+        items = page.returns(read(machine, encode(page.command))).items
+        assert [item.value for item in items] == [each.value for each in (*KEYS, LEASED)]
+        _, _, previous, _ = read(machine, encode(op.changes(after=100, previous=True).command))
+        assert previous == (KEYS[7], LEASED)
+    compacted = run([*commands, op.compact(102).command], restarts=True)
+    assert rows_of(compacted.keyspaces[0]) == [*KEYS[:7], (b"7", 9, 101, 4, b"new", 0)]
+
+
+def test_the_state_hash_covers_imported_keys():
+    one, other = (run([BEGIN, LEASE, LEASED._replace(version=n)], restarts=False) for n in (1, 2))
+    assert one.hashes.value != other.hashes.value
+
+
+def test_an_unfinished_import_keeps_clients_and_other_imports_out():
+    machine = run([BEGIN, LEASE, LEASED], restarts=True)
+    writes: list[op.Request[Any]] = [
+        *(op.put("k", "v"), op.create("k", "v"), op.delete_range("a", "z"), op.compact(100)),
+        *(op.grant(5), op.revoke(5), op.create_space("s"), op.create_space("s", sharded=True)),
+        *(op.raise_revision(200), op.record_restore(1, 1, is_finished=True)),
+    ]
+
+    others = [BeginImport(2, 100), *(each.command for each in writes)]
+    assert codes(machine, *others) == {ErrorCode.IMPORTING}
+    for request in (op.get("k"), op.count(), op.changes(), op.leases(), op.time_to_live(5)):
+        with pytest.raises(Rejected, match="IMPORTING"):
+            read(machine, encode(request.command))
+
+
+def test_leases_start_when_the_import_finishes(machine):
+    execute(machine, BEGIN, LEASE, LEASED)
+    apply(machine, elapsed_ms=60_000)
+    assert machine.next_timeout_ms() != 0  # or the leader would append entries without pause
+
+    execute(machine, FinishImport())
+    apply(machine, elapsed_ms=1_999)
+    assert rows_of(machine.keyspaces[0]) == [LEASED]
+    apply(machine, elapsed_ms=1)
+    assert rows_of(machine.keyspaces[0]) == []
+
+
+@pytest.mark.parametrize(
+    "write", [op.put("k", "v"), op.grant(5), op.create_space("s"), op.raise_revision(100)]
+)
+def test_a_cluster_in_use_takes_no_import(machine, write):
+    execute(machine, write.command)
+    assert codes(machine, BEGIN) == {ErrorCode.NOT_EMPTY}
+    assert codes(machine, LEASE, KEYS[0], FinishImport()) == {ErrorCode.BAD_REQUEST}
+
+
+def test_impossible_keys_are_rejected(machine):
+    execute(machine, BEGIN)
+    invalid = KEYS[0]._replace(mod_revision=101), KEYS[0]._replace(version=0)
+    assert codes(machine, *invalid) == {ErrorCode.BAD_REQUEST}
+    assert codes(machine, LEASED) == {ErrorCode.LEASE_NOT_FOUND}
+    assert rows_of(machine.keyspaces[0]) == []
+
+
+def test_only_administrators_can_hash_an_import(machine):
+    enable = op.in_space(USERS, op.put(AUTH_ENABLED, b""))
+    execute(machine, BEGIN, op.create_space(USERS).command, enable.command)
+    with pytest.raises(Rejected, match="PERMISSION_DENIED"):
+        HashImport().apply(machine.read_view(b"eve"))
