@@ -177,8 +177,7 @@ class BackupReader:
         if (signature + file.read(len(_BBOLT_MAGIC))).endswith(_BBOLT_MAGIC):
             raise BackupError(
                 f"{self._name} is an etcd snapshot, not a Kvorum backup. To restore it, run"
-                f" `etcdctl snapshot restore {self._name}`, start etcd on the restored directory,"
-                " and copy its keys with `kvorum etcd import HOST:PORT`"
+                f" `kvorum etcd import {self._name}`"
             )
         file.seek(len(signature))
         if not signature.startswith(MAGIC):

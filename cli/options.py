@@ -66,7 +66,7 @@ class ConnectionOptions(NamedTuple):
             return name, password
         if self.password_stdin:
             return name, _read_password_line()
-        return name, os.environ.get("KVORUM_PASSWORD") or _prompt(f"Password for {name}: ")
+        return name, os.environ.get("KVORUM_PASSWORD") or prompt_password(f"Password for {name}: ")
 
 
 def connection_options(command: Callable[..., Any]) -> Callable[..., Any]:
@@ -82,7 +82,14 @@ def login_options(command: Callable[..., Any]) -> Callable[..., Any]:
     return _with_connection(command, hide_endpoints=True)
 
 
-def _with_connection(command: Callable[..., Any], *, hide_endpoints: bool) -> Callable[..., Any]:
+def destination_options(command: Callable[..., Any]) -> Callable[..., Any]:
+    """Add the connection options to a command whose --user and --password are another store's."""
+    return _with_connection(command, hide_endpoints=False, prefix="kvorum-")
+
+
+def _with_connection(
+    command: Callable[..., Any], *, hide_endpoints: bool, prefix: str = ""
+) -> Callable[..., Any]:
     @click.option(
         "--endpoints",
         hidden=hide_endpoints,
@@ -92,18 +99,25 @@ def _with_connection(command: Callable[..., Any], *, hide_endpoints: bool) -> Ca
         help="Connect to these nodes, or to a kvorum:// URL, instead of using the config file.",
     )
     @click.option(
-        "--user",
+        f"--{prefix}user",
+        "user",
         metavar="NAME[:PASSWORD]",
         envvar="KVORUM_USER",
         show_envvar=True,
         help="Log in as this user. The password comes from KVORUM_PASSWORD or a prompt.",
     )
     @click.option(
-        "--password",
+        f"--{prefix}password",
+        "password",
         metavar="PASSWORD",
         help="The user's password. Other users of this machine can see it in the process list.",
     )
-    @click.option("--password-stdin", is_flag=True, help="Read the password from standard input.")
+    @click.option(
+        f"--{prefix}password-stdin",
+        "password_stdin",
+        is_flag=True,
+        help="Read the password from standard input.",
+    )
     @click.option(
         "--login",
         type=click.Path(path_type=Path, allow_dash=True),
@@ -136,8 +150,8 @@ def read_new_password(name: str) -> str:
         return password
     if not sys.stdin.isatty():
         return _read_password_line()
-    password = _prompt(f"New password for {name}: ")
-    if _prompt("Repeat the password: ") != password:
+    password = prompt_password(f"New password for {name}: ")
+    if prompt_password("Repeat the password: ") != password:
         raise ConfigError("the passwords do not match")
     return password
 
@@ -150,15 +164,15 @@ def _read_password_line() -> str:
     raise ConfigError("expected a password on standard input")
 
 
-def _prompt(prompt: str) -> str:
+def prompt_password(
+    prompt: str, advice: str = "set KVORUM_PASSWORD, or pass --password-stdin"
+) -> str:
+    """Read a password from the terminal. Without a terminal, fail with `advice`."""
     try:
         with warnings.catch_warnings(action="error", category=getpass.GetPassWarning):
             password = getpass.getpass(prompt)
     except getpass.GetPassWarning:
-        raise ConfigError(
-            "cannot prompt for a password without a terminal: set KVORUM_PASSWORD, or pass"
-            " --password-stdin"
-        ) from None
+        raise ConfigError(f"cannot prompt for a password without a terminal: {advice}") from None
     except EOFError:
         password = ""
     if not password:

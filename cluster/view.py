@@ -58,6 +58,12 @@ class ClusterView(NamedTuple):
         """The nodes that are members, or all nodes if the membership is unknown."""
         return [node for node in self.nodes if self.membership(node) not in {NON_MEMBER, "removed"}]
 
+    @property
+    def is_importing(self) -> bool:
+        """Whether the leader reports an unfinished import."""
+        statuses = (node.response.status for node in self.nodes if node.response)
+        return any(each.importing for each in statuses if each.name == self.leadership.leader)
+
     def membership(self, node: NodeView) -> str:
         """Return a node's membership: "voter", "learner", "joining", "removed" or `NON_MEMBER`.
 

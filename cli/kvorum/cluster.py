@@ -122,7 +122,7 @@ def down(selector: Selector) -> None:
     examples=["kvorum status", "kvorum status --watch", "kvorum status --json | jq .leader"],
     exit_codes={
         ExitCode.OK: "The cluster has a leader.",
-        ExitCode.FAILED: "The cluster, or a region of a sharded space, has no leader.",
+        ExitCode.FAILED: "The cluster or a region has no leader, or an import is unfinished.",
     },
 )
 @click.option("-w", "--watch", is_flag=True, help="Refresh until Ctrl-C.")
@@ -146,7 +146,11 @@ def status(selector: Selector, connection: ConnectionOptions, *, watch: bool) ->
         is_local = all(is_loopback(node.address.host) for node in view.nodes)
         advice = "start them with `kvorum up`" if is_local else "start them, or check the firewall"
         raise OperationError(f"no node responded at {endpoints}: {advice}")
-    if not view.leadership.leader or (view.regions and view.regions.leaderless):
+    if (
+        not view.leadership.leader
+        or view.is_importing
+        or (view.regions and view.regions.leaderless)
+    ):
         raise click.exceptions.Exit(ExitCode.FAILED)
 
 

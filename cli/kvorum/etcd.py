@@ -1,7 +1,6 @@
-"""`kvorum etcd`: serve the etcd API, and import data from etcd."""
+"""`kvorum etcd`: serve the etcd API, and migrate from and to etcd."""
 
 import socket
-import time
 from pathlib import Path
 from ssl import SSLContext
 
@@ -11,20 +10,17 @@ from ...actors.host.logging import EventLog
 from ...actors.host.resources import tune_garbage_collector
 from ...actors.net.resolver import connect_locally
 from ...actors.net.sockets import PortUnavailable, listen
-from ...client.clerk import Clerk
-from ...client.errors import KvorumError
 from ...client.target import operator_target, parse_endpoints
-from ...cluster.handle import ClusterHandle, OperationError, Selector
+from ...cluster.handle import ClusterHandle, Selector
 from ...config import Config, ConfigError
 from ...gateways.connections import DropReporter
-from ...gateways.etcd.importing import TIMEOUT_S, EtcdError, EtcdReader, import_keys
 from ...kv.commands.validate import LIST_LENGTH_MAX
 from ...platforms import raise_descriptor_limit, retain_heap
 from ..commands import Group
 from ..options import ConnectionOptions, connection_options
 from ..output import ExitCode, report
-from ..progress import KeyCounter
-from .connection import client_target, effective
+from .connection import effective
+from .migrate import export, import_
 from .selection import ETCD_PORT, cluster_options, require_etcd_extra, startup_options
 
 PEM_FILE = click.Path(path_type=Path)
@@ -32,7 +28,7 @@ PEM_FILE = click.Path(path_type=Path)
 
 @click.group(cls=Group, lazy_commands={"serve": f"{__package__}.etcd_serve"})
 def etcd() -> None:
-    """Serve the etcd API, or import keys from etcd."""
+    """Serve the etcd API, or migrate from and to etcd."""
 
 
 @etcd.command(
@@ -136,32 +132,8 @@ def sidecar(selector: Selector, name: str, listener_fd: int, stop_fd: int) -> No
     serve([Listener(listener, tls)], cluster, target, stopping, drops)
 
 
-@etcd.command("import", examples=["kvorum etcd import 10.0.0.5:2379"])
-@click.argument("source")
-@cluster_options
-@connection_options
-def import_(selector: Selector, connection: ConnectionOptions, source: str) -> None:
-    """Copy all keys and leases from an etcd cluster.
-
-    SOURCE is etcd's HOST:PORT or URL. The keys are read at a single revision. If the import fails,
-    it is safe to run it again.
-    """
-    started, imported = time.monotonic(), 0
-    target = client_target(selector, connection)
-    try:
-        reader = EtcdReader(source)
-        with Clerk(target, timeout=TIMEOUT_S) as clerk, KeyCounter(reader.count) as bar:
-            for count in import_keys(reader, clerk):
-                imported += count
-                bar.advance(count)
-    except (KvorumError, EtcdError) as error:
-        raise OperationError(f"{error}; {imported:,} keys were imported") from None
-    elapsed = time.monotonic() - started
-    report(
-        f"imported {imported:,} keys at revision {reader.revision:,} in {elapsed:,.1f} s",
-        keys=imported,
-        revision=reader.revision,
-    )
+etcd.add_command(import_)
+etcd.add_command(export)
 
 
 def prepare_gateway_process() -> None:

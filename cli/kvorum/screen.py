@@ -19,6 +19,7 @@ from ...actors.host.logging import stamp
 from ...client.status import status_fields
 from ...cluster.child import ChildState
 from ...cluster.view import ClusterView, NodeView
+from ...messages.errors import ErrorCode
 from . import region_status
 from .trends import Trends, samples_by_node
 
@@ -157,6 +158,8 @@ def overview(view: ClusterView) -> RenderableType:
         if node.startup_error
     ]
     warnings = [Text(line, "yellow") for line in (*waiting, *failures, *view.config_differences())]
+    if view.is_importing:
+        warnings.append(Text(ErrorCode.IMPORTING.message, "red"))
     if view.regions:
         warnings += region_status.warnings(view.regions)
     return Group(headline(view), table(view), *warnings)
@@ -215,6 +218,8 @@ def status_object(view: ClusterView) -> dict[str, object]:
     nodes = [_node_object(node, view.membership(node)) for node in view.nodes]
     status: dict[str, object] = {"cluster": view.cluster, "leader": leader, "term": term}
     status["nodes"] = nodes
+    if view.is_importing:
+        status["importing"] = True
     if not (view.regions and view.regions.members.has_regions):
         return status
     for node, fields in zip(view.nodes, nodes, strict=True):

@@ -140,7 +140,8 @@ def selector_arguments(selector: Selector) -> list[str]:
 
 def has_etcd_extra() -> bool:
     """Return whether the packages that the etcd gateway needs are installed."""
-    return all(map(find_spec, ("ngh2", "uvloop", "cryptography", "google", "google.protobuf")))
+    modules = "bcrypt", "ngh2", "uvloop", "cryptography", "google", "google.protobuf"
+    return all(map(find_spec, modules))
 
 
 def subprocess_command(cluster: ClusterHandle, *words: str) -> list[str]:

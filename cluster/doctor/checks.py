@@ -62,6 +62,7 @@ def diagnose(survey: Survey, backup_age_s_max: float) -> list[Finding]:
     return [
         *(_node(survey, node) for node in survey.nodes),
         _leader(survey),
+        *_import(survey),
         *_regions(survey),
         *_peers(survey),
         *_fsync(survey),
@@ -121,6 +122,12 @@ def _leader(survey: Survey) -> Finding:
         "no node that responded is the leader",
         "Start a majority of the nodes, and let them reach each other's peer ports.",
     )
+
+
+def _import(survey: Survey) -> Iterator[Finding]:
+    if survey.leader and survey.leader.report and survey.leader.report.status.importing:
+        fix = "Wait for `kvorum etcd import`. If it was interrupted, run it again."
+        yield Finding("import", CLUSTER, FAILED, "not finished, so no keys are served", fix)
 
 
 def _regions(survey: Survey) -> Iterator[Finding]:

@@ -1,11 +1,12 @@
-"""Writes bbolt database files, the format that `etcdctl snapshot` expects.
+"""Reads and writes bbolt database files, the format of etcd's snapshots.
 
 A file has two meta pages and a freelist page, followed by the leaf and branch pages of one B+ tree
 per bucket. All integers are little-endian.
 """
 
+import os
 import struct
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from typing import BinaryIO, NamedTuple
 
 PAGE_BYTES = 4_096
@@ -30,6 +31,8 @@ STORE = struct.Struct("<IIIIQQQQQ")
 MAGIC, VERSION = 0xED0CDAED, 2
 RESERVED_PAGES = 3  # two meta pages and the free list
 
+CHECKSUM = struct.Struct("<Q")
+
 Pairs = Iterable[tuple[bytes, bytes]]
 
 
@@ -53,7 +56,7 @@ def write_store(file: BinaryIO, buckets: Mapping[bytes, Pairs]) -> None:
     file.seek(0)
     for page_id in range(2):
         meta = STORE.pack(MAGIC, VERSION, PAGE_BYTES, 0, root, 0, 2, pages.count, page_id)
-        checksum = struct.pack("<Q", _fnv(meta))
+        checksum = CHECKSUM.pack(_fnv(meta))
         file.write(_pad(HEAD.pack(page_id, META, 0, 0) + meta + checksum))
     file.write(_pad(HEAD.pack(2, FREELIST, 0, 0)))
     file.seek(0)
@@ -123,6 +126,87 @@ class PageWriter:
         self._file.write(_pad(HEAD.pack(page_id, kind, elements, overflow) + body))
         self.count += 1 + overflow
         return page_id
+
+
+class Row(NamedTuple):
+    """A key and its value, which begins at the offset `start` of the file."""
+
+    key: bytes
+    value: bytes
+    start: int
+
+
+class _Meta(NamedTuple):
+    transaction: int
+    page_bytes: int
+    page_count: int
+    root: int
+
+
+class StoreReader:
+    """Reads a database, one row at a time. Every method raises ValueError if it is malformed."""
+
+    def __init__(self, file: BinaryIO) -> None:
+        self._file = file
+        self.size = file.seek(0, os.SEEK_END)
+        # bbolt would fall back on one valid meta page, and could lose the last transaction.
+        first = self._meta(0)
+        meta = max(first, self._meta(first.page_bytes))
+        self._page_bytes = meta.page_bytes
+        if self.size < meta.page_count * meta.page_bytes:
+            raise ValueError("it is truncated")
+        self._buckets = {row.key: row for row in self._tree(meta.root, meta.root * meta.page_bytes)}
+
+    def rows(self, bucket: bytes) -> Iterator[Row]:
+        """Yield the rows of a bucket in order."""
+        if bucket not in self._buckets:
+            raise ValueError(f"it has no bucket named {bucket.decode()}")
+        start = self._buckets[bucket].start
+        root, _ = BUCKET.unpack(self.read(start, BUCKET.size))
+        # A small bucket has no root page. Its only leaf follows its header.
+        return self._tree(root, root * self._page_bytes or start + BUCKET.size)
+
+    def read(self, start: int, size: int) -> bytes:
+        """Return a part of the file."""
+        if start + size > self.size:
+            raise ValueError("it is truncated")
+        self._file.seek(start)
+        return self._file.read(size)
+
+    def _meta(self, start: int) -> _Meta:
+        fields = self.read(start + HEAD.size, STORE.size)
+        checksum = self.read(start + HEAD.size + STORE.size, CHECKSUM.size)
+        magic, version, page_bytes, _, root, _, _, page_count, transaction = STORE.unpack(fields)
+        if (magic, version, checksum) != (MAGIC, VERSION, CHECKSUM.pack(_fnv(fields))):
+            raise ValueError("its header is invalid")
+        return _Meta(transaction, page_bytes, page_count, root)
+
+    def _tree(self, root: int, start: int) -> Iterator[Row]:
+        previous = b""
+        for row in self._subtree(root, start, ()):
+            if row.key <= previous:
+                raise ValueError("its rows are out of order")
+            previous = row.key
+            yield row
+
+    def _subtree(self, page: int, start: int, ancestors: tuple[int, ...]) -> Iterator[Row]:
+        page_id, kind, count, overflow = HEAD.unpack(self.read(start, HEAD.size))
+        if page_id != page or kind not in (BRANCH, LEAF) or page in ancestors:
+            raise ValueError(f"page {page} is invalid")
+        end = start + (1 + overflow) * self._page_bytes
+        element = BRANCH_ELEMENT if kind == BRANCH else LEAF_ELEMENT
+        elements = element.iter_unpack(self.read(start + HEAD.size, count * element.size))
+        if kind == BRANCH:
+            for _, _, child in elements:
+                yield from self._subtree(child, child * self._page_bytes, (*ancestors, page))
+            return
+        for index, (_, key_offset, key_bytes, value_bytes) in enumerate(elements):
+            key_start = start + HEAD.size + index * element.size + key_offset
+            value_start = key_start + key_bytes
+            if value_start + value_bytes > end:
+                raise ValueError(f"page {page} is invalid")
+            key, value = self.read(key_start, key_bytes), self.read(value_start, value_bytes)
+            yield Row(key, value, value_start)
 
 
 def _pad(data: bytes) -> bytes:

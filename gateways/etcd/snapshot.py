@@ -1,15 +1,22 @@
-"""Writes snapshots from which `etcdctl snapshot restore` can create an etcd cluster.
+"""Writes snapshots from which `etcdutl snapshot restore` can create an etcd cluster.
 
-A snapshot contains all keys with their revisions and leases, but no history and no users.
+A snapshot contains all keys with their revisions, and all leases, but no history and no users.
 """
 
+import asyncio
+import math
 import struct
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import AsyncIterator, Iterable, Iterator, Mapping
+from itertools import count
+from operator import attrgetter
+from pathlib import Path
 from typing import BinaryIO
 
-from ...client import Item
+from ...client import AsyncClerk, Item, Page, op
 from .bbolt import write_store
 from .composite import VARINTS, encode_item
+from .kv.sorting import ExternalSort
+from .spool import Spool
 
 EMPTY_BUCKETS = (
     *(b"alarm", b"auth", b"authRoles", b"authUsers"),
@@ -18,6 +25,54 @@ EMPTY_BUCKETS = (
 """Buckets that etcd expects to exist, and fills when it restores the snapshot."""
 
 NUMBER = struct.Struct(">Q")
+
+
+async def save_snapshot(clerk: AsyncClerk, file: BinaryIO, directory: Path | None) -> int:
+    """Write a cluster's current state, without the final hash, and return its revision.
+
+    The keys are sorted in temporary files in `directory`.
+    """
+    revision, now_ms = await clerk.call(op.with_revision(op.clock()))
+    ids = await clerk.leases()
+    infos = await clerk.batch(op.time_to_live(lease, keys=False) for lease in ids)
+    leases = {lease: math.ceil(info.ttl) for lease, info in zip(ids, infos, strict=True) if info}
+    # A spool of its own keeps a snapshot of any size from delaying large responses.
+    items = ExternalSort(Spool(directory), attrgetter("mod_revision"))
+    async for page in read_pages(clerk, revision):
+        items.add(page.items)
+        for item in page.items:
+            if item.lease:
+                leases.setdefault(item.lease, 1)  # it has expired since that revision
+    keys = _ttls_to_leases(items, leases, now_ms)
+    await asyncio.to_thread(write_snapshot, file, revision, keys, leases)
+    return revision
+
+
+async def read_pages(clerk: AsyncClerk, revision: int) -> AsyncIterator[Page]:
+    """Yield all keys at a revision."""
+    paginator = op.Paginator(revision=revision)
+    while request := paginator.next():
+        page = await clerk.call(request)
+        paginator.take(page)
+        yield page
+
+
+def _ttls_to_leases(items: Iterable[Item], leases: dict[int, int], now_ms: int) -> Iterator[Item]:
+    """Convert per-key TTLs, which etcd lacks, to leases for an etcd snapshot.
+
+    Each key with a TTL is attached to a new lease, which is added to `leases`.
+    """
+    free_ids = (lease for lease in count(1) if lease not in leases)
+    lease_by_ttl: dict[int, int] = {}
+    for item in items:
+        if not item.deadline_ms:
+            yield item
+            continue
+        ttl = max(1, math.ceil((item.deadline_ms - now_ms) / 1000))
+        if ttl not in lease_by_ttl:
+            lease_by_ttl[ttl] = next(free_ids)
+            leases[lease_by_ttl[ttl]] = ttl
+        yield item._replace(lease=lease_by_ttl[ttl])
 
 
 def write_snapshot(

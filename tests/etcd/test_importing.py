@@ -1,48 +1,309 @@
-"""`kvorum etcd import`."""
+"""`kvorum etcd import` and `export`, with the installed etcd and, if it is built, with etcd 3.7."""
 
-import base64
+import json
+import shutil
+import subprocess
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing, contextmanager
+from hashlib import sha256
+from io import BytesIO
+from pathlib import Path
+from typing import NamedTuple
 
 import pytest
 
-from kvorum import Cluster
+from kvorum import Clerk, Cluster
 from kvorum.cli.kvorum.main import main
-from kvorum.gateways.etcd.importing import PAGE_KEYS, EtcdReader
+from kvorum.client import Item, PermissionDenied, Unavailable, op
+from kvorum.client.target import operator_target
+from kvorum.config import load
+from kvorum.gateways.etcd import bbolt
+from kvorum.gateways.etcd.migration import MigrationError
+from kvorum.gateways.etcd.migration.importing import Import
+from kvorum.gateways.etcd.migration.source import Snapshot, open_snapshot
+from kvorum.gateways.etcd.protobuf import etcdserverpb_pb2 as pb
+from kvorum.gateways.etcd.protobuf.snapshotpb_pb2 import Lease
+from kvorum.gateways.etcd.services import errors
+from kvorum.gateways.etcd.snapshot import EMPTY_BUCKETS, write_snapshot
+from tests.cluster.harness.cluster import until
+from tests.etcd.differential.client import EtcdConnection
+from tests.etcd.servers import REFERENCE, is_up, running_etcd
+from tests.ports import reserve_base_port
 
-KEYS = 2 * PAGE_KEYS + 1
-LONG_KEY = "k" * 16_384
+pytestmark = pytest.mark.slow
+
+LONG_PASSWORD = "p" * 72
+LEASES = {7: 600, 2**63 - 1: 700, 9: 800}  # the last one has no keys
+
+ACCESS = f"""\
+user add root:secret
+user grant-role root root
+user add ann:{LONG_PASSWORD}
+user add bob:old
+user add robot --no-password
+role add app
+role grant-permission app readwrite app/ --prefix
+role grant-permission app read one
+role grant-permission app write b d
+role grant-permission app read x --from-key
+user grant-role ann app
+auth enable"""
 
 
-def encoded(text: str) -> str:
-    return base64.b64encode(text.encode()).decode()
+class Source(NamedTuple):
+    program: str
+    endpoint: str
+    tls: list[str]  # the arguments that import over TLS, as root
+    snapshot: Path
+    contents: tuple[object, ...]  # when the snapshot was taken
 
 
-@pytest.fixture
-def keys(gateway):
-    """Fill the source with several pages of keys, one of them attached to a lease."""
-    etcd = EtcdReader(gateway)
-    lease = etcd._call("lease/grant", {"TTL": "1000", "ID": "4711"})["ID"]
-    etcd._call("kv/put", {"key": encoded(LONG_KEY), "value": encoded("long")})
-    for number in range(KEYS):
-        put = {"key": encoded(f"import/{number:04}"), "value": encoded(str(number))}
-        etcd._call("kv/put", put | ({"lease": lease} if number == 0 else {}))
+def call(endpoint, method, request, token=""):
+    with closing(EtcdConnection(endpoint)) as connection:
+        return connection.unary(method, request, token)
 
 
-@pytest.mark.usefixtures("keys")
-def test_keys_and_leases_are_copied(gateway, capsys):
-    with Cluster(nodes=1) as cluster, cluster.clerk(timeout=30) as clerk:
-        target = ["--nodes", "1", "--base-port", str(cluster._base_port)]
-
-        assert main(["etcd", "import", gateway, *target]) == 0
-
-        imported = {item.key: item.value for item in clerk.scan("import/")}
-        assert imported == {b"import/%04d" % number: b"%d" % number for number in range(KEYS)}
-        assert next(clerk.scan("import/")).lease == 4711
-        assert clerk.get(LONG_KEY) == b"long"
-        info = clerk.time_to_live(4711)
-        assert info and info.ttl == 1000
-    assert "imported " in capsys.readouterr().out
+def log_in(endpoint, name="root", password="secret"):
+    return call(endpoint, "Auth/Authenticate", pb.AuthenticateRequest(name=name, password=password))
 
 
-def test_unreachable_source_is_reported(capsys):
-    assert main(["etcd", "import", "127.0.0.1:1", "--endpoints", "127.0.0.1:2"]) == 1
-    assert "cannot reach etcd at http://127.0.0.1:1" in capsys.readouterr().err
+def contents(endpoint, token=""):
+    """Return the revision, keys and leases."""
+    keys = call(endpoint, "KV/Range", pb.RangeRequest(key=b"\0", range_end=b"\0"), token)
+    leases = call(endpoint, "Lease/LeaseLeases", pb.LeaseLeasesRequest(), token).leases
+    requests = [pb.LeaseTimeToLiveRequest(ID=each.ID, keys=True) for each in leases]
+    infos = [call(endpoint, "Lease/LeaseTimeToLive", each, token) for each in requests]
+    ttls = {each.ID: (each.grantedTTL, sorted(each.keys)) for each in infos}
+    return keys.header.revision, list(keys.kvs), ttls
+
+
+def fill(endpoint):
+    for lease, ttl in LEASES.items():
+        call(endpoint, "Lease/LeaseGrant", pb.LeaseGrantRequest(ID=lease, TTL=ttl))
+    for number in range(60):
+        lease = (0, 7, 2**63 - 1)[number % 3]
+        put = pb.PutRequest(key=b"app/%d" % (number % 25), value=b"v" * 200 * number, lease=lease)
+        call(endpoint, "KV/Put", put)
+    call(endpoint, "KV/Compact", pb.CompactionRequest(revision=30))
+    call(endpoint, "KV/DeleteRange", pb.DeleteRangeRequest(key=b"app/1", range_end=b"app/2"))
+    for key in (b"app/1", b"\xff" * 16_384):
+        call(endpoint, "KV/Put", pb.PutRequest(key=key))
+    call(endpoint, "KV/DeleteRange", pb.DeleteRangeRequest(key=b"app/3"))
+
+
+def run(*command: str | Path):
+    subprocess.run(command, check=True, timeout=60)
+
+
+@pytest.fixture(scope="module", params=["etcd", str(REFERENCE / "etcd")], ids=["installed", "3.7"])
+def source(request, tmp_path_factory) -> Iterator[Source]:
+    if not all(map(shutil.which, (request.param, "etcdctl", "openssl"))):
+        pytest.skip(f"needs {request.param}, etcdctl and openssl")
+    directory, url = tmp_path_factory.mktemp("etcd"), f"https://127.0.0.1:{reserve_base_port(1)}"
+    cert, key, snapshot = directory / "cert.pem", directory / "key.pem", directory / "snapshot.db"
+    subject = "-subj", "/CN=root", "-addext", "subjectAltName=IP:127.0.0.1"
+    run("openssl", "req", "-x509", "-nodes", *subject, "-keyout", key, "-out", cert)
+    flags = f"--cert-file={cert}", f"--key-file={key}", f"--trusted-ca-file={cert}"
+    with running_etcd(
+        request.param, directory, *flags, "--client-cert-auth", other_url=url
+    ) as etcd:
+        fill(etcd)
+        expected = contents(etcd)
+        for line in (*ACCESS.splitlines(), f"--user root:secret snapshot save {snapshot}"):
+            run("etcdctl", "--endpoints", etcd, *line.split())
+        tls = [url, f"--cacert={cert}", f"--cert={cert}", f"--key={key}"]
+        yield Source(request.param, etcd, tls, snapshot, expected)
+
+
+class Destination(NamedTuple):
+    cluster: Cluster
+    operator: Clerk
+    gateway: str
+
+    def kvorum(self, *arguments: object) -> int:
+        place = "--base-port", self.cluster._base_port, "--data", self.cluster.directory
+        return main(list(map(str, (*arguments, "--nodes", 1, *place))))
+
+
+@contextmanager
+def destination(directory: Path, settings: str = "") -> Iterator[Destination]:
+    port, config = reserve_base_port(1), directory / "node.yaml"
+    config.write_text(f"etcd: {{port: {port}}}\n{settings}")
+    with Cluster(nodes=1, config=config) as cluster:
+        target = operator_target(load(config, data=cluster.directory))
+        with Clerk(target._replace(endpoints=cluster.endpoints), timeout=30) as operator:
+            until(lambda: is_up(f"127.0.0.1:{port}"), what="the gateway starts")
+            yield Destination(cluster, operator, f"127.0.0.1:{port}")
+
+
+@pytest.fixture(scope="module")
+def imported(source, tmp_path_factory) -> Iterator[Destination]:
+    with destination(tmp_path_factory.mktemp("kvorum")) as new:
+        assert new.kvorum("etcd", "import", source.snapshot) == 0
+        yield new
+
+
+def snapshot_of(*items: Item) -> bytes:
+    write_snapshot(file := BytesIO(), 9, items, {})
+    return file.getvalue() + sha256(file.getvalue()).digest()
+
+
+def opened(data, *, needs_hash=True):
+    return open_snapshot(BytesIO(data), "file", lambda *_: None, needs_hash=needs_hash)
+
+
+def test_revisions_keys_and_leases_are_preserved(source, imported, capsys):
+    assert contents(imported.gateway, log_in(imported.gateway).token) == source.contents
+
+    assert imported.kvorum("etcd", "import", source.snapshot, "--json") == 0
+    result = json.loads(capsys.readouterr().out)
+    assert result["message"].startswith("already imported")
+    assert result["users_without_password"] == ["robot"]
+
+
+def test_users_keep_their_passwords_and_permissions(source, imported):
+    gateway, role = imported.gateway, pb.AuthRoleGetRequest(role="app")
+    for name, password in (("ann", "wrong"), ("robot", ""), ("nobody", "secret")):
+        assert log_in(gateway, name, password) == errors.AUTH_FAILED
+    with ThreadPoolExecutor() as pool:  # only one of them converts the password
+        tokens = list(pool.map(lambda _: log_in(gateway, "ann", LONG_PASSWORD).token, range(3)))
+
+    permissions = call(source.endpoint, "Auth/RoleGet", role, log_in(source.endpoint).token).perm
+    assert call(gateway, "Auth/RoleGet", role, tokens[0]).perm == permissions
+    assert call(gateway, "KV/Range", pb.RangeRequest(key=b"app/0")) == errors.USER_EMPTY
+    with imported.operator.as_user(("ann", LONG_PASSWORD)) as ann:
+        assert ann.get("app/0")
+        assert list(ann.call(op.renew(7))) == [LEASES[7]]
+        with pytest.raises(PermissionDenied):
+            ann.get("other")
+
+
+def test_a_new_password_revokes_the_imported_one(imported):
+    imported.operator.admin.set_password("bob", "new")
+    assert log_in(imported.gateway, "bob", "old") == errors.AUTH_FAILED
+    assert log_in(imported.gateway, "bob", "new").token
+
+
+def test_etcd_restores_an_export(source, imported, tmp_path, capsys):
+    assert imported.kvorum("etcd", "export", tmp_path / "back.db") == 0
+    assert "users: ann, bob, robot, root" in capsys.readouterr().out
+
+    tool = "etcdctl" if source.program == "etcd" else REFERENCE / "etcdutl"
+    run(tool, "snapshot", "restore", tmp_path / "back.db", "--data-dir", tmp_path / "data")
+    with running_etcd(source.program, tmp_path) as etcd:
+        assert contents(etcd) == source.contents
+
+
+def test_a_source_that_cannot_be_read_completely_is_refused(source, imported, capsys):
+    for arguments, message in (
+        (["127.0.0.1:1"], "cannot reach etcd"),
+        ([source.endpoint], "log in with --user"),
+        ([source.endpoint, "--user", "root:wrong"], "authentication failed"),
+        ([source.endpoint, "--user", "bob", "--password", "old"], "root role"),
+        (source.tls[:1], "certificate verify failed"),
+        ([imported.gateway, "--user", "root:secret"], "but its snapshot does not"),
+    ):
+        assert imported.kvorum("etcd", "import", *arguments) == 1
+        assert message in capsys.readouterr().err
+
+
+def test_an_incomplete_import_serves_nothing_and_can_be_repeated(
+    source, tmp_path, monkeypatch, capsys
+):
+    read_keys, begin, root = Snapshot.read_keys, Import.begin, log_in(source.endpoint).token
+
+    def lose_keys(attempt):
+        begin(attempt)
+        monkeypatch.setattr(Snapshot, "read_keys", lambda self: list(read_keys(self))[::2])
+
+    def change_source(attempt):
+        begin(attempt)
+        put = call(source.endpoint, "KV/Put", pb.PutRequest(key=b"late"), root)
+        call(
+            source.endpoint, "KV/Compact", pb.CompactionRequest(revision=put.header.revision), root
+        )
+
+    with destination(tmp_path) as new, new.cluster.clerk(timeout=30) as anonymous:
+        monkeypatch.setattr(Import, "begin", lose_keys)
+        assert new.kvorum("etcd", "import", source.endpoint, "--user", "root:secret") == 1
+        assert "differs from the source" in capsys.readouterr().err
+        assert log_in(new.gateway) == errors.IMPORTING
+        new.cluster.stop_node("node1")
+        new.cluster.start("node1")
+
+        with pytest.raises(PermissionDenied):
+            anonymous.get("app/0")
+        for request in (op.get("app/0"), op.renew(7)):
+            with pytest.raises(Unavailable, match="import has not finished"):
+                new.operator.call(request)
+        for command in ("status", "doctor"):
+            assert new.kvorum(command) == 1
+            assert "not finished" in capsys.readouterr().out
+
+        monkeypatch.setattr(Snapshot, "read_keys", read_keys)
+        monkeypatch.setattr(Import, "begin", change_source)
+        assert new.kvorum("etcd", "import", *source.tls) == 0
+        assert "were not imported" in capsys.readouterr().err
+        token = log_in(new.gateway).token
+        assert contents(new.gateway, token) == source.contents
+
+        revision = new.operator.put("app/0", "next")
+        assert revision == source.contents[0] + 1
+        assert first_response(new.gateway, token, revision).events[0].kv.value == b"next"
+        assert first_response(new.gateway, token, revision - 1).compact_revision == revision
+
+
+def first_response(endpoint, token, revision):
+    with closing(EtcdConnection(endpoint)) as connection:
+        watch = connection.begin("Watch/Watch", token)
+        create = pb.WatchCreateRequest(key=b"app/0", start_revision=revision)
+        watch.send(pb.WatchRequest(create_request=create))
+        assert watch.until(lambda: len(watch.messages) > 1)
+        return watch.messages[1]
+
+
+def test_nothing_is_written_if_the_cluster_cannot_take_the_data(source, tmp_path, capsys):
+    settings = "limits: {value_bytes_max: 20000}\nstorage: {quota_bytes: 1000000}"
+    many = [Item(b"%d" % number, bytes(20_000), 1, 2, 2) for number in range(50)]
+    with destination(tmp_path, settings) as new:
+        assert new.kvorum("etcd", "import", source.snapshot, "--endpoints", *new.cluster.endpoints)
+        assert "would lock this command out" in capsys.readouterr().err
+        new.operator.admin.grant_permission("app", "admin")
+        for data, message in (
+            (snapshot_of(Item(bytes(16_385), b"", 1, 2, 2)), "limits.key_bytes_max"),
+            (snapshot_of(Item(b"k", bytes(20_001), 1, 2, 2)), "limits.value_bytes_max"),
+            (snapshot_of(*many), "storage.quota_bytes"),
+            (source.snapshot.read_bytes(), "both have role app"),
+        ):
+            (tmp_path / "file.db").write_bytes(data)
+            assert new.kvorum("etcd", "import", tmp_path / "file.db") == 1
+            assert message in capsys.readouterr().err
+        assert new.operator.put("k", "v") == 2
+
+
+def test_a_damaged_snapshot_is_rejected():
+    data = snapshot_of(Item(b"k", b"value", 1, 2, 2))
+    bare, page = data[:-32], bbolt.PAGE_BYTES
+    zeroed = bare[:-page] + bytes(page)
+    for damaged in (b"", data[:-1], data.replace(b"value", b"VALUE"), bare[:-page], zeroed):
+        with pytest.raises(MigrationError, match="damaged"), opened(damaged, needs_hash=False):
+            pass
+    with pytest.raises(MigrationError, match="--skip-hash-check"), opened(bare):
+        pass
+    with opened(bare, needs_hash=False) as snapshot:
+        assert [each.value for each in snapshot.read_keys()] == [b"value"]
+
+
+def test_bumped_revisions_pending_compactions_and_negative_leases_are_understood():
+    leases = Lease(id=1, ttl=10), Lease(id=-1, ttl=20)
+    buckets = {
+        b"key": [((30).to_bytes(8) + b"_" + bytes(8), b"")],
+        b"lease": [(each.id.to_bytes(8, signed=True), each.SerializeToString()) for each in leases],
+        b"meta": [(b"scheduledCompactRev", (40).to_bytes(8) + b"_" + bytes(8))],
+    }
+    bbolt.write_store(file := BytesIO(), {**dict.fromkeys(EMPTY_BUCKETS, ()), **buckets})
+
+    with opened(file.getvalue(), needs_hash=False) as snapshot:
+        assert (snapshot.revision, snapshot.key_count, snapshot.renumbered) == (40, 0, {-1: 2})
+        assert snapshot.leases == [(1, 10_000), (2, 20_000)]

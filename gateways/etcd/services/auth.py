@@ -17,6 +17,8 @@ from .view import ClusterView
 ROOT = "root"
 """The name of etcd's root user and root role. Both must exist before authentication is enabled."""
 
+ROOT_PERMISSIONS = (Permission(ADMIN, None),)
+
 DEFAULT_SPACE = b""
 """The name of Kvorum's default keyspace, which is the only one that etcd clients can see."""
 
@@ -110,8 +112,7 @@ class AuthService:
         """Grant a role to a user. The root role is created if necessary."""
         await self._user_roles(request.user, errors.USER_NOT_FOUND)
         if request.role == ROOT:
-            everything = (Permission(ADMIN, None),)
-            await self._admin.update_role(ROOT, lambda _: everything)
+            await self._admin.update_role(ROOT, lambda _: ROOT_PERMISSIONS)
         elif request.role not in await self._admin.roles():
             raise failed(errors.ROLE_NOT_FOUND)
         async with _translating_errors(errors.USER_NOT_FOUND):
@@ -164,11 +165,11 @@ class AuthService:
         self, request: pb.AuthRoleGrantPermissionRequest, _: Context
     ) -> pb.AuthRoleGrantPermissionResponse:
         """Grant a role access to a range, replacing its permission for exactly that range."""
-        start, end = bounds(request.perm.key or NO_END, request.perm.range_end)
-        added = Permission(KINDS[request.perm.permType], DEFAULT_SPACE, start, end)
+        added = from_etcd(request.perm)
         await self._check_role(request.name)
         await self._admin.update_role(
-            request.name, lambda permissions: (*_without(permissions, start, end), added)
+            request.name,
+            lambda permissions: (*_without(permissions, added.start, added.end), added),
         )
         return pb.AuthRoleGrantPermissionResponse(header=self._header())
 
@@ -234,6 +235,12 @@ def _without(
     permissions: tuple[Permission, ...], start: bytes, end: bytes
 ) -> tuple[Permission, ...]:
     return tuple(other for other in permissions if other[1:] != (DEFAULT_SPACE, start, end))
+
+
+def from_etcd(permission: EtcdPermission) -> Permission:
+    """Convert one of etcd's permissions to a permission in the default keyspace."""
+    start, end = bounds(permission.key or NO_END, permission.range_end)
+    return Permission(KINDS[permission.permType], DEFAULT_SPACE, start, end)
 
 
 def _to_etcd(permission: Permission) -> EtcdPermission:

@@ -8,13 +8,14 @@ import asyncio
 import secrets
 from collections import Counter
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from contextvars import ContextVar
 from time import time
 
 from ....client import AsyncClerk, Credentials, PermissionDenied
 from ..calls import Context
 from .errors import AUTH_FAILED, failed
+from .passwords import convert_password
 from .tokens import Tokens
 
 USERS_MAX = 100
@@ -154,11 +155,22 @@ class Callers:
         return [self._anonymous, *self._users.values(), *watch_clerks]
 
     async def _verify(self, name: str, password: str) -> str:
+        login = await self._log_in(name, password)  # first, because the nodes throttle guesses
+        if not login and self._operator_secret:
+            async with self._operator.as_user(self._operator.target.credentials) as operator:
+                with suppress(PermissionDenied):  # the gateway's user is not an administrator
+                    if await convert_password(operator, name, password):
+                        login = await self._log_in(name, password)
+        if not login:
+            raise failed(AUTH_FAILED)
+        return login
+
+    async def _log_in(self, name: str, password: str) -> str | None:
         async with self._operator.as_user((name, password)) as clerk:
             try:
                 await clerk.spaces()
             except PermissionDenied:
-                raise failed(AUTH_FAILED) from None
+                return None
             assert clerk.credentials is not None
             return f"{name}.{clerk.credentials.secret.hex()}"
 

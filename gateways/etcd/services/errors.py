@@ -68,6 +68,7 @@ BAD_TRANSFEREE = _error(StatusCode.FAILED_PRECONDITION, "bad leader transferee")
 NO_LEADER = _error(StatusCode.UNAVAILABLE, "no leader")
 NOT_CAPABLE = _error(StatusCode.UNAVAILABLE, "not capable")
 STOPPED = _error(StatusCode.UNAVAILABLE, "server stopped")
+IMPORTING = _error(StatusCode.UNAVAILABLE, ErrorCode.IMPORTING.message)
 TIMED_OUT = _error(StatusCode.UNAVAILABLE, "request timed out")
 
 USER_EMPTY = _error(StatusCode.INVALID_ARGUMENT, "user name is empty")
@@ -96,6 +97,7 @@ _BY_CODE: dict[ErrorCode | None, EtcdError] = {
     ErrorCode.INVALID_CREDENTIALS: INVALID_TOKEN,
     ErrorCode.INVALID_KEY: INVALID_TOKEN,
     ErrorCode.MEMBER_EXISTS: MEMBER_EXISTS,
+    ErrorCode.IMPORTING: IMPORTING,
     # etcd has no such quotas, and NO_SPACE would send an operator looking for an alarm.
     **{
         code: _error(StatusCode.RESOURCE_EXHAUSTED, code.message)

@@ -1,27 +1,22 @@
 """etcd's Maintenance service: status, alarms, hashes, snapshots and leadership transfer."""
 
 import asyncio
-import math
 import os
-from collections.abc import AsyncGenerator, AsyncIterator, Iterable, Iterator
+from collections.abc import AsyncGenerator, AsyncIterator
 from contextlib import suppress
 from hashlib import sha256
-from itertools import count
-from operator import attrgetter
 from pathlib import Path
 from tempfile import TemporaryFile
-from typing import BinaryIO
 from zlib import crc32
 
 from google.protobuf.text_format import MessageToString
 
-from ....client import Alarm, Compacted, Item, KvorumError, Page, op
+from ....client import Alarm, Compacted, ErrorCode, KvorumError, op
 from ....messages.codec import INTEGER_MAX
 from ..calls import Context
-from ..kv.sorting import ExternalSort
 from ..protobuf import etcdserverpb_pb2 as pb
-from ..snapshot import write_snapshot
-from ..spool import Spool, spool_failure
+from ..snapshot import read_pages, save_snapshot
+from ..spool import spool_failure
 from .callers import Callers
 from .errors import BAD_TRANSFEREE, NO_LEADER, NOT_LEADER, TIMED_OUT, failed
 from .view import ClusterView
@@ -75,6 +70,8 @@ class MaintenanceService:
             counters = await clerk.admin.counters(endpoint, timeout=STATUS_TIMEOUT_S)
             size = counters.get("disk_bytes", 0)
         errors = [status.reason] if status.reason else []
+        if status.importing:
+            errors.append(ErrorCode.IMPORTING.message)
         with suppress(KvorumError):
             read = op.alarms(consistency="stale", timeout=STATUS_TIMEOUT_S)
             errors += map(_describe, await self._callers.privileged_clerk.call(read))
@@ -117,11 +114,11 @@ class MaintenanceService:
     async def snapshot(
         self, requests: AsyncIterator[pb.SnapshotRequest], _: Context
     ) -> AsyncGenerator[pb.SnapshotResponse, None]:
-        """Stream a file from which `etcdctl snapshot restore` creates an etcd cluster."""
+        """Stream a file from which `etcdutl snapshot restore` creates an etcd cluster."""
         async for _request in requests:
             try:
                 with TemporaryFile(dir=self._directory) as file:
-                    await self._write_snapshot(file)
+                    await save_snapshot(self._callers.clerk, file, self._directory)
                     remaining, digest = os.fstat(file.fileno()).st_size, sha256()
                     while chunk := await asyncio.to_thread(file.read, SNAPSHOT_CHUNK_BYTES):
                         digest.update(chunk)
@@ -148,36 +145,14 @@ class MaintenanceService:
     def _header(self) -> pb.ResponseHeader:
         return self._view.header(self._callers.revision)
 
-    async def _pages(self, revision: int) -> AsyncIterator[Page]:
-        paginator = op.Paginator(revision=revision)
-        while request := paginator.next():
-            page = await self._callers.clerk.call(request)
-            paginator.take(page)
-            yield page
-
     async def _checksum(self, revision: int) -> tuple[int, int]:
         """Compute a checksum of all keys at a revision. Return `(revision read, checksum)`."""
         checksum = 0
-        async for page in self._pages(revision):
+        async for page in read_pages(self._callers.clerk, revision):
             revision = page.revision
             for key, value, *metadata in page.items:
                 checksum = crc32(b"%r %s\0%s" % (metadata, key, value), checksum)
         return revision, checksum
-
-    async def _write_snapshot(self, file: BinaryIO) -> None:
-        clerk = self._callers.clerk
-        revision, now_ms = await clerk.call(op.with_revision(op.clock()))
-        # A spool of its own keeps a snapshot of any size from delaying large responses.
-        items = ExternalSort(Spool(self._directory), attrgetter("mod_revision"))
-        leases: dict[int, int] = {}
-        async for page in self._pages(revision):
-            items.add(page.items)
-            new = {item.lease for item in page.items if item.lease and item.lease not in leases}
-            reads = (clerk.call(op.time_to_live(lease, keys=False)) for lease in new)
-            for lease, info in zip(new, await asyncio.gather(*reads), strict=True):
-                leases[lease] = math.ceil(info.ttl) if info else 1  # it has expired meanwhile
-        keys = _ttls_to_leases(items, leases, now_ms)
-        await asyncio.to_thread(write_snapshot, file, revision, keys, leases)
 
 
 def _alarm_member(alarm: Alarm) -> pb.AlarmMember:
@@ -187,21 +162,3 @@ def _alarm_member(alarm: Alarm) -> pb.AlarmMember:
 def _describe(alarm: Alarm) -> str:
     """Format an alarm exactly as etcd does, for example "memberID:1 alarm:NOSPACE "."""
     return MessageToString(_alarm_member(alarm)).replace(": ", ":").replace("\n", " ")
-
-
-def _ttls_to_leases(items: Iterable[Item], leases: dict[int, int], now_ms: int) -> Iterator[Item]:
-    """Convert per-key TTLs, which etcd lacks, to leases for an etcd snapshot.
-
-    Each key with a TTL is attached to a new lease, which is added to `leases`.
-    """
-    free_ids = (lease for lease in count(1) if lease not in leases)
-    lease_by_ttl: dict[int, int] = {}
-    for item in items:
-        if not item.deadline_ms:
-            yield item
-            continue
-        ttl = max(1, math.ceil((item.deadline_ms - now_ms) / 1000))
-        if ttl not in lease_by_ttl:
-            lease_by_ttl[ttl] = next(free_ids)
-            leases[lease_by_ttl[ttl]] = ttl
-        yield item._replace(lease=lease_by_ttl[ttl])

@@ -75,7 +75,7 @@ def test_buckets_are_sorted_by_revision_and_lease_id():
 def test_backup_reader_says_how_to_restore_an_etcd_snapshot():
     file = BytesIO()
     write_snapshot(file, REVISION, [], {})
-    with pytest.raises(BackupError, match=r"etcdctl snapshot restore .* `kvorum etcd import"):
+    with pytest.raises(BackupError, match=r"`kvorum etcd import"):
         BackupReader(file)
 
 

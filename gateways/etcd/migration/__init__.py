@@ -1,0 +1,5 @@
+"""Imports an etcd snapshot, from a file or from a running etcd (decision 0081)."""
+
+
+class MigrationError(Exception):
+    """The source cannot be read, or the cluster cannot take its data."""

@@ -1,0 +1,53 @@
+"""Converts passwords that were imported from etcd, when their users first log in.
+
+An import stores etcd's bcrypt hash as one of the user's digests. No secret matches it, and whatever
+revokes a password removes it. Only a gateway ever sees the password, so only it can check the hash.
+"""
+
+import re
+from contextlib import suppress
+
+import bcrypt
+
+from ....client import AsyncClerk, op
+from ....messages import access
+from .errors import IMPORTING, failed
+
+BCRYPT_PASSWORD_BYTES = 72
+"""etcd ignores the rest of a longer password."""
+
+_BCRYPT = re.compile(rb"\$2[abxy]\$\d\d\$[./A-Za-z0-9]{53}")
+
+
+def is_bcrypt(digest: bytes) -> bool:
+    return _BCRYPT.fullmatch(digest) is not None
+
+
+async def convert_password(operator: AsyncClerk, name: str, password: str) -> bool:
+    """Replace a user's imported hash with a native digest, if the password matches it.
+
+    Return whether the password is now valid, which it also is if another login converted it first.
+    Hashing blocks the event loop.
+    """
+    users, key = operator.space(access.USERS), access.USER_PREFIX + name.encode()
+    while True:
+        item = await users.lookup(key)
+        if (await operator.call(op.backup_record())).is_importing:
+            raise failed(IMPORTING)  # the import would find that the user differs from its source
+        # An unknown user's password is hashed too, or the response time would give that away.
+        user = access.decode_user(item.value) if item else access.User("", (), ())
+        secret = access.password_secret(password, user.salt)
+        digest = access.digest_of(secret)
+        digests = tuple(digest if _matches(password, each) else each for each in user.digests)
+        if item is None or digests == user.digests:
+            return access.matches_any(secret, digests)
+        write = op.put(key, access.encode_user(user._replace(digests=digests)))
+        if (await users.txn([op.mod_revision(key) == item.mod_revision], [write])).succeeded:
+            return True
+
+
+def _matches(password: str, digest: bytes) -> bool:
+    if is_bcrypt(digest):
+        with suppress(ValueError):  # etcd stores any hash that a client sends
+            return bcrypt.checkpw(password.encode()[:BCRYPT_PASSWORD_BYTES], digest)
+    return False
