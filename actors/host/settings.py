@@ -21,7 +21,6 @@ def reported_settings(config: Config, node: NodeAddress) -> CounterList:
         ("disk_reserve_bytes", config.storage.disk_reserve_bytes),
         ("key_bytes_max", config.limits.key_bytes_max),
         ("value_bytes_max", config.limits.value_bytes_max),
-        ("quota_bytes", config.storage.quota_bytes),
         ("bytes_per_space", config.quotas.bytes_per_space),
         ("on_network", int(is_on_network)),
         ("encryption_disabled", int(config.client_encryption == "never")),

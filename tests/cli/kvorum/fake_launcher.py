@@ -10,7 +10,7 @@ from kvorum.cli.kvorum import main as launcher  # noqa: E402 - needs the path ab
 from kvorum.cli.kvorum import selection  # noqa: E402
 from tests.cli.kvorum import fake_node  # noqa: E402
 
-selection.LAUNCHER = Path(__file__)
+selection.LAUNCHER = Path(__file__)  # type: ignore[attr-defined]
 sys.modules["kvorum.actors.node"] = fake_node
 
 if __name__ == "__main__":
