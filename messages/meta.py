@@ -144,7 +144,7 @@ def decode_meta(data: bytes) -> Meta:
         spaces=tuple(map(Space._make, meta.spaces)),
         members={node: fields and MemberAddress(*fields) for node, fields in meta.members.items()},
         alarms=tuple(map(Alarm._make, meta.alarms)),
-        backups=BackupRecord._make(meta.backups),
+        backups=BackupRecord(*meta.backups),
         regions=decode_catalog(meta.regions),
         shard=shard and shard._replace(sharding=Sharding._make(shard.sharding)),
     )

@@ -39,7 +39,10 @@ class Importer:
         if spaces or self._keyspace.live_keys or len(machine.leases) or not is_unused:
             raise Rejected(ErrorCode.NOT_EMPTY)
         txn.check_quota()
-        machine.keyspaces.clear(DEFAULT_SPACE.database)  # deleted keys may have left history
+        # Deleted keys may have left history. Otherwise the revision may stay the same, and a paused
+        # read would not notice that its keyspace was replaced.
+        if self._keyspace.last:
+            machine.keyspaces.clear(DEFAULT_SPACE.database)
         machine.raise_revision(revision)
         record = txn.backups._replace(import_fingerprint=fingerprint, is_importing=1)
         txn.update_catalog(txn.catalog._replace(backups=record))

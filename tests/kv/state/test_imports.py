@@ -1,5 +1,6 @@
 """The commands that import keys with their revisions."""
 
+from contextlib import closing
 from typing import Any
 
 import pytest
@@ -11,10 +12,14 @@ from kvorum.kv.commands.imports import BeginImport, FinishImport, HashImport, Im
 from kvorum.kv.state.machine import StateMachine
 from kvorum.messages.access import AUTH_ENABLED, USERS
 from kvorum.messages.errors import ErrorCode
+from kvorum.messages.meta import INITIAL_REVISION, BackupRecord
 from kvorum.messages.payload import SessionOpen
 from kvorum.sim.nodes.store import SimulatedStore, StateDisk
+from kvorum.storage.lmdb_env import open_environment
+from kvorum.storage.state import StateStore
 from tests.kv.conftest import rows_of
 from tests.kv.state.conftest import FAR_FUTURE, INITIAL, apply, execute, put, read
+from tests.storage.fakes import IDENTITY
 
 BEGIN, LEASE = BeginImport(fingerprint=1, revision=100), ImportLease(5, 2_000)
 KEYS = [ImportKey(Key(b"%d" % n), 2 + n, 100 - n, 3, Value(b"v" * 9 * n), 0) for n in range(8)]
@@ -114,3 +119,26 @@ def test_only_administrators_can_hash_an_import(machine):
     execute(machine, BEGIN, op.create_space(USERS).command, enable.command)
     with pytest.raises(Rejected, match="PERMISSION_DENIED"):
         HashImport().apply(machine.read_view(b"eve"))
+
+
+def test_a_state_without_the_import_fields_still_loads(machine):
+    machine.catalog = machine.catalog._replace(backups=(1, 2, 3, 1))
+    restarted = StateMachine(machine.keyspaces, machine.applied, machine.meta())
+    assert restarted.catalog.backups == BackupRecord(1, 2, 3, 1)
+
+
+def test_a_paused_read_survives_an_import_that_keeps_the_revision(tmp_path):
+    with (
+        closing(open_environment(tmp_path / "state", IDENTITY)) as environment,
+        closing(StateStore(environment)) as state,
+    ):
+        machine = StateMachine(state.keyspaces, INITIAL, b"")
+        apply(machine, SessionOpen(7, FAR_FUTURE))
+        paused = machine.read_view(None).keys(None)
+
+        assert codes(machine, BeginImport(1, INITIAL_REVISION)) == {ErrorCode.OK}
+        state.freeze(machine.meta(), machine.applied, machine.retention_by_database())
+        state.flush()
+        state.release()
+
+        assert paused.get(b"k") is None
