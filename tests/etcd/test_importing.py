@@ -307,3 +307,12 @@ def test_bumped_revisions_pending_compactions_and_negative_leases_are_understood
     with opened(file.getvalue(), needs_hash=False) as snapshot:
         assert (snapshot.revision, snapshot.key_count, snapshot.renumbered) == (40, 0, {-1: 2})
         assert snapshot.leases == [(1, 10_000), (2, 20_000)]
+
+
+def test_a_snapshot_yields_only_leases_that_could_be_granted():
+    write_snapshot(file := BytesIO(), 2, [], {1: 9 * 10**9})  # etcd's longest TTL
+    with opened(file.getvalue(), needs_hash=False) as snapshot:
+        assert snapshot.leases == [(1, 1_000 * op.TTL_S_MAX)]
+    write_snapshot(file := BytesIO(), 2, [], {0: 10})
+    with pytest.raises(MigrationError, match="damaged"), opened(file.getvalue(), needs_hash=False):
+        pass

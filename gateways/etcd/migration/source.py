@@ -11,6 +11,7 @@ from typing import BinaryIO
 
 from google.protobuf.message import DecodeError
 
+from ....client import op
 from ....kv.commands.command import Key, Value
 from ....kv.commands.imports import ImportKey, ImportLease
 from ....messages.history import Record
@@ -107,7 +108,9 @@ class Snapshot:
         self.revision: int = max([self._index_keys(on_progress), *compactions])
         self.key_count: int = index.execute("SELECT count(*) FROM keys").fetchone()[0]
         leases = (pb.Lease.FromString(row.value) for row in store.rows(b"lease"))
-        self._ttls = {lease.id: max(lease.ttl, TTL_S_MIN) for lease in leases}
+        self._ttls = {lease.id: min(max(lease.ttl, TTL_S_MIN), op.TTL_S_MAX) for lease in leases}
+        if 0 in self._ttls:
+            raise ValueError("a lease has no ID")
         free_ids = (lease for lease in count(1) if lease not in self._ttls)
         self.renumbered = {lease: next(free_ids) for lease in self._ttls if lease < 0}
         self.leases = sorted(
