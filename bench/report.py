@@ -1,4 +1,4 @@
-"""The tables of `bench.versus`, and Kvorum's performance goals relative to etcd."""
+"""The tables of `bench.versus`."""
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from statistics import median
@@ -14,77 +14,52 @@ Metrics = Mapping[str, float]
 """Maps each metric's name to one system's median value."""
 
 
-class Goal(NamedTuple):
-    """A performance target, expressed as the ratio of Kvorum's result to etcd's result.
-
-    `required` is the ratio that must be met, and `stretch` is a more ambitious one. Both are lower
-    bounds for throughput, and upper bounds for every other metric.
-    """
+class Headline(NamedTuple):
+    """A figure that the summary and the chart compare with etcd's."""
 
     row: str
     metric: str
     title: str
-    required: float
-    stretch: float
-    stretch_ms: float | None = None  # an absolute stretch goal, used instead of the ratio
     system: str = "kvorum"
 
-    def verdict(self, actual: float, baseline: float) -> str:
-        """Return table text saying whether a result meets the required and stretch targets."""
-        ratio = actual / baseline
-        higher_is_better = self.metric == "per_s"
-        is_met = ratio >= self.required if higher_is_better else ratio <= self.required
-        is_stretch_met = ratio >= self.stretch if higher_is_better else ratio <= self.stretch
-        if self.stretch_ms is not None:
-            is_stretch_met = actual <= self.stretch_ms
-        return "NOT MET" if not is_met else "stretch met" if is_stretch_met else "met"
 
-    def limits(self) -> list[str]:
-        """Format the required target and the stretch target as two table cells."""
-        stretch = (
-            f"{self.stretch:.2g} x" if self.stretch_ms is None else f"{self.stretch_ms:,.0f} ms"
-        )
-        return [f"{self.required:.2g} x", stretch]
-
-
-GOALS = (
-    Goal("put-1000", "per_s", "puts/s, 1,000 clients", 3, 6),
-    Goal("put-64", "per_s", "puts/s, 64 clients", 1.6, 3),
-    Goal("put-16", "per_s", "puts/s, 16 clients", 1.3, 2),
-    Goal("get-1000", "per_s", "linearizable gets/s, 1,000 clients", 9, 15),
-    Goal("put-64", "p99_ms", "put p99, 64 clients", 1, 0.5),
-    Goal("put-1", "p50_ms", "put p50, 1 client", 1.6, 1),
-    Goal("get-1", "p50_ms", "linearizable get p50, 1 client", 1.4, 1),
-    Goal("python-put-64", "per_s", "Python: puts/s, 64 tasks", 1, 3),
-    Goal("python-get-64", "per_s", "Python: gets/s, 64 tasks", 1, 4),
-    Goal("python-put-1", "p50_ms", "Python: put p50, 1 task", 1.6, 1),
-    Goal("python-get-1", "p50_ms", "Python: get p50, 1 task", 1.4, 1),
-    Goal("put-64-watched", "per_s", "puts/s beside 10,000 idle watches", 1.3, 3),
-    Goal("watch-1", "per_s", "events/s, 1 watcher", 1.2, 3),
-    Goal("watch-100", "per_s", "events/s, 100 watchers", 1.2, 3),
-    Goal("watch-10000", "per_s", "events/s, 10,000 watchers", 1.2, 3),
-    Goal("prefixes-1000", "per_s", "events/s, 1,000 prefixes", 1.2, 2),
-    Goal("keepalive-1000", "per_s", "keep-alives/s", 1.2, 3),
-    Goal("txn-1000", "per_s", "transactions/s, 1,000 clients", 1, 4),
-    Goal("keys", "memory_mb", "memory per node, many keys", 1, 0.5),
-    Goal("gap", "gap_ms", "downtime after leader kill", 1 / 3, 0, stretch_ms=400),
-    Goal("keys", "restart_ms", "downtime after killing all nodes", 1, 0, stretch_ms=1000),
+HEADLINES = (
+    Headline("put-1000", "per_s", "puts/s, 1,000 clients"),
+    Headline("put-64", "per_s", "puts/s, 64 clients"),
+    Headline("put-16", "per_s", "puts/s, 16 clients"),
+    Headline("get-1000", "per_s", "linearizable gets/s, 1,000 clients"),
+    Headline("put-64", "p99_ms", "put p99, 64 clients"),
+    Headline("put-1", "p50_ms", "put p50, 1 client"),
+    Headline("get-1", "p50_ms", "linearizable get p50, 1 client"),
+    Headline("python-put-64", "per_s", "Python: puts/s, 64 tasks"),
+    Headline("python-get-64", "per_s", "Python: gets/s, 64 tasks"),
+    Headline("python-put-1", "p50_ms", "Python: put p50, 1 task"),
+    Headline("python-get-1", "p50_ms", "Python: get p50, 1 task"),
+    Headline("put-64-watched", "per_s", "puts/s beside 10,000 idle watches"),
+    Headline("watch-1", "per_s", "events/s, 1 watcher"),
+    Headline("watch-100", "per_s", "events/s, 100 watchers"),
+    Headline("watch-10000", "per_s", "events/s, 10,000 watchers"),
+    Headline("prefixes-1000", "per_s", "events/s, 1,000 prefixes"),
+    Headline("keepalive-1000", "per_s", "keep-alives/s"),
+    Headline("txn-1000", "per_s", "transactions/s, 1,000 clients"),
+    Headline("keys", "memory_mb", "memory per node, many keys"),
+    Headline("gap", "gap_ms", "downtime after leader kill"),
+    Headline("keys", "restart_ms", "downtime after killing all nodes"),
     *(
-        Goal(row, "per_s", f"etcd API: {title}", required, stretch, system="gateway")
-        for row, title, required, stretch in (
-            ("put-1000", "puts/s, 1,000 clients", 1.5, 3),
-            ("put-64", "puts/s, 64 clients", 1, 1.5),
-            ("get-1000", "linearizable gets/s, 1,000 clients", 2, 4),
-            ("watch-1", "events/s, 1 watcher", 1, 2),
-            ("watch-100", "events/s, 100 watchers", 1, 2),
-            ("watch-10000", "events/s, 10,000 watchers", 1, 2),
-            ("prefixes-1000", "events/s, 1,000 prefixes", 1, 2),
-            ("keepalive-1000", "keep-alives/s", 1, 2),
-            ("txn-1000", "transactions/s, 1,000 clients", 1, 2),
+        Headline(row, "per_s", f"etcd API: {title}", system="gateway")
+        for row, title in (
+            ("put-1000", "puts/s, 1,000 clients"),
+            ("put-64", "puts/s, 64 clients"),
+            ("get-1000", "linearizable gets/s, 1,000 clients"),
+            ("watch-1", "events/s, 1 watcher"),
+            ("watch-100", "events/s, 100 watchers"),
+            ("watch-10000", "events/s, 10,000 watchers"),
+            ("prefixes-1000", "events/s, 1,000 prefixes"),
+            ("keepalive-1000", "keep-alives/s"),
+            ("txn-1000", "transactions/s, 1,000 clients"),
         )
     ),
 )
-"""All goals assume 256-byte values."""
 
 METRICS = {
     "per_s": ("ops/s", "{:,.0f}"),
@@ -142,23 +117,22 @@ def results_table(results: Results) -> str:
     return "\n\n".join(markdown(table) for table in (loads, others) if len(table) > 1)
 
 
-def measured_goals(results: Results) -> Iterator[tuple[Goal, float, float]]:
-    """Yield each goal that was measured on both systems, with Kvorum's and etcd's medians."""
-    for goal in GOALS:
-        systems = results.get(goal.row, {})
-        actual, baseline = (medians(systems.get(name, [])) for name in (goal.system, "etcd"))
-        if actual.get(goal.metric) and baseline.get(goal.metric):
-            yield goal, actual[goal.metric], baseline[goal.metric]
+def measured_headlines(results: Results) -> Iterator[tuple[Headline, float, float]]:
+    """Yield each headline that was measured on both systems, with Kvorum's and etcd's medians."""
+    for headline in HEADLINES:
+        systems = results.get(headline.row, {})
+        actual, baseline = (medians(systems.get(name, [])) for name in (headline.system, "etcd"))
+        if actual.get(headline.metric) and baseline.get(headline.metric):
+            yield headline, actual[headline.metric], baseline[headline.metric]
 
 
-def goals_table(results: Results) -> str:
-    """Format the verdict for each goal that was measured on both Kvorum and etcd."""
-    rows = [["goal", "required", "stretch", "kvorum", "etcd", "ratio", ""]]
-    for goal, actual, baseline in measured_goals(results):
-        cells = [METRICS[goal.metric][1].format(value) for value in (actual, baseline)]
-        ratio, verdict = f"{actual / baseline:.2f} x", goal.verdict(actual, baseline)
-        rows.append([goal.title, *goal.limits(), *cells, ratio, verdict])
-    return markdown(rows) if len(rows) > 1 else "Goals cannot be checked without etcd results."
+def summary_table(results: Results) -> str:
+    """Format each headline that was measured on both Kvorum and etcd."""
+    rows = [["summary", "kvorum", "etcd", "ratio"]]
+    for headline, actual, baseline in measured_headlines(results):
+        cells = [METRICS[headline.metric][1].format(value) for value in (actual, baseline)]
+        rows.append([headline.title, *cells, f"{actual / baseline:.2f} x"])
+    return markdown(rows) if len(rows) > 1 else "There is no summary without etcd results."
 
 
 def relative_costs(results: Results) -> list[str]:

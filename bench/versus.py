@@ -19,7 +19,7 @@ from pathlib import Path
 from ..cli.commands import BUILD
 from .machine import describe_machine
 from .measurements import LoadResult
-from .report import GOALS, Results, goals_table, medians, relative_costs, results_table
+from .report import HEADLINES, Results, medians, relative_costs, results_table, summary_table
 from .systems.base import Load, System, SystemFailed
 from .systems.etcd import Etcd
 from .systems.gateway import EtcdGateway
@@ -56,11 +56,13 @@ def main() -> int:
     signal.signal(signal.SIGTERM, signal.default_int_handler)  # so that all systems are stopped
     systems = _systems(arguments)
     results: Results = {}
-    if arguments.goals:
-        arguments.rows = [row for row in arguments.rows if row == "idle" or _has_goal(row, "etcd")]
+    if arguments.summary:
+        arguments.rows = [
+            row for row in arguments.rows if row == "idle" or _has_headline(row, "etcd")
+        ]
     try:
         for rows in _by_value_size([row for row in arguments.rows if row in LOADS]):
-            _run_loads(rows, systems, size, results, only_goals=arguments.goals)
+            _run_loads(rows, systems, size, results, only_summary=arguments.summary)
         _run_fresh_rows(
             [row for row in arguments.rows if row in FRESH_ROWS], systems, size, results
         )
@@ -68,8 +70,8 @@ def main() -> int:
         print("stopped; partial results:")
     except SystemFailed as error:
         print(f"{error}; partial results:")
-    notes = _notes(size)
-    tables = [results_table(results), goals_table(results)] if results else ["No results."]
+    notes = _notes(size, results)
+    tables = [results_table(results), summary_table(results)] if results else ["No results."]
     if costs := relative_costs(results):
         tables.append("\n".join(costs))
     report = "\n\n".join(["\n".join(f"- {note}" for note in notes), *tables])
@@ -85,7 +87,7 @@ def _save(report: str, notes: list[str], results: Results) -> None:
     saved = json.dumps({"notes": notes, "rows": results}, indent=1)
     (OUTPUT_DIRECTORY / "versus.json").write_text(f"{saved}\n")
     try:
-        from .figures.goal_plot import draw  # noqa: PLC0415 - matplotlib is optional
+        from .figures.summary_plot import draw  # noqa: PLC0415 - matplotlib is optional
     except ModuleNotFoundError:
         print("the chart needs matplotlib: pip install 'kvorum[bench]'")
     else:
@@ -97,7 +99,9 @@ def _arguments() -> argparse.Namespace:
     parser = argparse.ArgumentParser(prog="python -m kvorum.bench.versus", description=__doc__)
     parser.add_argument("--quick", action="store_true", help="one short round, fewer keys")
     parser.add_argument("--rows", type=_rows, default=ROWS, help=f"any of: {','.join(ROWS)}")
-    parser.add_argument("--goals", action="store_true", help="only loads with a goal, and `idle`")
+    parser.add_argument(
+        "--summary", action="store_true", help="only the summary's loads, and `idle`"
+    )
     parser.add_argument("--only", action="append", help="run only this system; can be repeated")
     parser.add_argument(
         "--tree",
@@ -152,14 +156,14 @@ def _by_value_size(rows: list[str]) -> list[list[str]]:
     return [[row for row in rows if LOADS[row].value_bytes == size] for size in sizes]
 
 
-def _has_goal(row: str, system: str) -> bool:
+def _has_headline(row: str, system: str) -> bool:
     return row in LOADS and any(
-        goal.row == row and system in (goal.system, "etcd") for goal in GOALS
+        headline.row == row and system in (headline.system, "etcd") for headline in HEADLINES
     )
 
 
 def _run_loads(
-    rows: list[str], systems: Systems, size: Size, results: Results, *, only_goals: bool
+    rows: list[str], systems: Systems, size: Size, results: Results, *, only_summary: bool
 ) -> None:
     with ExitStack() as stack:
         running = {name: stack.enter_context(factory()) for name, factory in systems.items()}
@@ -167,7 +171,7 @@ def _run_loads(
             _print_result(0, "fill", name, _run_alone(name, running, fill_load(size.keys)))
         for number, row, name in _schedule(rows, list(running), size.rounds):
             load = row_load(row, size)
-            if running[name].supports(load) and (not only_goals or _has_goal(row, name)):
+            if running[name].supports(load) and (not only_summary or _has_headline(row, name)):
                 result = _run_alone(name, running, load)
                 _record(results, number, row, name, result)
 
@@ -206,10 +210,11 @@ def _print_result(number: int, row: str, name: str, result: LoadResult) -> None:
     print(f"round {number}: {row:<14} {name:<10} {figures}", flush=True)
 
 
-def _notes(size: Size) -> list[str]:
+def _notes(size: Size, results: Results) -> list[str]:
     """Return the report's footnotes: command line, workload sizes, machine and versions."""
     command = " ".join(["python -m kvorum.bench.versus", *sys.argv[1:]])
-    versions = [system.version() for system in OTHER_SYSTEMS if not system.install_hint()]
+    measured = {name for by_system in results.values() for name in by_system}
+    versions = [system.version() for system in OTHER_SYSTEMS if system.name in measured]
     sizes = f"{size.keys:,} keys, {size.many_keys:,} in the `keys` row"
     sizes += f"; {size.seconds:g} s per load, and {WRITE_FACTOR * size.seconds:g} s for writes"
     return [

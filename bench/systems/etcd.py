@@ -1,20 +1,21 @@
-"""Runs Debian's etcd with encrypted peer traffic, like Kvorum's, and a load generator in Go."""
+"""Runs etcd 3.7 with encrypted peer traffic, like Kvorum's, and a load generator in Go."""
 
 import json
-import os
 import shutil
 import subprocess
 import sys
+from functools import cache
 from http.client import HTTPConnection, HTTPException
 from pathlib import Path
 
 from ...config import NodeAddress
-from .base import ALL_OPS, Command, Load, System, run_command, until
+from .base import ALL_OPS, Command, Load, System, SystemFailed, run_command, until
+from .kvorum import CHECKOUT
 
 SOURCE = Path(__file__).parent / "etcdload"
-LIBRARIES = Path("/usr/share/gocode")
-CLIENT = LIBRARIES / "src/go.etcd.io/etcd/clientv3"
-INSTALL = "etcd is not installed; run: apt-get install etcd-server golang-etcd-server-dev golang-go"
+GO_MODULE = CHECKOUT / "tests/etcd/reference"
+PROGRAMS = CHECKOUT / "build/reference"
+INSTALL = "etcd is built from source, which needs a checkout of Kvorum and Go: https://go.dev/dl"
 AETCD_LOAD = [sys.executable, "-m", "kvorum.bench.systems.aetcd_load"]
 QUOTA_BYTES = 8 * 1024**3
 
@@ -27,20 +28,19 @@ class Etcd(System):
     needs_retries = True
 
     def __init__(self, count: int = 3) -> None:
+        self._server, self._load = build_server(), build_load()
         super().__init__(count)
-        self._load = self.directory / "etcdload"
-        build_load(self._load)
 
     @staticmethod
     def install_hint() -> str:
-        """Return how to install etcd and Go, or an empty string if they are installed."""
-        is_installed = all(map(shutil.which, ("etcd", "go"))) and CLIENT.is_dir()
-        return "" if is_installed and SOURCE.is_dir() else INSTALL
+        """Return what is missing to build etcd, or an empty string."""
+        return "" if shutil.which("go") and GO_MODULE.is_dir() else INSTALL
 
     @staticmethod
     def version() -> str:
-        """Return the installed etcd version, as text for the benchmark report."""
-        return run_command("etcd", "--version").splitlines()[0].replace("etcd Version: ", "etcd ")
+        """Return etcd's version, as text for the benchmark report."""
+        first_line = run_command(build_server(), "--version").splitlines()[0]
+        return first_line.replace("etcd Version: ", "etcd ")
 
     def command(self, node: NodeAddress) -> Command:
         """Return the command that bootstraps or restarts a member."""
@@ -57,7 +57,7 @@ class Etcd(System):
             "quota-backend-bytes": QUOTA_BYTES,  # the default of 2 GiB would end a long run
             "log-level": "error",
         }
-        return ["etcd", *(f"--{name}={value}" for name, value in options.items())]
+        return [self._server, *(f"--{name}={value}" for name, value in options.items())]
 
     def load_command(self, load: Load, *, nodes_fail: bool = False) -> Command:
         """Return the command line for etcdload, which uses etcd's Go client, or for `aetcd`.
@@ -65,7 +65,7 @@ class Etcd(System):
         If the benchmark will kill nodes (`nodes_fail`), connections are spread over all nodes.
         """
         leader = [node for node in self.nodes if not nodes_fail and node.name == self.leader()]
-        program = AETCD_LOAD if load.is_python else [str(self._load)]
+        program = AETCD_LOAD if load.is_python else [self._load]
         return [*program, *load.arguments(node.client for node in leader or self.nodes)]
 
     def client_urls(self) -> list[str]:
@@ -80,15 +80,25 @@ class Etcd(System):
         )
 
 
-def build_load(program: Path) -> None:
-    """Compile the Go load generator to the path `program`, using Debian's Go libraries."""
-    environment = os.environ | {"GO111MODULE": "off", "GOPATH": str(LIBRARIES), "GOFLAGS": ""}
-    subprocess.run(  # noqa: S603 - the installed go builds our own source
-        ["go", "build", "-o", str(program), "."],  # noqa: S607
-        cwd=SOURCE,
-        env=environment,
-        check=True,
-    )
+def build_server() -> str:
+    """Build etcd, which takes minutes the first time, and return the program's path."""
+    return _build("etcd", "go.etcd.io/etcd/server/v3")
+
+
+def build_load() -> str:
+    """Build the Go load generator, and return the program's path."""
+    return _build("etcdload", *sorted(map(str, SOURCE.glob("*.go"))))
+
+
+@cache
+def _build(name: str, *sources: str) -> str:
+    program = PROGRAMS / name
+    if not program.exists():
+        print(f"building {name} with Go", flush=True)
+    command = ["go", "build", "-o", str(program), *sources]
+    if subprocess.call(command, cwd=GO_MODULE.resolve()):  # noqa: S603 - the sources are fixed
+        raise SystemFailed(f"Go could not build {name}")
+    return str(program)
 
 
 def _is_leader(node: NodeAddress) -> bool:

@@ -20,14 +20,13 @@ class EtcdGateway(Kvorum):
     name = "gateway"
 
     def __init__(self, count: int = 3) -> None:
+        self._load = build_load()
         super().__init__(count, name=self.name)
-        self._load = self.directory / "etcdload"
-        build_load(self._load)
 
     @staticmethod
     def install_hint() -> str:
         """Return how to install the Go client, or an empty string if it is installed."""
-        return Etcd.install_hint().replace(Etcd.name, "gateway", 1)
+        return Etcd.install_hint().replace(Etcd.name, "the gateway's client", 1)
 
     @staticmethod
     def version() -> str:
@@ -50,7 +49,7 @@ class EtcdGateway(Kvorum):
         names = self.names if nodes_fail else (self.leader(),)
         nodes = (node for node in self.nodes if node.name in names)
         endpoints = (f"{node.host}:{node.client_port + PORT_OFFSET}" for node in nodes)
-        return [str(self._load), *load.arguments(endpoints)]
+        return [self._load, *load.arguments(endpoints)]
 
     def client_urls(self) -> list[str]:
         """Return the URLs at which the gateways serve the etcd API."""

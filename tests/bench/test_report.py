@@ -1,7 +1,7 @@
 """The tables of `bench.versus`."""
 
 from kvorum.bench.measurements import LoadResult
-from kvorum.bench.report import GOALS, goals_table, results_table
+from kvorum.bench.report import HEADLINES, results_table, summary_table
 from kvorum.bench.workloads import FRESH_ROWS, LOADS
 
 
@@ -18,8 +18,8 @@ def cells(table: str) -> list[list[str]]:
     return [[cell.strip() for cell in row.strip("|").split("|")] for row in rows]
 
 
-def test_every_goal_refers_to_an_existing_row():
-    assert {goal.row for goal in GOALS} <= {*LOADS, *FRESH_ROWS}
+def test_every_headline_refers_to_an_existing_row():
+    assert {headline.row for headline in HEADLINES} <= {*LOADS, *FRESH_ROWS}
 
 
 def test_results_show_medians_and_ratios():
@@ -32,24 +32,21 @@ def test_results_show_medians_and_ratios():
     assert peer[-1] == "1.00"
 
 
-def test_goal_verdicts():
-    """Throughput has a minimum and other metrics a maximum. A stretch goal may be absolute."""
+def test_the_summary_compares_the_metric_of_each_headline():
     results = {
         "put-1000": {"kvorum": [load_result(61_000)], "etcd": [load_result(10_000)]},
-        "put-16": {"kvorum": [load_result(14_000)], "etcd": [load_result(10_000)]},
         "put-1": {"kvorum": [load_result(1, p50_ms=1.7)], "etcd": [load_result(1)]},
         "gap": {"kvorum": [{"gap_ms": 390.0}], "etcd": [{"gap_ms": 1300.0}]},
     }
 
-    verdict = {row[0]: row[-1] for row in cells(goals_table(results))[2:]}
+    ratios = {row[0]: row[-1] for row in cells(summary_table(results))[2:]}
 
-    assert verdict == {
-        "puts/s, 1,000 clients": "stretch met",
-        "put p50, 1 client": "NOT MET",
-        "puts/s, 16 clients": "met",
-        "downtime after leader kill": "stretch met",
+    assert ratios == {
+        "puts/s, 1,000 clients": "6.10 x",
+        "put p50, 1 client": "1.70 x",
+        "downtime after leader kill": "0.30 x",
     }
 
 
-def test_goals_need_etcd_results():
-    assert "without etcd" in goals_table({"put-1": {"kvorum": [load_result(1)]}})
+def test_headlines_need_etcd_results():
+    assert "without etcd" in summary_table({"put-1": {"kvorum": [load_result(1)]}})

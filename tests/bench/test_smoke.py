@@ -4,7 +4,12 @@ import json
 
 import pytest
 
-from kvorum.bench.systems.etcd import Etcd
+from kvorum.bench.systems.etcd import PROGRAMS, Etcd
+
+needs_etcd = pytest.mark.skipif(
+    bool(Etcd.install_hint()) or not (PROGRAMS / "etcdload").exists(),
+    reason="building etcd and its client takes minutes; run bench.versus once",
+)
 
 
 @pytest.mark.parametrize(
@@ -19,13 +24,13 @@ def test_versus_runs_without_other_systems_installed(run, rows, titles):
     code, output, errors = run("kvorum.bench.versus", "--quick", "--rows", rows, *sizes, PATH="")
 
     assert (code, errors) == (0, "")
-    assert "etcd is not installed; run: apt-get install etcd-server" in output
+    assert "etcd is built from source, which needs" in output
     assert "redis is not installed; run: apt-get install redis-server" in output
     assert all(title in output for title in titles)
-    assert "Goals cannot be checked without etcd results." in output
+    assert "There is no summary without etcd results." in output
 
 
-@pytest.mark.skipif(bool(Etcd.install_hint()), reason=Etcd.install_hint())
+@needs_etcd
 def test_versus_runs_etcd_and_the_gateway(run):
     options = ("--quick", "--rows", "put-64", "--seconds", "0.3", "--keys", "200", "--only", "etcd")
     code, output, errors = run("kvorum.bench.versus", *options, "--only", "gateway")
@@ -34,7 +39,7 @@ def test_versus_runs_etcd_and_the_gateway(run):
     assert "| etcd API: puts/s, 64 clients" in output
 
 
-@pytest.mark.skipif(bool(Etcd.install_hint()), reason=Etcd.install_hint())
+@needs_etcd
 def test_limits_serves_every_request_on_both_systems(run):
     code, output, errors = run("kvorum.bench.limits", "--quick")
 

@@ -1,6 +1,6 @@
 // Runs closed-loop clients against etcd, with the same flags and the same result as bench/load.py.
 //
-// bench/systems/etcd.py builds it with Debian's golang-etcd-server-dev.
+// bench/systems/etcd.py builds it with the dependencies in tests/etcd/reference/go.mod.
 package main
 
 import (
@@ -18,7 +18,7 @@ import (
 	"syscall"
 	"time"
 
-	"go.etcd.io/etcd/clientv3"
+	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/backoff"
@@ -129,7 +129,7 @@ func connect(key, value string) []*clientv3.Client {
 	for number := range connections {
 		connection, err := clientv3.New(clientv3.Config{
 			Endpoints: []string{servers[number%len(servers)]},
-			LogConfig: &zap.Config{Level: zap.NewAtomicLevelAt(zap.FatalLevel), Encoding: "json"},
+			Logger:    zap.NewNop(),
 			DialOptions: []grpc.DialOption{grpc.WithConnectParams(grpc.ConnectParams{
 				Backoff: backoff.Config{BaseDelay: reconnectMax, Multiplier: 1, MaxDelay: reconnectMax},
 			})},

@@ -1,4 +1,4 @@
-"""Plots Kvorum's speed relative to etcd, with one bar for each performance goal."""
+"""Plots Kvorum's speed relative to etcd, with one bar for each headline."""
 
 from pathlib import Path
 
@@ -6,7 +6,7 @@ import matplotlib as mpl
 from matplotlib.figure import Figure
 from matplotlib.patches import Patch
 
-from ..report import Results, measured_goals
+from ..report import Results, measured_headlines
 
 INCHES_WIDE, INCHES_PER_BAR = 8.0, 0.27
 TICKS = (0.25, 0.5, 1, 2, 4, 8, 16)
@@ -21,17 +21,17 @@ def draw(results: Results, notes: str, file: Path) -> None:
     """
     mpl.rcParams["svg.hashsalt"] = "kvorum"  # makes the SVG reproducible
     mpl.rcParams["svg.fonttype"] = "none"
-    measured = list(measured_goals(results))
+    measured = list(measured_headlines(results))
     speeds = [
-        actual / baseline if goal.metric == "per_s" else baseline / actual
-        for goal, actual, baseline in measured
+        actual / baseline if headline.metric == "per_s" else baseline / actual
+        for headline, actual, baseline in measured
     ]
     figure = Figure(figsize=(INCHES_WIDE, 1.3 + INCHES_PER_BAR * len(speeds)), layout="constrained")
     axes = figure.subplots()
-    colors = [COLORS[goal.system] for goal, _, _ in measured]
+    colors = [COLORS[headline.system] for headline, _, _ in measured]
     bars = axes.barh(range(len(speeds)), [speed - 1 for speed in speeds], left=1, color=colors)
     axes.bar_label(bars, [f"{speed:.2f}" for speed in speeds], padding=3, fontsize=9)
-    axes.set_yticks(range(len(speeds)), [goal.title for goal, _, _ in measured], fontsize=9)
+    axes.set_yticks(range(len(speeds)), [headline.title for headline, _, _ in measured], fontsize=9)
     axes.invert_yaxis()
     axes.set_xscale("log")
     axes.set_xticks(TICKS, [f"{tick:g}" for tick in TICKS])
