@@ -11,7 +11,7 @@ import re
 import sys
 from collections.abc import Collection, Hashable, Iterable, Mapping
 from contextlib import suppress
-from ipaddress import IPv4Address
+from ipaddress import IPv6Address, ip_address
 from pathlib import Path
 from typing import Annotated, Any, Literal, NamedTuple, Self
 
@@ -33,6 +33,9 @@ PORT_MAX = 65_535
 BASE_PORT = 7100
 PEER_PORT_OFFSET = 100
 """In a local cluster, node N serves clients on base + N and peers on base + 100 + N."""
+
+ALL_INTERFACES = frozenset({"0.0.0.0", "::"})  # noqa: S104 - only compared
+"""The addresses that a server can listen on, but that a client cannot connect to."""
 
 LAG_MAX = 1_000
 """A learner has caught up, and can be promoted, once it is at most this many entries behind."""
@@ -68,36 +71,38 @@ class NodeAddress(NamedTuple):
 
     name: str
     node_id: int
-    host: str
+    host: str  # an IPv6 address has no brackets
     client_port: int
     peer_port: int
 
     @property
     def client(self) -> str:
         """The `host:port` that clients connect to."""
-        return f"{self.host}:{self.client_port}"
+        return join_endpoint(self.host, self.client_port)
 
     @property
     def peer(self) -> str:
         """The `host:port` that other nodes connect to."""
-        return f"{self.host}:{self.peer_port}"
+        return join_endpoint(self.host, self.peer_port)
 
 
 def _pattern(regex: str, description: str) -> Meta:
     return Meta(pattern=rf"\A(?:{regex})\Z", description=description)
 
 
-_HOST = "a host name or IPv4 address that clients and other nodes can connect to"
+_HOST = "a host name or IP address that clients and other nodes can connect to"
 
 # Node names become directory names and table cells, so they are restricted to a single word.
 Name = Annotated[
     str, _pattern(r"[A-Za-z0-9][A-Za-z0-9_-]{0,62}", "1 to 63 letters, digits, - or _")
 ]
-Host = Annotated[str, _pattern(r"[A-Za-z0-9]([A-Za-z0-9.-]{0,251}[A-Za-z0-9])?", _HOST)]
-_OCTET = "(25[0-5]|2[0-4][0-9]|1[0-9][0-9]|[1-9]?[0-9])"
-ListenAddress = Annotated[
-    str, _pattern(rf"({_OCTET}\.){{3}}{_OCTET}", "an IPv4 address without a port, such as 0.0.0.0,")
+_IPV6 = r"[0-9A-Fa-f]*:[0-9A-Fa-f:.]+"  # only the characters; `ipaddress` checks the rest
+Host = Annotated[
+    str, _pattern(rf"[A-Za-z0-9]([A-Za-z0-9.-]{{0,251}}[A-Za-z0-9])?|{_IPV6}|\[{_IPV6}\]", _HOST)
 ]
+_LISTEN_ADDRESS = 'an IP address without a port or brackets, such as 0.0.0.0 or "::",'
+_OCTET = "(25[0-5]|2[0-4][0-9]|1[0-9][0-9]|[1-9]?[0-9])"
+ListenAddress = Annotated[str, _pattern(rf"({_OCTET}\.){{3}}{_OCTET}|{_IPV6}", _LISTEN_ADDRESS)]
 PublicKey = Annotated[
     str, _pattern("[0-9a-f]{64}", "the 64 hex digits printed by `kvorum key show`")
 ]
@@ -287,7 +292,7 @@ class Config(Struct, frozen=True):
         """
         if not self.etcd.port:
             return None
-        offset = node.node_id - 1 if node.host in {"127.0.0.1", "localhost"} else 0
+        offset = node.node_id - 1 if node.host in {"127.0.0.1", "::1", "localhost"} else 0
         port = self.etcd.node_ports.get(node.name, self.etcd.port + offset)
         return port if port <= PORT_MAX else None
 
@@ -304,7 +309,7 @@ class Config(Struct, frozen=True):
     def listen_address(self, node: NodeAddress, purpose: str) -> tuple[str, int]:
         """Return the host and port that `node` binds for "client", "peer", "web" or "etcd"."""
         port = getattr(self.host, f"listen_{purpose}_port") or self.ports(node)[purpose]
-        return self.host.listen_address or node.host, port
+        return normalize_host(self.host.listen_address or node.host), port
 
     @property
     def _listens_on_network(self) -> bool:
@@ -333,12 +338,13 @@ class Config(Struct, frozen=True):
 
     def page_address(self, node: NodeAddress) -> str:
         """Return the `host:port` of the node's web page, or "" if it has none."""
-        return f"{node.host}:{self.web_port(node)}" if self.has_page(node) else ""
+        port = self.web_port(node)
+        return join_endpoint(node.host, port) if port and self.has_page(node) else ""
 
     def etcd_url(self, node: NodeAddress) -> str:
         """Return the URL of the node's etcd gateway, or "" if it has none."""
         port, scheme = self.etcd_port(node), "https" if self.etcd.cert else "http"
-        return f"{scheme}://{node.host}:{port}" if port else ""
+        return f"{scheme}://{join_endpoint(node.host, port)}" if port else ""
 
 
 SECTIONS: dict[str, type[Struct]] = {
@@ -518,10 +524,44 @@ def local_nodes(base_port: int, count: int) -> tuple[NodeAddress, ...]:
     )
 
 
+def bracketed(host: str) -> str:
+    """Return a host as it is written in a URL, where an IPv6 address needs brackets."""
+    return f"[{host}]" if ":" in host else host
+
+
+def join_endpoint(host: str, port: int | str) -> str:
+    """Return `host:port`, or `[host]:port` for an IPv6 address."""
+    return f"{bracketed(host)}:{port}"
+
+
+def split_endpoint(endpoint: str) -> tuple[str, str]:
+    """Return the host, without brackets, and the port of `host:port`. Neither is validated."""
+    host, _, port = endpoint.rpartition(":")
+    return host.strip("[]"), port
+
+
+def normalize_host(host: str) -> str:
+    """Return an IPv6 address in its shortest form without brackets, and other hosts unchanged."""
+    try:
+        address = IPv6Address(host.removeprefix("[").removesuffix("]"))
+    except ValueError:
+        return host
+    return str(address.ipv4_mapped or address)
+
+
+def is_ip_address(host: str) -> bool:
+    """Whether the host is a valid IPv4 or IPv6 address."""
+    try:
+        ip_address(host)
+    except ValueError:
+        return False
+    return True
+
+
 def is_loopback(host: str) -> bool:
     """Whether only processes on this machine can connect to the host."""
     try:
-        return host == "localhost" or IPv4Address(host).is_loopback
+        return host == "localhost" or ip_address(host).is_loopback
     except ValueError:
         return False
 
@@ -600,9 +640,11 @@ def parse_node(label: str, raw: object) -> NodeAddress:
         raise _invalid(f"{label}.name", node.name, "another name, because this one is reserved")
     if node.client_port == node.peer_port:
         raise _invalid(f"{label}.peer_port", node.peer_port, "different from client_port")
-    if node.host.replace(".", "").isdigit() and not _is_connectable(node.host):
+    host = normalize_host(node.host)
+    is_numeric = ":" in host or host.replace(".", "").isdigit()
+    if host in ALL_INTERFACES or (is_numeric and not is_ip_address(host)):
         raise _invalid(f"{label}.host", node.host, _HOST)
-    return node
+    return node._replace(host=host)
 
 
 def member_address(member: ListedMember) -> NodeAddress | None:
@@ -611,8 +653,8 @@ def member_address(member: ListedMember) -> NodeAddress | None:
     Clients can write these entries, and a member's name is used as a directory name, so they are
     validated as strictly as the config file.
     """
-    host, _, client_port = member.client.rpartition(":")
-    peer_port = member.peer.rpartition(":")[2]
+    host, client_port = split_endpoint(member.client)
+    _, peer_port = split_endpoint(member.peer)
     if not (client_port.isdecimal() and peer_port.isdecimal()):
         return None
     ports = {"client_port": int(client_port), "peer_port": int(peer_port)}
@@ -620,13 +662,6 @@ def member_address(member: ListedMember) -> NodeAddress | None:
         return parse_node("member", {"name": member.name, "id": member.node, "host": host} | ports)
     except ConfigError:
         return None
-
-
-def _is_connectable(address: str) -> bool:
-    try:
-        return not IPv4Address(address).is_unspecified
-    except ValueError:
-        return False
 
 
 def _read(path: Path) -> Config:
@@ -790,6 +825,8 @@ def _check_dependent_settings(config: Config) -> None:
             raise _invalid(key, value, f"at least {bound} ({minimum})")
     if raft.lease_reads and not raft.check_quorum:
         raise ConfigError("raft.lease_reads is true: raft.check_quorum must be true as well")
+    if (address := config.host.listen_address) and not is_ip_address(address):
+        raise _invalid("host.listen_address", address, "a valid IP address")
 
 
 def _convert(key: str, value: object, annotation: Any) -> Any:  # noqa: ANN401 - any setting

@@ -84,7 +84,7 @@ etcd:  # the etcd gateway; needs kvorum[etcd]; clients have full access until `k
   txn_ops_max: 128  # compares, or operations per branch, in a transaction; at most 1024
 
 host:  # how a node uses its machine
-  listen_address: null      # the address to bind, for example 0.0.0.0; null: the node's host
+  listen_address: null      # the address to bind, such as 0.0.0.0 or "::"; null: the node's host
   listen_client_port: null  # the port to bind behind a port mapping; null: the node's client_port
   listen_peer_port: null    # likewise; null: the node's peer_port
   listen_web_port: null     # likewise; null: the node's client_port + web.port_offset

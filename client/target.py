@@ -16,7 +16,15 @@ from ..actors.clerk.connections import Target, check_public_key
 from ..actors.host.members_file import read_members_file
 from ..actors.net.curve import configured_encryption, encryption_with_key
 from ..actors.net.keys import read_key
-from ..config import LAUNCHER_RECORD, Config, ConfigError, load
+from ..config import (
+    LAUNCHER_RECORD,
+    Config,
+    ConfigError,
+    is_ip_address,
+    join_endpoint,
+    load,
+    normalize_host,
+)
 from ..kv.clerk.login import Credentials
 from ..kv.clerk.op import space_name
 from ..messages.access import operator_secret
@@ -35,7 +43,7 @@ Endpoints = str | Path | Iterable[str] | Target | None
 LoginArgument = tuple[str, str] | str | Path | Credentials | None
 """A `(user, password)` pair, the path of a user's key file, or Credentials."""
 
-_ENDPOINT = re.compile(r"([^/\s@:\0]+|\[[0-9A-Fa-f:]+\])(?::([0-9]{1,5}))?")
+_ENDPOINT = re.compile(r"([^/\s@:\0\[\]]+|\[[0-9A-Fa-f:.]+(?:%[\w.-]+)?\])(?::([0-9]{1,5}))?")
 
 
 class KeyFile(NamedTuple):
@@ -134,13 +142,19 @@ def parse_endpoints(addresses: str | Iterable[str]) -> list[str]:
             "an endpoint must be host:port; to include a login, pass one URL:"
             " kvorum://user:password@host:port,host:port"
         )
-    endpoints = []
-    for part in parts:
-        match = _ENDPOINT.fullmatch(part.strip())
-        if not match or not 0 < int(match[2] or DEFAULT_PORT) < 65536:
-            raise ValueError(f"an endpoint must be host:port, not {part!r}")
-        endpoints.append(f"{match[1]}:{match[2] or DEFAULT_PORT}")
-    return endpoints
+    return [_parse_endpoint(part.strip()) for part in parts]
+
+
+def _parse_endpoint(text: str) -> str:
+    before, _, last = text.rpartition(":")
+    could_end_in_port = len(last) >= 4 and last.isdecimal() and is_ip_address(before)
+    is_bare_ipv6 = ":" in text and is_ip_address(text) and not could_end_in_port
+    if match := _ENDPOINT.fullmatch(f"[{text}]" if is_bare_ipv6 else text):
+        host, port = normalize_host(match[1]), int(match[2] or DEFAULT_PORT)
+        if 0 < port < 65536 and not host.startswith("["):
+            return join_endpoint(host, port)
+    hint = "; write an IPv6 address as in [::1]:7101" if ":" in before else ""
+    raise ValueError(f"an endpoint must be host:port, not {text!r}{hint}")
 
 
 def _parse(source: str | Path | Iterable[str]) -> Target:

@@ -12,6 +12,7 @@ from itertools import count
 from pathlib import Path
 from typing import NamedTuple, Protocol
 
+from ..actors.net.addresses import is_free, is_local
 from ..client import Target, op
 from ..client.clerk import Clerk
 from ..client.errors import ErrorCode, KvorumError, MembershipRejected, Unavailable
@@ -24,14 +25,15 @@ from ..config import (
     NodeAddress,
     check_ports,
     is_loopback,
+    join_endpoint,
     parse_node,
+    split_endpoint,
 )
 from ..messages.meta import OUTAGE_MS
 from . import safety
 from .data_directory import has_running_node, has_supervisor
 from .handle import ClusterHandle, OperationError
 from .members import GRACE_S, CatchUpProgress, MembersPoller, MembersSnapshot
-from .network import is_free, is_local
 from .operations import apply_action
 from .regions import RegionMap, RegionProgress, RegionReader, poll_regions, wait_for_regions
 
@@ -539,9 +541,9 @@ def _unrepaired(node_id: int, regions: RegionMap) -> list[RegionInfo]:
 
 
 def _with_address(node: NodeAddress, address: str) -> NodeAddress:
-    host, _, port = address.rpartition(":")
-    if not host or not port.isdecimal():
-        raise ConfigError(f"invalid address {address}: it must be HOST:PORT")
+    host, port = split_endpoint(address)
+    if not host or not port.isdecimal() or address != join_endpoint(host, port):
+        raise ConfigError(f"invalid address {address}: it must be HOST:PORT or [IPV6]:PORT")
     shift = int(port) - node.client_port
     ports = {"client_port": node.client_port + shift, "peer_port": node.peer_port + shift}
     return parse_node("node", {"name": node.name, "id": node.node_id, "host": host} | ports)

@@ -25,8 +25,11 @@ from ..config import (
     Config,
     ConfigError,
     NodeAddress,
+    is_ip_address,
     is_loopback,
+    join_endpoint,
     load,
+    normalize_host,
     parse_node,
 )
 from ..kv.state.initial import INITIAL_ADMIN
@@ -70,7 +73,7 @@ ETCD_SECTION = f"\netcd:\n  port: 2379\n  cert: {ETCD_PEM}\n"
 
 LISTEN_SECTION = """
 host:
-  listen_address: 0.0.0.0  # a host may resolve its own name to a loopback address
+  listen_address: "::"  # all IPv4 and IPv6 addresses; a host may resolve its own name to loopback
 """
 
 _NODES = re.compile(r"^nodes:.*\n(?:[ -].*\n)*", re.MULTILINE)
@@ -142,9 +145,10 @@ def change(directory: Path, add: Sequence[str], remove: Sequence[str], *, etcd: 
     read_key(directory)
     before, text = _load(directory).nodes, (directory / CONFIG).read_text().rstrip("\n") + "\n"
     by_host = {node.host.lower(): node for node in before}
-    if unknown := [host for host in remove if host.lower() not in by_host]:
+    remove = [normalize_host(host.lower()) for host in remove]
+    if unknown := [host for host in remove if host not in by_host]:
         raise ConfigError(f"cannot remove {unknown[0]}: the hosts are {', '.join(by_host)}")
-    removed = [node for host, node in by_host.items() if host in map(str.lower, remove)]
+    removed = [node for host, node in by_host.items() if host in remove]
     last_id = max([node.node_id for node in before] + list(map(int, _REMOVED.findall(text))))
     nodes = _add_nodes([node for node in before if node not in removed], add, last_id)
     text = _edit(text, nodes, removed, etcd=etcd)
@@ -227,7 +231,7 @@ def _add_nodes(
     existing: Sequence[NodeAddress], hosts: Sequence[str], last_id: int
 ) -> list[NodeAddress]:
     nodes = list(existing)
-    for node_id, host in enumerate(map(str.lower, hosts), last_id + 1):
+    for node_id, host in enumerate((normalize_host(host.lower()) for host in hosts), last_id + 1):
         if host in (node.host.lower() for node in nodes):
             raise ConfigError(f"{host} is listed twice: each node needs its own host")
         nodes.append(_new_node(node_id, host))
@@ -241,10 +245,10 @@ def _add_nodes(
 
 def _new_node(node_id: int, host: str) -> NodeAddress:
     error = ConfigError(
-        f"invalid host {host!r}: use an IPv4 address or a DNS name that the other hosts can reach,"
+        f"invalid host {host!r}: use an IP address or a DNS name that the other hosts can reach,"
         " without a user or a port"
     )
-    if not all(map(_LABEL.fullmatch, host.split("."))):
+    if not is_ip_address(host) and not all(map(_LABEL.fullmatch, host.split("."))):
         raise error
     ports = {"client_port": BASE_PORT + 1, "peer_port": BASE_PORT + PEER_PORT_OFFSET + 1}
     try:
@@ -269,7 +273,7 @@ def _edit(
     if count != 1:
         raise ConfigError(f"{CONFIG} must have one line that starts with `nodes:`")
     sections = set(re.findall(r"(?m)^(\w+):", text))
-    has_names = any(re.search("[a-z]", node.host) for node in nodes)
+    has_names = not all(is_ip_address(node.host) for node in nodes)
     if has_names and not is_loopback(nodes[0].host) and "host" not in sections:
         text += LISTEN_SECTION
     return text + ETCD_SECTION if etcd and "etcd" not in sections else text
@@ -300,7 +304,9 @@ def _write_monitoring(target: Path, config: Config) -> None:
     # The alerts expect job names that start with "kvorum".
     name = config.cluster
     job["job_name"] = name if name.startswith("kvorum") else f"kvorum-{name}"
-    targets = [f"{node.host}:{port}" for node in config.nodes if (port := config.web_port(node))]
+    targets = [
+        join_endpoint(node.host, port) for node in config.nodes if (port := config.web_port(node))
+    ]
     job["static_configs"] = [{"targets": targets}]
     _write(target / "prometheus.yaml", yaml.safe_dump(prometheus, sort_keys=False))
     for file in ("alerts.yaml", "grafana.json"):

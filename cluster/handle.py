@@ -7,6 +7,7 @@ from typing import NamedTuple, Self
 
 from ..actors.host.first_start import mark_first_start
 from ..actors.host.members_file import KnownMembers, read_members_file
+from ..actors.net.addresses import is_local
 from ..actors.net.keys import FILE as KEY_FILE
 from ..actors.net.keys import make_key, read_cluster_id, read_key
 from ..config import Config, ConfigError, NodeAddress, find_config, load, setting_variables
@@ -18,7 +19,6 @@ from .data_directory import (
     has_supervisor,
     read_record,
 )
-from .network import is_local
 
 SUPERVISOR_TIMEOUT_S = 5.0
 

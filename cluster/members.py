@@ -7,6 +7,7 @@ from contextlib import suppress
 from typing import NamedTuple, Self
 
 from ..actors.host.members_file import write_members_file
+from ..actors.net.addresses import is_local
 from ..actors.net.curve import configured_encryption
 from ..client import Clerk, NotApplied, Target
 from ..client.status import (
@@ -22,7 +23,6 @@ from ..messages.client import ListedMember, Status
 from ..messages.hello import DAMAGED_ROLE, MemberStage
 from .child import ChildState
 from .handle import ClusterHandle
-from .network import is_local
 
 POLL_INTERVAL_S = 0.1
 FIRST_POLL_TIMEOUT_S = 1.0

@@ -15,6 +15,7 @@ from contextlib import ExitStack, suppress
 from pathlib import Path
 from typing import Self
 
+from ..actors.net.addresses import is_free
 from ..actors.net.curve import configured_encryption
 from ..actors.net.keys import make_key, read_cluster_id
 from ..client import Target
@@ -28,7 +29,6 @@ from ..platforms import check_platform, child_options
 from .bootstrap import bootstrap_new_nodes
 from .child import REFUSED_CODE
 from .logs import log_path
-from .network import is_free
 
 LAUNCHER = Path(__file__).parent.parent / "launcher.py"
 PORT_BLOCK = 10

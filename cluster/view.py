@@ -15,7 +15,7 @@ from ..client.status import (
     leadership,
     poll_once,
 )
-from ..config import ConfigError, NodeAddress, member_address
+from ..config import ConfigError, NodeAddress, member_address, split_endpoint
 from ..messages.client import ListedMember
 from .child import SERVING_STATES, ChildState
 from .control import Report
@@ -243,7 +243,7 @@ def check_identity(cluster: ClusterHandle) -> None:
 
 
 def _client_address(name: str, node_id: int, endpoint: str) -> NodeAddress:
-    host, _, port = endpoint.rpartition(":")
+    host, port = split_endpoint(endpoint)
     return NodeAddress(name, node_id, host, int(port), 0)
 
 

@@ -15,7 +15,7 @@ RUN groupadd --gid 7101 kvorum \
     && install -d -m 700 -o 7101 -g 7101 /var/lib/kvorum /var/backups/kvorum
 ENV PATH=/opt/kvorum/bin:$PATH \
     KVORUM_DATA_DIRECTORY=/var/lib/kvorum \
-    KVORUM_HOST_LISTEN_ADDRESS=0.0.0.0
+    KVORUM_HOST_LISTEN_ADDRESS=::
 USER 7101:7101
 EXPOSE 7101 7201 7301
 # Checks liveness, not readiness: a node that waits for its peers must not be replaced.

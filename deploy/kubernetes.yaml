@@ -9,7 +9,7 @@ data:
       - {name: kvorum-0, id: 1, host: kvorum-0.kvorum.default.svc.cluster.local, client_port: 7101, peer_port: 7201}
       - {name: kvorum-1, id: 2, host: kvorum-1.kvorum.default.svc.cluster.local, client_port: 7101, peer_port: 7201}
       - {name: kvorum-2, id: 3, host: kvorum-2.kvorum.default.svc.cluster.local, client_port: 7101, peer_port: 7201}
-    host: {listen_address: 0.0.0.0} # a pod starts before its name resolves
+    host: {listen_address: "::"} # a pod starts before its name resolves
     logging: {format: json}
 ---
 apiVersion: v1

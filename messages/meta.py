@@ -14,7 +14,7 @@ from .codec import INTEGER_MAX
 from .packing import pack
 from .regions import NO_REGIONS, REGION_DATABASE, RegionCatalog, Shard, Sharding, decode_catalog
 
-ENDPOINT = re.compile(r"[A-Za-z0-9][A-Za-z0-9.-]*:[0-9]{1,5}")
+ENDPOINT = re.compile(r"([A-Za-z0-9][A-Za-z0-9.-]*|\[[0-9A-Fa-f:.]+\]):[0-9]{1,5}")
 """Matches host:port. ZeroMQ raises an error when asked to connect to anything else."""
 
 SPACES_MAX = 64

@@ -309,7 +309,7 @@ def test_option_overrides_variable_overrides_file(tmp_path):
         ("ETCD_PORT=7101", "KVORUM_ETCD_PORT: the client port of node1 and the etcd port of"),
         ("NODES=[{name: a}]", "KVORUM_NODES: nodes[0] is missing id"),
         ("HOST_LISTEN_ADDRESS=0.0.0.0:1", "KVORUM_HOST_LISTEN_ADDRESS is '0.0.0.0:1': it must be"),
-        ("HOST_LISTEN_ADDRESS=::", "KVORUM_HOST_LISTEN_ADDRESS is '::': it must be an IPv4"),
+        ("HOST_LISTEN_ADDRESS=1:::", "host.listen_address is '1:::': it must be a valid IP"),
         ("HOST_LISTEN_PEER_PORT=7101", "KVORUM_HOST_LISTEN_PEER_PORT: node1 would listen on 7101"),
         ("RAFT_HEARTBEAT=5", "KVORUM_RAFT_HEARTBEAT: did you mean KVORUM_RAFT_HEARTBEAT_MS?"),
         ("LISTEN_ADDRESS=0.0.0.0", "did you mean KVORUM_HOST_LISTEN_ADDRESS?"),

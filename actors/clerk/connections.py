@@ -7,7 +7,6 @@ that arrived meanwhile (`recheck`).
 
 import logging
 import os
-import socket
 import threading
 import time
 from collections.abc import Callable, Iterable
@@ -18,6 +17,7 @@ from typing import Any, NamedTuple
 
 import zmq
 
+from ...config import split_endpoint
 from ...kv.clerk.admin import NodeRequest
 from ...kv.clerk.explain import cross_shard_advice, ranges_of, show_crossing
 from ...kv.clerk.login import Credentials
@@ -31,11 +31,13 @@ from ...kv.commands.validate import SizeLimits
 from ...messages.client_codec import REPLY_BYTES_MAX, decode_reply, encode
 from ...messages.codec import CodecError
 from ...messages.errors import ErrorCode
+from ..net.addresses import look_up
 from ..net.curve import WITHOUT_KEY, ConnectionProbe, Encryption, NoPublicKey
 from ..net.keys import CurveKeys
 from ..net.resolver import REFRESH_S, resolve
 from ..net.sockets import (
     Context,
+    connect,
     context_for_many_sockets,
     get_option,
     receive_frame,
@@ -125,7 +127,7 @@ def check_public_key(target: Target, make_error: ErrorFactory) -> None:
 
 def _is_resolvable(endpoint: str) -> bool:
     try:
-        socket.getaddrinfo(endpoint.rpartition(":")[0].strip("[]"), None)
+        look_up(split_endpoint(endpoint)[0])
     except (OSError, UnicodeError):
         return False
     return True
@@ -159,7 +161,7 @@ class Connection:
         address = resolve(self.endpoint, self.address, has_failed=has_failed)
         if address and not self.address:
             self.address = address
-            self.socket.connect(f"tcp://{address}")
+            connect(self.socket, address)
         return address != self.address
 
     def needs_attention(self) -> bool:

@@ -10,7 +10,14 @@ from typing import NamedTuple
 
 import zmq
 
-from ...config import Config, ConfigError, NodeAddress, is_loopback, parse_public_key
+from ...config import (
+    Config,
+    ConfigError,
+    NodeAddress,
+    is_loopback,
+    parse_public_key,
+    split_endpoint,
+)
 from ...messages.errors import ErrorCode
 from .keys import ClusterKey, CurveKeys, client_port_keys, read_key
 from .resolver import is_unknown, resolve
@@ -47,7 +54,7 @@ class Encryption(NamedTuple):
 
     def covers(self, endpoint: str) -> bool:
         """Return whether connections to `endpoint` (host:port) are encrypted."""
-        is_local = is_loopback(endpoint.rpartition(":")[0])
+        is_local = is_loopback(split_endpoint(endpoint)[0])
         return self.mode == ALWAYS or (self.mode == AUTO and not is_local)
 
     def check(self, endpoint: str) -> None:
@@ -184,7 +191,7 @@ class ConnectionProbe:
             self.close()
             previous = self.faults.get(self._endpoint)
             timed_out = fault is ErrorCode.CONNECTION_REFUSED and now >= self._deadline
-            if not fault or (timed_out and not is_loopback(self._endpoint.rpartition(":")[0])):
+            if not fault or (timed_out and not is_loopback(split_endpoint(self._endpoint)[0])):
                 self.faults.pop(self._endpoint, None)
             elif fault is not ErrorCode.HUNG_UP or previous not in _HANDSHAKE_FAULTS:
                 self.faults[self._endpoint] = fault

@@ -6,12 +6,12 @@ would also stay connected to an address that has been reassigned to another node
 
 import math
 import os
-import socket
 import threading
 import time
 from contextlib import suppress
 
-from ...config import Config, NodeAddress
+from ...config import ALL_INTERFACES, Config, NodeAddress, join_endpoint, split_endpoint
+from .addresses import is_local, look_up
 
 REFRESH_S = 1.0
 """How long the result of a lookup is cached before its next use refreshes it."""
@@ -59,8 +59,7 @@ class _Name:
 
     def _look_up(self) -> None:
         with suppress(OSError, UnicodeError):
-            records = socket.getaddrinfo(self._host, None, socket.AF_INET, socket.SOCK_STREAM)
-            self.addresses = tuple(str(address[0]) for *_, address in records)
+            self.addresses = look_up(self._host)
         self.is_unknown = not self.addresses
         self._due_at = time.monotonic() + REFRESH_S
 
@@ -83,18 +82,18 @@ def resolve(endpoint: str, current: str = "", *, has_failed: bool = False) -> st
         has_failed: The caller could not connect to `current`.
     """
     endpoint = _local_endpoints.get(endpoint, endpoint)
-    host, _, port = endpoint.rpartition(":")
-    if host == "localhost" or host.startswith("[") or host.replace(".", "").isdigit():
+    host, port = split_endpoint(endpoint)
+    if host == "localhost" or ":" in host or host.replace(".", "").isdigit():
         return endpoint
     name = _names.get(host) or _names.setdefault(host, _Name(host))
     name.refresh()
-    address = name.choose(current.rpartition(":")[0], has_failed=has_failed)
-    return address and f"{address}:{port}"
+    address = name.choose(split_endpoint(current)[0], has_failed=has_failed)
+    return address and join_endpoint(address, port)
 
 
 def is_unknown(endpoint: str) -> bool:
     """Return whether the endpoint's host has been looked up, but never successfully."""
-    name = _names.get(endpoint.rpartition(":")[0])
+    name = _names.get(split_endpoint(endpoint)[0])
     return name is not None and name.is_unknown
 
 
@@ -105,8 +104,9 @@ def connect_locally(config: Config, node: NodeAddress) -> None:
     on the same machine must work without those.
     """
     host, port = config.listen_address(node, "client")
-    host = "127.0.0.1" if host == "0.0.0.0" else host  # noqa: S104 - only compared
-    redirect(node.client, f"{host}:{port}")
+    if host in ALL_INTERFACES:  # "::" includes IPv4
+        host = "127.0.0.1" if is_local("127.0.0.1") else "::1"
+    redirect(node.client, join_endpoint(host, port))
 
 
 def redirect(endpoint: str, destination: str) -> None:

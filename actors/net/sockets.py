@@ -7,11 +7,14 @@ import errno
 import os
 import socket as tcp
 from collections.abc import Callable
+from contextlib import ExitStack
 from typing import cast
 
 import zmq
 from zmq.backend import Socket as RawSocket
 
+from ...config import join_endpoint
+from .addresses import bind
 from .keys import CurveKeys
 
 Context = zmq.Context[zmq.Socket[bytes]]
@@ -49,7 +52,7 @@ class HostUnresolved(PortUnavailable):
     """The host name to listen on does not resolve. Unlike other failures, this may be temporary."""
 
 
-_LISTEN_ADVICE = "check the host, or set host.listen_address to 0.0.0.0 or a local address"
+_LISTEN_ADVICE = 'check the host, or set host.listen_address to 0.0.0.0, "::" or a local address'
 
 _OPTIONS: dict[zmq.SocketOption, int] = {
     zmq.LINGER: 0,  # drop unsent messages on close, because Raft and clerks retry
@@ -105,15 +108,13 @@ def local_dealer(context: Context, endpoint: str, name: bytes) -> Socket:
 
 def listen(host: str, port: int) -> tcp.socket:
     """Open a non-blocking listening TCP socket, or raise `PortUnavailable`."""
-    # asyncio sets TCP_NODELAY only if `proto` is set. Without TCP_NODELAY, a response took 40 ms.
-    listener = tcp.socket(proto=tcp.IPPROTO_TCP)
     try:
-        listener.setsockopt(tcp.SOL_SOCKET, tcp.SO_REUSEADDR, 1)
-        listener.bind((host, port))
-        listener.listen(BACKLOG)
+        with ExitStack() as on_error:
+            listener = on_error.enter_context(bind(host, port))
+            listener.listen(BACKLOG)
+            on_error.pop_all()
     except OSError as error:
-        listener.close()
-        problem = f"cannot listen at {host}:{port}: {error.strerror}"
+        problem = f"cannot listen at {join_endpoint(host, port)}: {error.strerror}"
         if isinstance(error, tcp.gaierror):
             raise HostUnresolved(f"{problem}; {_LISTEN_ADVICE}") from error
         if error.errno == errno.EADDRNOTAVAIL:
@@ -150,8 +151,8 @@ def tcp_router(
     if keys:
         socket.setsockopt(zmq.CURVE_SERVER, 1)
         socket.setsockopt(zmq.CURVE_SECRETKEY, keys.secret)
-    host, number = port.getsockname()
-    socket.bind(f"tcp://{host}:{number}")
+    host, number, *_ = port.getsockname()
+    socket.bind(f"tcp://{join_endpoint(host, number)}")
     _ignore_requested_ids(socket)
     return socket
 
@@ -185,8 +186,14 @@ def tcp_dealer(
         socket.setsockopt(zmq.CURVE_PUBLICKEY, keys.public)
         socket.setsockopt(zmq.CURVE_SECRETKEY, keys.secret)
     if address:
-        socket.connect(f"tcp://{address}")
+        connect(socket, address)
     return socket
+
+
+def connect(dealer: Socket, address: str) -> None:
+    """Connect a socket to a result of `resolver.resolve`."""
+    dealer.setsockopt(zmq.IPV6, int(address.startswith("[")))  # it would turn localhost into ::1
+    dealer.connect(f"tcp://{address}")
 
 
 def _ignore_requested_ids(router: Socket) -> None:

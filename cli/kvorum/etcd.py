@@ -12,7 +12,7 @@ from ...actors.net.resolver import connect_locally
 from ...actors.net.sockets import PortUnavailable, listen
 from ...client.target import operator_target, parse_endpoints
 from ...cluster.handle import ClusterHandle, Selector
-from ...config import Config, ConfigError
+from ...config import ALL_INTERFACES, Config, ConfigError, split_endpoint
 from ...gateways.connections import DropReporter
 from ...kv.commands.validate import LIST_LENGTH_MAX
 from ...platforms import raise_descriptor_limit, retain_heap
@@ -88,10 +88,10 @@ def gateway(
         if connection.endpoints:
             operator = operator._replace(endpoints=parse_endpoints(connection.endpoints))
         (address,) = parse_endpoints([address])
-        host, _, port = address.rpartition(":")
-        if host == "0.0.0.0" and not advertise:  # noqa: S104 - only compared
+        host, port = split_endpoint(address)
+        if host in ALL_INTERFACES and not advertise:
             raise ConfigError(
-                "--listen 0.0.0.0 needs --advertise with an address clients can reach"
+                f"--listen {host} needs --advertise with an address clients can reach"
             )
         target = connection._replace(endpoints=None).target(lambda: operator)
         listener = listen(host, int(port))

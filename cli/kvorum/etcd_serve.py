@@ -14,9 +14,10 @@ import click
 
 from ...actors.host.logging import EventLog
 from ...actors.host.systemd import Notifier
+from ...actors.net.addresses import bind
 from ...client.target import operator_target
 from ...cluster.private_node import has_data, private_node
-from ...config import BYTES_MAX, ConfigError, EtcdSettings, LimitSettings
+from ...config import BYTES_MAX, ConfigError, EtcdSettings, LimitSettings, join_endpoint
 from ...kv.commands.validate import LIST_LENGTH_MAX
 from ...messages.client import VALUE_BYTES_LIMIT
 from ...platforms import exit_with_parent
@@ -49,8 +50,7 @@ class Url(NamedTuple):
     port: int
 
     def __str__(self) -> str:
-        host = f"[{self.host}]" if ":" in self.host else self.host
-        return f"{self.scheme}://{host}:{self.port}"
+        return f"{self.scheme}://{join_endpoint(self.host, self.port)}"
 
 
 class Options(NamedTuple):
@@ -288,19 +288,19 @@ def _listen(options: Options, stack: ExitStack) -> tuple[list["Listener"], list[
         for url in urls:
             if url.scheme == "https" and not tls:
                 raise ConfigError(f"{url} needs --cert-file and --key-file, or --auto-tls")
-            server = stack.enter_context(_bind(url))
+            server = _listen_at(url, stack)
             listeners.append(Listener(server, tls if url.scheme == "https" else None, access))
             bound.append(str(url._replace(port=server.getsockname()[1])))
     return listeners, bound[: len(options.listen_client_urls)]
 
 
-def _bind(url: Url) -> socket.socket:
-    family = socket.AF_INET6 if ":" in url.host else socket.AF_INET
-    is_dual = url.host == "::" and socket.has_dualstack_ipv6()
+def _listen_at(url: Url, stack: ExitStack) -> socket.socket:
     try:
-        return socket.create_server((url.host, url.port), family=family, dualstack_ipv6=is_dual)
+        server = stack.enter_context(bind(url.host, url.port))
+        server.listen()
     except OSError as error:
         raise ConfigError(f"cannot listen at {url}: {error.strerror}") from None
+    return server
 
 
 def _check_tls_flags(options: Options, clients: list[Url]) -> None:

@@ -8,7 +8,7 @@ from pathlib import Path
 import click
 
 from ...cluster import deployment
-from ...config import Config, ConfigError
+from ...config import Config, ConfigError, bracketed
 from ..commands import Command
 from ..files import OUTPUT_DIRECTORY
 from ..output import report, warn
@@ -40,7 +40,7 @@ ETCD_STEP = f"\netcd clients need {deployment.ETCD_CA}, and a user with a passwo
 
 INSTALL = """\
      for host in {hosts}; do
-       scp -r hosts/$host $host: && ssh $host "sudo sh $host/install.sh && rm -r $host"
+       scp -r hosts/$host {destination} && ssh $host "sudo sh $host/install.sh && rm -r $host"
      done"""
 
 
@@ -52,7 +52,7 @@ INSTALL = """\
         "kvorum init --add 10.0.0.4",
     ],
 )
-@click.option("--hosts", metavar="HOST,...", help="A new cluster's DNS names or IPv4 addresses.")
+@click.option("--hosts", metavar="HOST,...", help="A new cluster's DNS names or IP addresses.")
 @click.option("--cluster", metavar="NAME", help="The new cluster's name. Default: kvorum.")
 @click.option("--add", multiple=True, metavar="HOST", help="Add a host to the files. Repeatable.")
 @click.option("--remove", multiple=True, metavar="HOST", help="Remove a host. Repeatable.")
@@ -132,15 +132,21 @@ def _new_cluster_steps(directory: Path, config: Config, program: str) -> str:
         program=program,
         ports=", ".join(f"{port} ({use})" for use, port in config.ports(nodes[0]).items()),
         directory=shlex.quote(str(directory)),
-        install=INSTALL.format(hosts=" ".join(node.host for node in nodes)),
+        install=_install_loop(config),
         host=nodes[0].host,
-        endpoints=",".join(node.host for node in nodes),
+        endpoints=shlex.quote(",".join(bracketed(node.host) for node in nodes)),
     )
     return steps + ETCD_STEP if config.etcd.port else steps
 
 
+def _install_loop(config: Config) -> str:
+    hosts = " ".join(node.host for node in config.nodes)
+    has_ipv6 = ":" in hosts
+    return INSTALL.format(hosts=hosts, destination='"[$host]:"' if has_ipv6 else "$host:")
+
+
 def _change_steps(directory: Path, config: Config, added: int, removed: Sequence[str]) -> str:
-    install = INSTALL.format(hosts=" ".join(node.host for node in config.nodes))
+    install = _install_loop(config)
     if not directory.samefile(Path()):
         install = f"     cd {shlex.quote(str(directory))}\n{install}"
     steps = [f"Install the files. Running nodes keep their settings until they restart.\n{install}"]

@@ -21,7 +21,7 @@ from ...actors.host.settings import VERSION_PREFIX
 from ...actors.net.keys import FILE as KEY_FILE
 from ...actors.net.keys import read_key
 from ...client import Status
-from ...config import Config, ConfigError, is_loopback, raft_config
+from ...config import Config, ConfigError, is_loopback, raft_config, split_endpoint
 from .survey import NodeFacts, Survey
 
 GIB = 2**30
@@ -337,7 +337,7 @@ def _latest(survey: Survey, counter: str) -> int | None:
 
 def _is_on_network(survey: Survey) -> bool:
     return any(
-        node.counters.get("on_network", not is_loopback(node.endpoint.rpartition(":")[0]))
+        node.counters.get("on_network", not is_loopback(split_endpoint(node.endpoint)[0]))
         for node in survey.nodes
     )
 

@@ -11,6 +11,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import TypeVar
 
+from ...actors.net.addresses import look_up
 from ...client import Clerk, NotApplied, Target
 from ...messages.client import RECEIVED, SENT, TraceRow
 from ...messages.codec import TAGS
@@ -75,7 +76,7 @@ def connect_time_ms(host: str, port: int) -> tuple[float, bool]:
     Raises:
         OSError: The host is unknown or unreachable.
     """
-    address = socket.gethostbyname(host), port
+    address = look_up(host)[0], port
     times: list[float] = []
     is_listening = True
     while len(times) < CONNECTIONS and sum(times) < PROBE_S / CONNECTIONS:

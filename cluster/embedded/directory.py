@@ -6,7 +6,6 @@ directory's own node, and members.json lists the others.
 
 import os
 import secrets
-import socket
 from contextlib import suppress
 from pathlib import Path
 from typing import Any
@@ -15,9 +14,9 @@ import yaml
 
 from ...actors.host import first_start, members_file
 from ...actors.net import keys
-from ...config import PEER_PORT_OFFSET, Config, NodeAddress, parse_node
+from ...actors.net.addresses import is_free, look_up
+from ...config import PEER_PORT_OFFSET, Config, NodeAddress, parse_node, split_endpoint
 from ..data_directory import EMBEDDED_CONFIG, GITIGNORE, GITIGNORE_TEXT, has_supervisor
-from ..network import is_free
 from .errors import DirectoryLocked, DirectoryUnwritable, ForeignDirectory, OpenError, WrongKey
 
 PRIVATE_HOST = "127.0.0.1"
@@ -106,7 +105,7 @@ def set_address(data: Path, node: NodeAddress) -> None:
 
 def node_at(endpoint: str, node_id: int = 1, name: str = "") -> NodeAddress:
     """Return the node that serves clients on `host:port`, with the usual peer port."""
-    host, _, port = endpoint.rpartition(":")
+    host, port = split_endpoint(endpoint)
     ports = {"client_port": int(port), "peer_port": int(port) + PEER_PORT_OFFSET}
     identity = {"name": name or f"node{node_id}", "id": node_id}
     return parse_node("address", {**identity, "host": host, **ports})
@@ -147,6 +146,6 @@ def _write_config(data: Path, settings: dict[str, Any], node: NodeAddress) -> No
     entry = node._asdict()
     entry["id"] = entry.pop("node_id")
     settings = {**settings, "nodes": [entry]}
-    if node.host != DEBIAN_OWN_HOST and socket.gethostbyname(node.host) == DEBIAN_OWN_HOST:
-        settings.setdefault("host", {"listen_address": "0.0.0.0"})  # noqa: S104
+    if node.host != DEBIAN_OWN_HOST and look_up(node.host)[0] == DEBIAN_OWN_HOST:
+        settings.setdefault("host", {"listen_address": "::"})
     keys.write_private_file(data / EMBEDDED_CONFIG, yaml.safe_dump(settings, sort_keys=False))

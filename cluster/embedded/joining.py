@@ -5,6 +5,7 @@ import time
 from collections.abc import Sequence
 from typing import NamedTuple
 
+from ...actors.net.addresses import is_local
 from ...actors.net.curve import ALWAYS, Encryption, configured_encryption
 from ...actors.net.keys import ClusterKey, client_port_keys
 from ...client import Clerk, Credentials, ErrorCode, KvorumError, Target, Unavailable
@@ -13,7 +14,6 @@ from ...config import NodeAddress, is_loopback, member_address
 from ...messages.access import operator_secret
 from ..handle import ClusterHandle
 from ..members import GRACE_S, MembersPoller
-from ..network import is_local
 from .directory import node_at
 from .errors import ClusterUnreachable, ForeignDirectory, OpenError, WrongKey
 

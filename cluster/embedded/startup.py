@@ -8,12 +8,12 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
+from ...actors.net.addresses import is_local
 from ...config import PREFIX, NodeAddress
 from ..data_directory import has_running_node, has_supervisor, read_record, try_lock
 from ..detach import LAUNCHER, start_daemon
 from ..handle import ClusterHandle, NoSupervisorError, Selector
 from ..logs import log_path
-from ..network import is_local
 from . import directory
 from .errors import DirectoryLocked, OpenError
 

@@ -12,7 +12,7 @@ from typing import NamedTuple
 import uvloop
 
 from ...client import AsyncClerk, Encryption, Target, poll_once
-from ...config import NodeAddress
+from ...config import NodeAddress, split_endpoint
 from ..connections import ConnectionTracker, DropReporter, connection_limit
 from .services.cluster import SoleMember
 from .services.table import TXN_OPS_MAX, serving
@@ -74,7 +74,7 @@ def cluster_at(endpoints: list[str], url: str, encryption: Encryption) -> Served
     )
     nodes = []
     for index, endpoint in enumerate(endpoints):
-        host, _, port = endpoint.rpartition(":")
+        host, port = split_endpoint(endpoint)
         status = responses[endpoint].status if endpoint in responses else None
         name, node_id = (status.name, status.node) if status else (endpoint, -index)
         nodes.append(NodeAddress(name, node_id, host, int(port), 0))

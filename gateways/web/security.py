@@ -9,6 +9,7 @@ import hmac
 from collections.abc import Collection
 from hashlib import sha256
 
+from ...config import ALL_INTERFACES, bracketed
 from ..http import HttpRequest
 
 CONTENT_POLICY = (
@@ -34,7 +35,7 @@ def page_token(secret: bytes, node: str) -> str:
 
 def allowed_hosts(host: str, port: int) -> frozenset[str]:
     """Return the Host header values that a gateway on this address accepts."""
-    names = {host.lower(), "localhost", "127.0.0.1"} - {"0.0.0.0"}  # noqa: S104 - not bound
+    names = set(map(bracketed, {host.lower(), "localhost", "127.0.0.1", "::1"} - ALL_INTERFACES))
     return frozenset(f"{name}:{port}" for name in names) | (names if port == 80 else frozenset())
 
 

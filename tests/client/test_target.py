@@ -81,6 +81,25 @@ def test_a_remote_url_without_a_public_key_does_not_fall_back_to_plaintext():
     assert "sesame" not in str(caught.value)
 
 
+@pytest.mark.parametrize(
+    ("source", "endpoints"),
+    [
+        ("[::1]:7102", "[::1]:7102"),
+        ("FD00:0::1,[fd00::2]", "[fd00::1]:7101,[fd00::2]:7101"),
+        ("kvorum://[fd00::1]:1,[fe80::1%eth0]:2", "[fd00::1]:1,[fe80::1%eth0]:2"),
+        ("[::ffff:127.0.0.1]", "127.0.0.1:7101"),
+    ],
+)
+def test_ipv6_endpoints_are_normalized(source, endpoints):
+    assert repr(Clerk(source)) == f"<Clerk kvorum://{endpoints} codec=bytes>"
+
+
+@pytest.mark.parametrize("endpoint", ["::1:7101", "[1:::]:7101", "[::1", "[::1]7101"])
+def test_an_ambiguous_or_malformed_ipv6_endpoint_is_rejected(endpoint):
+    with pytest.raises(ValueError, match=r"as in \[::1\]:7101"):
+        Clerk(endpoint)
+
+
 def test_the_constructor_resolves_no_names(monkeypatch):
     monkeypatch.delattr(socket, "getaddrinfo")
     clerk = Clerk("kvorum://app:secret@h1:7101,h2:7101/orders", codec="json")

@@ -17,6 +17,7 @@ from typing import Any, assert_type
 import pytest
 
 import kvorum
+from kvorum.actors.net.addresses import is_free
 from kvorum.cluster.data_directory import (
     ATTACH_LOCK,
     LOCK,
@@ -25,7 +26,6 @@ from kvorum.cluster.data_directory import (
     read_record,
 )
 from kvorum.cluster.embedded import joining, startup
-from kvorum.cluster.network import is_free
 from kvorum.cluster.operations import shut_down
 from kvorum.cluster.testing import LAUNCHER
 from tests.cluster.harness.cluster import until

@@ -12,11 +12,11 @@ from pathlib import Path
 import pytest
 
 from kvorum import Clerk, KvorumError
+from kvorum.actors.net.addresses import is_free
 from kvorum.cli.kvorum import etcd_serve
 from kvorum.cli.kvorum.etcd_flags import TLS, read_flags
 from kvorum.cli.kvorum.main import main
 from kvorum.cluster.data_directory import has_running_node
-from kvorum.cluster.network import is_free
 from kvorum.config import load
 from tests.cluster.harness.cluster import until
 from tests.gateways.etcd.test_gateway import COMMAND, call, free_port

@@ -13,6 +13,7 @@ from typing import Any, Self, cast
 
 from google.protobuf.message import Message
 
+from ....config import join_endpoint, normalize_host
 from ...connections import MALFORMED, ConnectionTracker
 from ..calls import (
     CallFailed,
@@ -180,7 +181,7 @@ class GrpcConnection(asyncio.Protocol):
         self._transport = cast("Transport", transport)
         host, port, *_ = transport.get_extra_info("peername") or ("", 0)  # None if disconnected
         certificate = transport.get_extra_info("peercert") if self._has_certificate_login else None
-        self._identity = f"{host}:{port}", _common_name(certificate or {})
+        self._identity = join_endpoint(normalize_host(host), port), _common_name(certificate or {})
         self._tracker.admit(self)
 
     def data_received(self, data: bytes) -> None:

@@ -29,6 +29,7 @@ from tests.cluster.harness.cluster import until
 GATEWAY = "10.78.0.1"
 """The address of the test process, which is also the DNS server."""
 
+A, AAAA = 1, 28  # DNS record types
 CLONE_NEWNET = 0x40000000
 TIMEOUT_S = 90
 
@@ -88,8 +89,10 @@ class NameServer:
         if address is None:
             return False
         answer = b""
-        if address and query.endswith(b"\0\1\0\1"):  # an A record
-            answer = struct.pack("!HHHIH", 0xC00C, 1, 1, 0, 4) + socket.inet_aton(address)
+        kind, family = (AAAA, socket.AF_INET6) if ":" in address else (A, socket.AF_INET)
+        if address and query.endswith(struct.pack("!HH", kind, 1)):
+            packed = socket.inet_pton(family, address)
+            answer = struct.pack("!HHHIH", 0xC00C, kind, 1, 0, len(packed)) + packed
         flags = 0x8180 if address else 0x8183  # no error, or no such name
         header = query[:2] + struct.pack("!5H", flags, 1, bool(answer), 0, 0)
         with suppress(OSError):

@@ -1,4 +1,4 @@
-"""Nodes behind a port mapping, and nodes whose DNS names are slow or change their addresses."""
+"""Nodes behind a port mapping, and DNS names that are slow, move, or have only IPv6 addresses."""
 
 import json
 import os
@@ -31,6 +31,11 @@ with kvorum.Clerk("/var/lib/kvorum/config.yaml", timeout=float(sys.argv[1])) as 
         print(count, flush=True)
 """
 """A long-lived client that increments a counter 20 times for each line of input."""
+
+FETCH = """
+import sys, urllib.request
+print(urllib.request.urlopen(sys.argv[1], *map(str.encode, sys.argv[2:])).read().decode())
+"""
 
 
 @pytest.fixture
@@ -118,3 +123,28 @@ def test_nodes_and_clients_survive_slow_lookups_and_follow_new_addresses(network
     machines[1].move_to(first)
     records |= {"n1.test": second, "n2.test": first}
     assert write() == 60
+
+
+def test_every_port_works_on_a_name_with_only_an_ipv6_address(network):
+    network.dns.records["six.test"] = "::1"
+    nodes = [
+        {"name": f"n{n}", "id": n, "host": host, "client_port": 7100 + n, "peer_port": 7200 + n}
+        for n, host in enumerate(["six.test", "::1"], 1)
+    ]
+    environment = {
+        "KVORUM_NODES": json.dumps(nodes),
+        "KVORUM_HOST_LISTEN_ADDRESS": "null",
+        "KVORUM_SECURITY_CLIENT_ENCRYPTION": "always",
+        "KVORUM_ETCD_PORT": "7401",
+    }
+    (machine,) = containers(network, 1, environment)
+    for node in ("n1", "n2"):
+        machine.spawn("kvorum", "node", "run", node)
+    machine.run("kvorum", "bootstrap")
+
+    def fetch(*request: str) -> str:
+        return machine.run("python", "-c", FETCH, *request)
+
+    assert "revision" in fetch("http://six.test:7401/v3/kv/put", '{"key": "YQ=="}')
+    assert "http://[::1]:7402" in fetch("http://[::1]:7402/v3/cluster/member/list", "{}")
+    assert "<title>" in fetch("http://[::1]:7302/")

@@ -3,6 +3,7 @@
 import json
 import os
 import re
+import shlex
 import shutil
 import subprocess
 import sys
@@ -18,13 +19,25 @@ from tests import ROOT
 
 HOSTS = [f"10.0.0.{number}" for number in range(1, 5)]
 
+TO_IPV6 = [
+    (r"(scp .*?) (\$host|[\d.]+):", r'\1 "[\2]:"'),
+    (r"--endpoints ([\d.]+),([\d.]+),([\d.]+)", r"--endpoints '[\1],[\2],[\3]'"),
+    (r"10\.0\.0\.(\d+):", r"[fd00::\1]:"),
+    (r"10\.0\.0\.(\d+)", r"fd00::\1"),
+    (r"/24 dev", "/64 nodad dev"),
+]
+
 STAND_INS = {
     "kvorum": f'exec {sys.executable} {LAUNCHER} "$@"',
     "clerk": f'exec {sys.executable} -m kvorum.cli.clerk.main "$@"',
     "python": f'exec {sys.executable} "$@"',
     "systemctl": f'exec {sys.executable} -S {Path(__file__).with_name("systemctl.py")} "$@"',
     "sudo": 'exec "$@"',
-    "scp": '[ $1 = -r ] && shift; exec cp -r "$1" "$MACHINES/${2%:}/"',
+    "scp": r"""
+        [ $1 = -r ] && shift
+        case $2 in \[*) host=${2#?}; host=${host%]:} ;; *) host=${2%%:*} ;; esac
+        test -d "$MACHINES/$host" && exec cp -r "$1" "$MACHINES/$host/"
+    """,
     "ssh": """
         export HOME=$MACHINES/$1; shift; ns=/proc/$(cat "$HOME/pid")/ns
         exec nsenter --net=$ns/net --mount=$ns/mnt --pid=$ns/pid_for_children sh -c "cd && $*"
@@ -58,10 +71,13 @@ def blocks(section: str, language: str = "sh") -> str:
 
 
 class Site:
-    """A workstation, and hosts on which Kvorum is installed, all on one bridge."""
+    """A workstation, and hosts on which Kvorum is installed, all on one bridge.
 
-    def __init__(self, directory: Path, stack: ExitStack) -> None:
-        self.directory, self._stack = directory, stack
+    With `ipv6`, the bridge has no IPv4 addresses, and scripts are translated to match.
+    """
+
+    def __init__(self, directory: Path, stack: ExitStack, *, ipv6: bool = False) -> None:
+        self.directory, self._stack, self._ipv6 = directory, stack, ipv6
         programs = directory / "bin"
         programs.mkdir()
         for name, script in STAND_INS.items():
@@ -81,12 +97,18 @@ class Site:
                 ssh {host} ip link set lo up
             """)
 
+    def translate(self, text: str) -> str:
+        """Return a script for 10.0.0.0/24 as a user of this network would write it."""
+        for pattern, replacement in TO_IPV6 if self._ipv6 else ():
+            text = re.sub(pattern, replacement, text)
+        return text
+
     def run(self, script: str, code: int = 0) -> str:
         """Run a script on the workstation, in the output of `kvorum init` once that exists."""
         output = self.directory / "kvorum-deploy"
         network = f"--net=/proc/{self._machines['workstation'].pid}/ns/net"
         done = subprocess.run(
-            ["nsenter", network, "sh", "-ec", script],
+            ["nsenter", network, "sh", "-ec", self.translate(script)],
             cwd=output if output.exists() else self.directory,
             env=self._environment,
             stdin=subprocess.DEVNULL,
@@ -100,13 +122,13 @@ class Site:
         return done.stdout
 
     def python(self, program: str, *arguments: str) -> str:
-        return self.run(f"python - {' '.join(arguments)} <<'END'\n{program}\nEND")
+        return self.run(f"python - {shlex.join(arguments)} <<'END'\n{program}\nEND")
 
     def power_off(self, host: str) -> None:
         self._machines[host].communicate()
 
     def _boot(self, name: str, *words: str) -> int:
-        home, pipe = self.directory / name, subprocess.PIPE
+        home, pipe = self.directory / self.translate(name), subprocess.PIPE
         (home / "disk").mkdir(parents=True)
         process = subprocess.Popen(
             ["unshare", *words], cwd=home, env=self._environment, stdin=pipe, stdout=pipe, text=True
@@ -119,12 +141,12 @@ class Site:
         return process.pid
 
 
-@pytest.fixture
-def site(tmp_path: Path) -> Iterator[Site]:
+@pytest.fixture(params=["ipv4", "ipv6"])
+def site(tmp_path: Path, request: pytest.FixtureRequest) -> Iterator[Site]:
     if missing := [tool for tool in ("ip", "unshare", "setpriv") if not shutil.which(tool)]:
         pytest.skip(f"{missing[0]} is not installed")
     with ExitStack() as stack:
-        yield Site(tmp_path, stack)
+        yield Site(tmp_path, stack, ipv6=request.param == "ipv6")
 
 
 def test_deploy_a_cluster_then_replace_a_host_restore_a_backup_and_recover(site):
@@ -132,7 +154,7 @@ def test_deploy_a_cluster_then_replace_a_host_restore_a_backup_and_recover(site)
     for section in ("Start the cluster", "Give applications a login"):
         site.run(blocks(section))
         printed = [line for line in blocks(section).splitlines() if line != "kvorum status"]
-        assert [line for line in printed if line not in steps] == []
+        assert [line for line in printed if site.translate(line) not in steps] == []
     assert "hello" in site.python(blocks("Give applications a login", "python"))
     anonymous = 'clerk --endpoints 10.0.0.1 --public-key "$(kvorum key show)" get shop/greeting'
     assert "authentication is enabled" in site.run(anonymous, code=1)

@@ -19,7 +19,7 @@ from pathlib import Path
 from random import Random
 from typing import NamedTuple
 
-from kvorum.cluster.network import is_free
+from kvorum.actors.net.addresses import is_free
 from kvorum.cluster.testing import Cluster
 from kvorum.config import local_nodes
 from tests.cluster.harness.turnover import TurnoverLoad
