@@ -16,6 +16,7 @@ from ..messages import local_codec
 from ..messages.client_codec import encode, request_bytes_max
 from ..messages.hello import node_of
 from ..messages.local import Committed, ProposalRefused, Propose, RoleChanged
+from .host.audit import AuditLog
 from .host.logging import EventLog
 from .loop import Actor, Drain, Handler, send, send_local
 from .net.inbox import Inbox
@@ -60,6 +61,7 @@ class KVServerActor(Actor):
         keys: The CURVE keys for the client port, or None for plaintext only.
         stop_s_max: How long a shutdown waits for leadership transfers and flushes.
         log: The node's event log.
+        audit: The node's audit log.
     """
 
     def __init__(
@@ -70,16 +72,19 @@ class KVServerActor(Actor):
         keys: CurveKeys | None,
         stop_s_max: float,
         log: EventLog,
+        audit: AuditLog,
     ) -> None:
         super().__init__(TICK_MS, server.timers)
         self._server = server
         self._metrics = server.metrics
         self._log = log
+        self._audit = audit
         self._stop_s_max = stop_s_max
         self._stop_deadline: float | None = None
         request_bytes = request_bytes_max(server.limits.value_bytes_max)
         self._listener = Listener(context, *bind, request_bytes, CLIENT_DOMAIN, keys)
         self._inbox = Inbox(self._listener)
+        server.audit.use_addresses(self._inbox.address_of)
         self._router = self._listener.router
         self._raft = local_dealer(context, INPROC_KVSERVER, KVSERVER)
         self._state_writer = local_dealer(context, INPROC_STATEWRITER, KVSERVER)
@@ -130,6 +135,7 @@ class KVServerActor(Actor):
 
     def _log_health(self) -> None:
         self.timers.call_within(HEALTH_LOG_MS, self._log_health)
+        self._audit.write()  # what a full disk has held back
         bad_frames = self._server.bad_frames + self._inbox.multipart_messages
         self._log.report_growth("refused_from_clients", {"bad_frames": bad_frames})
         self._log.report_growth("expelled_clients", {"connections": self._inbox.expelled})
@@ -153,6 +159,8 @@ class KVServerActor(Actor):
         now = time.monotonic_ns()
         self._metrics.on_frames_decoded(now)
         to_raft, to_state_writer, replies = self._server.turn(now // 1_000_000)
+        if self._server.audit.records:  # first, because a flushed entry is never applied again
+            self._audit.write(self._server.audit.take())
         router = self._listener.router
         for client, reply in replies:
             if isinstance(reply, LargeReply):
@@ -185,7 +193,9 @@ class KVServerActor(Actor):
         return self._server.can_stop or time.monotonic() >= self._stop_deadline
 
     def close(self) -> None:
-        """Close all sockets, including the client port."""
+        """Write the last audit records, and close all sockets, including the client port."""
+        self._server.audit.finish()
+        self._audit.write(self._server.audit.take())
         super().close()
         self._inbox.close()
         self._listener.close()

@@ -47,6 +47,7 @@ from ..storage.snapshot import SnapshotReader, SnapshotWriter
 from ..storage.state import StateStore
 from ..storage.state_writer import StateWriter
 from .bootstrap import BootstrapActor, MemberSearch, join_names
+from .host.audit import AuditLog
 from .host.first_start import end_first_start
 from .host.logging import EventLog
 from .host.resources import measure, sizes, tune_garbage_collector
@@ -409,4 +410,7 @@ class Node:
             port_keys(config, address, self._key),
             config.raft.transfer_timeout_ms / 1000,
             self._log,
+            AuditLog(
+                self._process.path.parent, address.name, config.logging.file_bytes_max, self._log
+            ),
         )

@@ -11,6 +11,7 @@ from typing import Any
 
 from ..client import Clerk, ErrorCode, NotApplied, Request, op
 from ..client.revisions import fresh_revision
+from ..kv.commands.audit import RecordRegionRestore
 from .create import OnProgress
 from .file import BackupBlock, BackupError, BackupReader, Entry, SpaceSummary
 
@@ -138,6 +139,7 @@ def restore_region(clerk: Clerk, backup: BackupReader, region: int, on_progress:
     if info.space not in names:
         raise BackupError(f"region {region} is in space {info.space}, which is not in the backup")
     name, created = names[info.space], 0
+    clerk.call(Request(RecordRegionRestore(op.space_name(name), region)))
     for block in backup.blocks():
         requests = [
             op.create(key, value, ttl=ttl_ms / 1000 or None, timeout=WRITE_TIMEOUT_S)

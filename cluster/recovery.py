@@ -1,5 +1,6 @@
 """Builds a new cluster from one node's data after a quorum has been lost permanently."""
 
+import time
 from contextlib import ExitStack, closing
 from pathlib import Path
 from typing import NamedTuple
@@ -11,6 +12,7 @@ from ..client.revisions import fresh_revision
 from ..config import ConfigError
 from ..kv.clerk.op import set_member
 from ..kv.commands import encode
+from ..kv.commands.audit import RecordRecovery
 from ..kv.commands.compact import RaiseRevision
 from ..kv.commands.regions import RecoverRegion
 from ..kv.region.replica import load_machine
@@ -20,6 +22,7 @@ from ..messages.codec import INTEGER_MAX, encode_membership
 from ..messages.hello import MemberStage, node_of, server_of
 from ..messages.history import CorruptRecord
 from ..messages.payload import (
+    Origin,
     Payload,
     SessionOpen,
     SessionWrite,
@@ -175,7 +178,7 @@ def _recovery_write(machine: StateMachine, node: int, plan: RegionPlan) -> Sessi
     go backwards.
     """
     revision = fresh_revision(machine.revision)
-    operations = [encode(RaiseRevision(revision))]
+    operations = [encode(RecordRecovery(node)), encode(RaiseRevision(revision))]
     if member := machine.catalog.members.get(node):
         operations.append(encode(set_member(node, member.name, member.client, member.peer).command))
     skip = revision - machine.revision
@@ -183,5 +186,6 @@ def _recovery_write(machine: StateMachine, node: int, plan: RegionPlan) -> Sessi
         encode(each._replace(skip=skip) if isinstance(each, RecoverRegion) else each)
         for each in plan.commands
     )
+    origin = Origin(int(time.time() * 1000), "")
     # Write as the administrator, in case authentication is enabled.
-    return SessionWrite(SESSION, 1, 1, tuple(operations), OPERATOR)
+    return SessionWrite(SESSION, 1, 1, tuple(operations), OPERATOR, origin)

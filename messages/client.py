@@ -96,6 +96,18 @@ class LoginResponse(NamedTuple):
     salt: str
 
 
+class Forward(NamedTuple):
+    """Declare that this connection carries the calls of a gateway's clients. It has no response.
+
+    The audit log then attributes its changes to `source`, and leaves it to the gateway to report
+    denials. The message grants no permission, and is ignored unless the secret is valid.
+    """
+
+    request_id: Natural
+    secret: str  # the operator's secret, hex-encoded
+    source: str  # the client's IP address; empty if several clients share the connection
+
+
 class OpenSession(NamedTuple):
     """Open a session under a random ID chosen by the client.
 
@@ -459,6 +471,7 @@ class Durations:
 ClientRequest = (
     Hello
     | Login
+    | Forward
     | OpenSession
     | WriteRequest
     | ReadRequest

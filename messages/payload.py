@@ -40,7 +40,14 @@ class SessionOpen(_Array, tag=1, frozen=True):
     user: bytes | None = None  # whose quota the session counts against
 
 
-class SessionWrite(_Array, tag=2, frozen=True):
+class Origin(NamedTuple):
+    """When and from where the leader received a write, for every replica's audit log."""
+
+    time_ms: int  # Unix time
+    source: str
+
+
+class SessionWrite(_Array, tag=2, frozen=True, omit_defaults=True):
     """A batch of one client session's writes in a log entry, with the user who sent them.
 
     The other fields are those of `WriteRequest`.
@@ -51,6 +58,7 @@ class SessionWrite(_Array, tag=2, frozen=True):
     acknowledged_below: int
     operations: tuple[Operation, ...]
     user: bytes | None = None  # None if the client has not logged in; b"" for the operator
+    origin: Origin | None = None  # only if the request is audited
 
 
 LogRequest = SessionOpen | SessionWrite

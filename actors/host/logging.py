@@ -1,10 +1,13 @@
 """A node's event log: one line per event on stderr, as text or JSON."""
 
 import json
+import re
 import sys
 import time
 from collections.abc import Callable, Mapping
+from contextlib import suppress
 from datetime import UTC, datetime
+from typing import Any
 
 from ...messages.peer import SYSTEM_REGION
 
@@ -16,9 +19,25 @@ GROWTH_PERIOD_S = 60.0
 Observer = Callable[[str, Mapping[str, object]], None]
 
 
-def stamp() -> str:
-    """Return the current time in the log's format, which sorts correctly as text."""
-    return datetime.now(UTC).isoformat(timespec="milliseconds").replace("+00:00", "Z")
+def stamp(unix_ms: int = 0) -> str:
+    """Return a time, by default the current one, in the log's format, which sorts as text."""
+    moment = datetime.fromtimestamp(unix_ms / 1000, UTC) if unix_ms else datetime.now(UTC)
+    return moment.isoformat(timespec="milliseconds").replace("+00:00", "Z")
+
+
+def format_audit(record: Mapping[str, Any]) -> str:
+    """Format an audit record as one line of printable ASCII, whatever the names in it contain."""
+    fields = {name: record[name] for name in ("actor", "source", "action", "outcome")}
+    fields |= record["details"]
+    fields |= {"id": record["id"]} if record["id"] else {"count": record["count"]}
+    pairs = (f"{name}={_quote(value)}" for name, value in fields.items() if value is not None)
+    return f"{record['time']} {'info':<7} {record['node']} audit {' '.join(pairs)}"
+
+
+def _quote(value: object) -> str:
+    if isinstance(value, str) and re.fullmatch(r"[\w.:/@*-]+", value, re.ASCII):
+        return value
+    return json.dumps(value, separators=(",", ":"))
 
 
 class EventLog:
@@ -53,6 +72,16 @@ class EventLog:
             line = line.replace("\n", "\n    ")  # a traceback is indented below its event
         sys.stderr.write(line + "\n")
         sys.stderr.flush()
+
+    def audit(self, record: Mapping[str, object]) -> None:
+        """Log an audit record, whatever the minimum level is."""
+        if self._style == "json":
+            line = json.dumps({"time": record["time"], "level": "info", "event": "audit", **record})
+        else:
+            line = format_audit(record)
+        with suppress(OSError):  # the log may be on a full disk
+            sys.stderr.write(line + "\n")
+            sys.stderr.flush()
 
     def report_growth(self, name: str, counts: Mapping[str, int]) -> None:
         """Log the warning `name` if the sum of `counts` has grown since it was last logged.

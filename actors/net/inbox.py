@@ -72,6 +72,7 @@ _NOBLOCK, _READABLE, _EVENTS = int(zmq.NOBLOCK), int(zmq.POLLIN), int(zmq.EVENTS
 @dataclass(slots=True)
 class _Connection:
     descriptor: int
+    address: str
     frames: int = 0
     payload_bytes: int = 0
     malformed_bytes: int = 0
@@ -129,6 +130,11 @@ class Inbox:
                 size += MESSAGE_BYTES + length
         except zmq.Again:
             return
+
+    def address_of(self, client: bytes) -> str:
+        """Return a client's IP address, or "" if its connection has been forgotten."""
+        connection = self._connections.get(client)
+        return connection.address if connection else ""
 
     def on_malformed(self, client: bytes, size: int) -> None:
         """Count a malformed frame against the client that sent it.
@@ -194,7 +200,7 @@ class Inbox:
             if len(self._closed) > CLOSED_MAX:
                 del self._connections[self._closed.popleft()]
         self._latest[descriptor] = client
-        connection = self._connections[client] = _Connection(descriptor)
+        connection = self._connections[client] = _Connection(descriptor, _peer_address(frame))
         return connection
 
     def _expel(self, client: bytes) -> None:
@@ -261,3 +267,10 @@ class Inbox:
                 return True
         socket.close()
         return False
+
+
+def _peer_address(frame: zmq.Frame) -> str:
+    try:
+        return str(frame.get("Peer-Address")).removeprefix("::ffff:")  # type: ignore[arg-type]
+    except (zmq.ZMQError, UnicodeError):  # the connection was reset while it was accepted
+        return ""

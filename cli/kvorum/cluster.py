@@ -5,9 +5,12 @@ import os
 import signal
 import sys
 import time
+from collections import deque
 
 import click
 
+from ...actors.host.audit import AuditReader, audit_files
+from ...actors.host.logging import format_audit
 from ...actors.host.systemd import Notifier
 from ...cluster import data_directory, deployment, detach, operations
 from ...cluster.child import REFUSED_CODE, ChildState
@@ -37,6 +40,7 @@ from .selection import (
 
 WATCH_INTERVAL_S = 0.5
 LOG_POLL_INTERVAL_S = 0.2
+LOG_LINES = 100
 
 
 @click.command(
@@ -154,25 +158,32 @@ def status(selector: Selector, connection: ConnectionOptions, *, watch: bool) ->
         raise click.exceptions.Exit(ExitCode.FAILED)
 
 
-@click.command(cls=Command, examples=["kvorum logs", "kvorum logs node2 --follow"])
+@click.command(
+    cls=Command, examples=["kvorum logs", "kvorum logs node2 --follow", "kvorum logs --audit"]
+)
 @node_argument(required=False)
 @click.option("-f", "--follow", is_flag=True, help="Keep printing new lines until Ctrl-C.")
 @click.option(
     "-n",
     "--lines",
     type=click.IntRange(min=0),
-    default=100,
     metavar="N",
-    show_default=True,
-    help="Start with the last N lines of each log.",
+    help=f"Start with the last N lines of each log. Default: {LOG_LINES}, or all with --audit.",
 )
+@click.option("--audit", is_flag=True, help="Show who changed what, failed logins and denials.")
 @cluster_options
-def logs(selector: Selector, name: str | None, lines: int, *, follow: bool) -> None:
+def logs(
+    selector: Selector, name: str | None, lines: int | None, *, follow: bool, audit: bool
+) -> None:
     """Print the nodes' logs.
 
     Without NODE, all logs are merged by time. Pass `launcher` for the supervisor's log.
     """
     cluster = select_local(selector)
+    if audit:
+        _print_audit(cluster, name, lines, follow=follow)
+        return
+    lines = LOG_LINES if lines is None else lines
     names = [name] if name else [*(node.name for node in cluster.config.nodes), "launcher"]
     if name and name not in {"launcher", *(node.name for node in cluster.known_members().removed)}:
         cluster.config.node(name)
@@ -189,6 +200,30 @@ def logs(selector: Selector, name: str | None, lines: int, *, follow: bool) -> N
         if not follow:
             return
         time.sleep(LOG_POLL_INTERVAL_S)
+
+
+def _print_audit(
+    cluster: ClusterHandle, name: str | None, lines: int | None, *, follow: bool
+) -> None:
+    if not audit_files(cluster.data, name):
+        nodes = [cluster.config.node(name)] if name else cluster.config.nodes
+        if not any((cluster.data / node.name).exists() for node in nodes):
+            raise OperationError(
+                f"there is no audit log{f' of {name}' if name else ''} in {cluster.data}: run this"
+                " command on the node's host, with --data"
+            )
+    reader = AuditReader(cluster.data, name)
+    records = list(deque(reader.new_records(), maxlen=lines))
+    while True:
+        for record in records:
+            if wants_json():
+                print_json(record)
+            else:
+                print(format_audit(record), flush=follow)
+        if not follow:
+            return
+        time.sleep(LOG_POLL_INTERVAL_S)
+        records = reader.new_records()
 
 
 @click.command(cls=Command, examples=["kvorum wipe        # list the files", "kvorum wipe --yes"])

@@ -7,12 +7,14 @@ import asyncio
 import math
 import struct
 from collections.abc import AsyncIterator, Iterable, Iterator, Mapping
+from contextlib import suppress
 from itertools import count
 from operator import attrgetter
 from pathlib import Path
 from typing import BinaryIO
 
-from ...client import AsyncClerk, Item, Page, op
+from ...client import AsyncClerk, DiskFull, Item, Page, Request, op
+from ...kv.commands.audit import RecordExport
 from .bbolt import write_store
 from .composite import VARINTS, encode_item
 from .kv.sorting import ExternalSort
@@ -45,6 +47,8 @@ async def save_snapshot(clerk: AsyncClerk, file: BinaryIO, directory: Path | Non
                 leases.setdefault(item.lease, 1)  # it has expired since that revision
     keys = _ttls_to_leases(items, leases, now_ms)
     await asyncio.to_thread(write_snapshot, file, revision, keys, leases)
+    with suppress(DiskFull):  # a snapshot may be the way to a larger disk
+        await clerk.call(Request(RecordExport(revision)))
     return revision
 
 

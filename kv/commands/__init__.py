@@ -11,6 +11,7 @@ from typing import Any, NamedTuple
 from ...messages.client import Operation
 from ...messages.payload import UnsupportedFeatureLevel
 from .alarms import ListAlarms, SetAlarm
+from .audit import RecordDenial, RecordExport, RecordRecovery, RecordRegionRestore
 from .backups import GetBackupRecord, RecordBackup, RecordRestore
 from .command import Command, Noop
 from .compact import Compact, RaiseRevision
@@ -146,8 +147,31 @@ COMMANDS: dict[int, Spec] = {
     53: Spec(ImportKey, Kind.WRITE, adds_data=True, needs_admin=True),
     54: Spec(HashImport, Kind.READ, Cost.HEAVY, on_full_disk=True, needs_admin=True),
     55: Spec(FinishImport, Kind.WRITE, needs_admin=True),
+    62: Spec(RecordExport, Kind.WRITE, Cost.HEAVY, on_full_disk=True),
+    63: Spec(RecordRegionRestore, Kind.WRITE),
+    64: Spec(RecordRecovery, Kind.WRITE, needs_admin=True),
+    65: Spec(RecordDenial, Kind.READ, on_full_disk=True),
 }
 """All commands by opcode. Opcodes are part of the wire and log formats: never reuse one."""
+
+AUDITED: dict[type, tuple[str, ...]] = {
+    CreateSpace: ("space.create", "name"),
+    CreateShardedSpace: ("space.create", "name", "replicas"),
+    DropSpace: ("space.drop", "name"),
+    SetMember: ("member.set", "node", "name", "client", "peer", "is_new", "force"),
+    SetLearner: ("member.set_learner", "node", "name", "client", "peer", "is_new", "force"),
+    RemoveMember: ("member.remove", "node", "force"),
+    MoveLeader: ("member.move_leader", "node"),
+    RecordBackup: ("backup.create",),
+    RecordRestore: ("backup.restore", "revision", "is_finished"),
+    RecordRegionRestore: ("backup.restore_region", "name", "region"),
+    RecordExport: ("backup.etcd_snapshot", "revision"),
+    BeginImport: ("import.begin", "revision"),
+    FinishImport: ("import.finish",),
+    RecordRecovery: ("cluster.recover", "node"),
+    RecoverRegion: ("region.recover", "region", "node", "is_empty"),
+}
+"""The writes that the audit log records, unless they return False: the action, then the fields."""
 
 OPCODES = {spec.command: opcode for opcode, spec in COMMANDS.items()}
 

@@ -5,10 +5,22 @@ from typing import Annotated, Any, NamedTuple
 
 from msgspec import Meta, Struct, ValidationError, convert, defstruct
 
+from ...messages.access import USERS
 from ...messages.client import KEY_BYTES_LIMIT, VALUE_BYTES_LIMIT, Operation
 from ...messages.client_codec import REQUEST_HEADER_BYTES, request_bytes_max
 from ...messages.codec import INTEGER_MAX, CodecError
-from . import COMMANDS, LARGE_RESULTS_MAX, OPCODE, OPCODES, TRANSACTION, Cost, Kind, cost_of
+from . import (
+    AUDITED,
+    COMMANDS,
+    LARGE_RESULTS_MAX,
+    OPCODE,
+    OPCODES,
+    SPACE,
+    TRANSACTION,
+    Cost,
+    Kind,
+    cost_of,
+)
 from .command import (
     NAME_BYTES_MAX,
     Bound,
@@ -33,6 +45,7 @@ NESTING_MAX = 16
 """How deeply transactions may be nested."""
 
 _MEMBER_CHANGES = {OPCODES[each] for each in (SetMember, SetLearner, RemoveMember, SetOutage)}
+_AUDITED = {OPCODES[each] for each in AUDITED}
 _COSTLY = {TRANSACTION} | {code for code, spec in COMMANDS.items() if spec.cost is not Cost.LIGHT}
 _WRITES = {opcode for opcode, spec in COMMANDS.items() if spec.kind is Kind.WRITE}
 _READS = {TRANSACTION} | (COMMANDS.keys() - _WRITES)
@@ -99,10 +112,11 @@ class Validator:
 
     Attributes:
         changes_members: Whether the last request that was validated contains a membership change.
+        is_audited: Whether it contains an audited command, or accesses the users space.
     """
 
     def __init__(self, limits: SizeLimits, *, reads: bool = False) -> None:
-        self.changes_members = False
+        self.changes_members = self.is_audited = False
         self._has_unknown_read = False
         self._reads = reads
         self._limits = limits
@@ -123,7 +137,7 @@ class Validator:
                 must be sent separately, such as range scans.
         """
         if not depth:
-            self.changes_members = self._has_unknown_read = False
+            self.changes_members = self.is_audited = self._has_unknown_read = False
         allowed, is_costly = self._nestable if depth else self._allowed, False
         for index, operation in enumerate(operations):
             opcode = operation[OPCODE]
@@ -140,6 +154,8 @@ class Validator:
                 return index
             if opcode in _MEMBER_CHANGES:
                 self.changes_members = True
+            if opcode in _AUDITED or operation[SPACE] == USERS:
+                self.is_audited = True
             is_costly = is_costly or opcode in _COSTLY
         if is_costly and not depth and len(operations) > 1:
             _check_costs(operations, reads=self._reads)

@@ -8,6 +8,7 @@ from ...messages.client import ClientReply, ErrorResponse
 from ...messages.errors import ErrorCode
 from ...messages.local import DiskSpace, ToRaft, ToStateWriter
 from ...messages.payload import NO_QUOTAS, LogRequest, PeerFlags, Quotas, SessionOpen
+from ..audit.auditor import Auditor
 from ..commands import specs_in
 from ..state.machine import StateMachine
 from ..timers import Timers
@@ -213,3 +214,4 @@ class Host(NamedTuple):
     wake: Callable[[int], None]  # gives a region a turn
     is_flush_behind: Callable[[], bool]  # whether writes must wait until a flush frees memory
     wall_clock: Callable[[], float]  # the Unix time, which only clients use
+    audit: Auditor

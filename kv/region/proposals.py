@@ -160,6 +160,12 @@ class Proposals:
         """Remove and return the requests in proposal `number`, which Raft did not append."""
         return self._release(self._in_flight.pop(number, []))
 
+    def senders(self, index: int, term: int) -> dict[int, bytes]:
+        """Return the connection of each session in an entry, if this node proposed that entry."""
+        our_term, number = self._appended.get(index, (0, 0))
+        batch = self._in_flight.get(number, []) if our_term == term else []
+        return {pending.session: pending.client for pending in batch}
+
     def on_committed(self, index: int, term: int) -> tuple[Batch, bool]:
         """Remove the requests that this node proposed at `index`, now that the index is committed.
 

@@ -4,7 +4,7 @@ from collections.abc import Iterator
 from typing import Any, NamedTuple
 
 from ...messages.access import USERS
-from ...messages.client import LEASE, RENEW, STALE, ReadRequest, ReadResponse
+from ...messages.client import LEASE, RENEW, STALE, Operation, ReadRequest, ReadResponse
 from ...messages.errors import ErrorCode
 from ...messages.payload import UnsupportedFeatureLevel
 from ..commands import OPCODE, SPACE, TRANSACTION, decode, revision_of
@@ -45,6 +45,7 @@ class LongRead(NamedTuple):
     request_id: int
     slices: Sliced[Any]
     machine: StateMachine
+    operation: Operation
 
 
 class Reads:
@@ -114,11 +115,12 @@ class Reads:
                 if hasattr(value, "__next__"):  # such a command is alone in its request
                     if operation[OPCODE] == TRANSACTION:
                         value = _with_revision(view.revision, value)
-                    return self._continue(client, LongRead(request.request_id, value, machine))
+                    read = LongRead(request.request_id, value, machine, operation)
+                    return self._continue(client, read)
                 if type(value) is not bytes:
                     value = _wire_format(value)
             except Rejected as rejected:
-                value, refused = (rejected.code, rejected.limit), refused + 1
+                value, refused = self._on_rejected(client, operation, rejected), refused + 1
             except UnsupportedFeatureLevel:
                 value, refused = (ErrorCode.UNSUPPORTED, 0), refused + 1
             size += len(value) if type(value) is bytes else approximate_size(value)
@@ -143,7 +145,7 @@ class Reads:
         except StopIteration as stop:
             value = _wire_format(stop.value)
         except Rejected as rejected:
-            value = rejected.code, rejected.limit
+            value = self._on_rejected(client, read.operation, rejected)
         else:
             account = self._host.account_of(client)
             job = Job(Lane.LONG_READ, account, client, read.request_id, self._continue, read)
@@ -155,6 +157,10 @@ class Reads:
         self.operations_served += 1
         self._respond(client, read.request_id, (value,), approximate_size(value))
         return steps
+
+    def _on_rejected(self, client: bytes, read: Operation, error: Rejected) -> tuple[int, int]:
+        self._host.audit.on_rejected(client, self._host.user_of(client), read, error.code)
+        return error.code, error.limit
 
     def _respond(self, client: bytes, request_id: int, values: tuple[Any, ...], size: int) -> None:
         replies, budget = self._host.outbox.replies, self._host.response_budget

@@ -14,6 +14,7 @@ from ...messages.local import (
     TransferLeadership,
 )
 from ...messages.peer import SYSTEM_REGION, Entry, StateHashReply, StateHashRequest, SupportedLevel
+from ..audit.records import CLUSTER, AuditRecord
 from ..state.machine import Response, StateMachine
 from .applier import Applier
 from .flushes import Flushes
@@ -112,8 +113,12 @@ class Region:
 
     def on_installed(self) -> None:
         """Replace the state machine with the one in the snapshot that was just installed."""
+        first_index = self.machine.applied_index + 1
         self.state.adopt()
         self.replica.load()
+        if self.id == SYSTEM_REGION:
+            skipped = {"first_index": first_index, "last_index": self.machine.applied_index}
+            self._host.audit.record(AuditRecord(CLUSTER, "", "audit.gap", skipped))
         self.applier.restart()
         self._has_entries = True
 
@@ -199,6 +204,9 @@ class Region:
     def _on_applied(
         self, index: int, entry: Entry, responses: list[Response], history_bytes: int
     ) -> None:
+        trail = self.replica.machine.trail
+        if trail.changes or trail.attempts:
+            self._audit(index, entry)
         target = self.replica.machine.take_leader_transfer()
         if self.replica.is_leader:
             self.writes.on_applied(index, entry.term, responses)
@@ -208,6 +216,15 @@ class Region:
                 self._host.outbox.to_raft.append(transfer)
         self.writes.compaction.on_applied(history_bytes)
         self.flushes.on_applied(index, len(entry.payload))
+
+    def _audit(self, index: int, entry: Entry) -> None:
+        changes, attempts = self.machine.trail.take(index, entry)
+        if self.id == SYSTEM_REGION:  # the members of other regions change with every rebalancing
+            self._host.audit.record(*changes)
+        senders = self.writes.proposals.senders(index, entry.term)
+        for request, action, code in attempts:
+            if client := senders.get(request.session):
+                self._host.audit.on_attempt(client, request.user, action, code)
 
     def _on_read_index(self, message: ReadIndexResponse) -> None:
         if (index := message.read_index) is not None:

@@ -95,13 +95,17 @@ class Renewals:
             values = [
                 self._renew(leases, expired_ms)
                 if guard is None or self._may_renew(user, leases)
-                else (ErrorCode.PERMISSION_DENIED, 0)
+                else self._deny(client, user)
                 for _, leases in request.operations
             ]
             response = ReadResponse(request.request_id, 0, 0, tuple(values))
             due_ms = self._host.timers.now_ms + RESPONSE_DELAY_MS_MAX
             self._responses.append(_DelayedResponse(self._last_needed, due_ms, client, response))
         return count
+
+    def _deny(self, client: bytes, user: bytes | None) -> tuple[int, int]:
+        self._host.audit.on_attempt(client, user, ("renew", {}), ErrorCode.PERMISSION_DENIED)
+        return ErrorCode.PERMISSION_DENIED, 0
 
     def for_entry(self, proposal: int, elapsed_ms: int, grace_ms: int) -> tuple[int, ...]:
         """Return the IDs of the leases that a new log entry must renew.

@@ -289,6 +289,8 @@ class Watches:
         try:
             page = self._read(watch, reader)
         except Rejected as rejected:
+            user = self._host.user_of(watch.client)
+            self._host.audit.on_rejected(watch.client, user, encode(watch.command), rejected.code)
             self._end(watch, rejected.code, rejected.limit)
             return reader.view.steps
         steps, revision = reader.view.steps, self._revision_of(watch.space)

@@ -340,7 +340,9 @@ class AdminService:
         elif self._system.machine.auth.guard(self._host.user_of(client)) is None:
             self._reply(client, self._list_clients(request.request_id))
         else:  # watched ranges reveal key names
-            self._system.refuse(client, 0, request.request_id, ErrorCode.PERMISSION_DENIED)
+            user, code = self._host.user_of(client), ErrorCode.PERMISSION_DENIED
+            self._host.audit.on_attempt(client, user, ("list_clients", {}), code)
+            self._system.refuse(client, 0, request.request_id, code)
 
     def _list_members(self) -> tuple[ListedMember, ...]:
         """List the cluster's members, including nodes that are still joining or were removed."""

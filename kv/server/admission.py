@@ -6,7 +6,9 @@ from collections.abc import Mapping
 from ...messages.access import OPERATOR, PASSWORD_BYTES, SALT_DIGITS, digest_of, matches_any
 from ...messages.client import (
     RENEW,
+    STALE,
     ErrorResponse,
+    Forward,
     Login,
     LoginResponse,
     OpenSession,
@@ -20,6 +22,7 @@ from ...messages.errors import ErrorCode
 from ...messages.payload import SessionOpen, SessionWrite
 from ...messages.peer import SYSTEM_REGION
 from ...messages.regions import RegionState
+from ..audit.auditor import Auditor
 from ..commands import COMMANDS, OPCODE, OPCODES, decode, specs_in
 from ..commands.leases import Renew, Revoke
 from ..commands.spans import region_error
@@ -49,6 +52,8 @@ that time, so it cannot evict other clients' sessions.
 
 OPERATION_OVERHEAD_BYTES = 128
 """The memory that an operation needs in addition to its encoded bytes."""
+
+_ACTIONS = {ReadRequest: "read", OpenWatch: "watch", OpenSession: "write"}
 
 
 class RateLimiter:
@@ -83,16 +88,23 @@ class Admission:
         operator_digest: The hash of the built-in administrator's login secret.
         outbox: The queue for replies to writes whose region is sealed (closed to writes for a
             split).
+        audit: Records failed logins and denied requests.
 
     Attributes:
         system: The node's replica of the system region, which stores the users.
     """
 
     def __init__(
-        self, regions: Mapping[int, Region], limits: Limits, operator_digest: bytes, outbox: Outbox
+        self,
+        regions: Mapping[int, Region],
+        limits: Limits,
+        operator_digest: bytes,
+        outbox: Outbox,
+        audit: Auditor,
     ) -> None:
         self.system = SystemReplica()
         self._outbox = outbox
+        self._audit = audit
         sizes = SizeLimits(limits.key_bytes_max, limits.value_bytes_max)
         self._regions = regions
         self._write_validator = Validator(sizes)
@@ -124,12 +136,17 @@ class Admission:
         user = self.user_of(client)
         if (problem := self._check_write(replica, user, operations)) is not None:
             index, code = problem
+            if code is ErrorCode.PERMISSION_DENIED:
+                self._audit.on_rejected(client, user, operations[index], code)
+            elif code is ErrorCode.UNAUTHENTICATED and operations:
+                self._audit.on_unauthenticated(client, "write")
             replica.refuse(client, session, first_sequence + index, code)
             return False
         size += len(user or b"")  # the log entry includes the user's name
         cost = size + OPERATION_COST * len(operations)
         size += OPERATION_OVERHEAD_BYTES * len(operations)
-        write = SessionWrite(session, first_sequence, acknowledged_below, operations, user)
+        origin = self._audit.origin_of(client) if self._write_validator.is_audited else None
+        write = SessionWrite(session, first_sequence, acknowledged_below, operations, user, origin)
         account, changes_members = self.account_of(client), self._write_validator.changes_members
         region.submit(
             Pending(client, account, session, first_sequence, size, cost, write, changes_members)
@@ -145,7 +162,7 @@ class Admission:
         replica = region.replica
         operations, validator = request.operations, self._validator_for(request)
         if self.system.machine.auth.is_enabled and self.user_of(client) is None:
-            replica.refuse(client, 0, request.request_id, ErrorCode.UNAUTHENTICATED)
+            self._require_login(replica, client, request)
         elif validator.first_too_large(operations) is not None:
             replica.refuse(client, 0, request.request_id, ErrorCode.TOO_LARGE)
         elif replica.id != SYSTEM_REGION and replica.machine.shard is None:  # it awaits a snapshot
@@ -167,7 +184,7 @@ class Admission:
         replica = region.replica
         user, opener = self.user_of(client), b"%d %b" % (replica.id, client)
         if user is None and self.system.machine.auth.is_enabled:
-            replica.refuse(client, 0, request.request_id, ErrorCode.UNAUTHENTICATED)
+            self._require_login(replica, client, request)
         elif replica.machine.is_sealed:
             replica.refuse(client, 0, request.request_id, ErrorCode.REGION_SEALED)
         elif self._session_opens.is_exhausted(opener, now_ms):
@@ -210,25 +227,38 @@ class Admission:
             return ErrorResponse(0, request_id, ErrorCode.OVERLOADED, "")
         if not request.secret:
             return LoginResponse(request_id, "", self._salt(name))
-        try:
-            secret = bytes.fromhex(request.secret)
-        except ValueError:
-            secret = b""
+        secret = _from_hex(request.secret)
         is_throttled = self._failed_logins.is_exhausted(digest_of(name), now_ms)
         is_password = len(secret) == PASSWORD_BYTES and not matches_any(secret, self._operator)
         if is_password and is_throttled:
+            self._audit.on_login(client, name, ErrorCode.OVERLOADED)
             return ErrorResponse(0, request_id, ErrorCode.OVERLOADED, "")
         if not matches_any(secret, self._digests(name)):
             self._failed_logins.add(digest_of(name))
+            self._audit.on_login(client, name, ErrorCode.INVALID_CREDENTIALS)
             return ErrorResponse(0, request_id, ErrorCode.INVALID_CREDENTIALS, "")
         if len(self._logins) >= LOGINS_MAX:
             del self._logins[next(iter(self._logins))]
         self._logins[client] = name, secret
+        self._audit.on_login(client, name, ErrorCode.OK)
         return LoginResponse(request_id, request.user, "")
+
+    def on_forward(self, client: bytes, request: Forward) -> None:
+        """Believe what a gateway says about its clients, if it has the cluster key."""
+        if matches_any(_from_hex(request.secret), self._digests(OPERATOR)):
+            self._audit.on_forward(client, request.source)
 
     def log_out_all(self) -> None:
         """Require every connection to log in again."""
         self._logins.clear()
+
+    def _require_login(
+        self, replica: Replica, client: bytes, request: ReadRequest | OpenWatch | OpenSession
+    ) -> None:
+        replica.refuse(client, 0, request.request_id, ErrorCode.UNAUTHENTICATED)
+        # Except for stale reads, a client leaves a follower and logs in at the leader.
+        if replica.is_leader or (isinstance(request, ReadRequest) and request.consistency == STALE):
+            self._audit.on_unauthenticated(client, _ACTIONS[type(request)])
 
     def _validator_for(self, request: ReadRequest | OpenWatch) -> Validator:
         operations = request.operations
@@ -339,3 +369,10 @@ class Admission:
             return self._operator
         user = self.system.machine.auth.user(name)
         return (*user.digests, *self._operator) if user else ()  # the operator may act as any user
+
+
+def _from_hex(secret: str) -> bytes:
+    try:
+        return bytes.fromhex(secret)
+    except ValueError:
+        return b""

@@ -13,6 +13,7 @@ from ...messages.client import (
     CloseWatch,
     ContinueWatch,
     ErrorResponse,
+    Forward,
     Hello,
     Login,
     OpenSession,
@@ -48,6 +49,7 @@ from ...messages.local import (
     TransferLeadership,
 )
 from ...messages.peer import SYSTEM_REGION, StateChunk, StateRequest, StoreRemoved, StoreReport
+from ..audit.auditor import Auditor
 from ..placement.peers import StoreSetup
 from ..placement.placement import CONFIRMATION, Placement
 from ..region.host import DiskStatus, Host, Limits, Outbox, Outgoing, ResponseBudget, WriteBudget
@@ -86,10 +88,11 @@ class Server:
         now_s: The current time on the clock that is passed to `tick`.
         probe: Reports process metrics, such as memory and disk usage.
         store: The storage for the regions of sharded spaces.
-        wall_clock: Returns the Unix time, for clients that ask for it.
+        wall_clock: Returns the Unix time, for audit records and for clients that ask for it.
 
     Attributes:
         timers: All periodic and delayed work. The actor may add its own.
+        audit: The audit records, which the actor takes after each turn.
         needs_turn: Whether the last turn left work that did not fit in it.
     """
 
@@ -109,11 +112,14 @@ class Server:
         self.metrics = ServerMetrics()
         self.disk = DiskStatus()
         self.bad_frames = self.admitted_writes = 0
+        self.timers = Timers()
+        self.audit = Auditor(self.timers, wall_clock)
         self._outbox = Outbox()
         self._write_budget = WriteBudget(limits.pending_bytes_max)
-        self._admission = Admission(self.regions, limits, info.operator_digest, self._outbox)
+        self._admission = Admission(
+            self.regions, limits, info.operator_digest, self._outbox, self.audit
+        )
         self.response_budget = ResponseBudget(self._admission.account_of)
-        self.timers = Timers()
         self.needs_turn = False
         self._pending: dict[int, None] = {}  # the regions that get a turn, as an ordered set
         self._catalog: object = None  # as of the last turn
@@ -136,6 +142,7 @@ class Server:
             self._pending.setdefault,
             self._flush_policy.is_behind,
             wall_clock,
+            self.audit,
         )
         system, *others = sorted(regions, key=lambda setup: setup.id)
         self.system = self.regions[SYSTEM_REGION] = Region(system, host)
@@ -175,6 +182,8 @@ class Server:
             elif isinstance(request, Login):
                 response = self._admission.log_in(client, request, self.timers.now_ms)
                 self._outbox.replies.append((client, response))
+            elif isinstance(request, Forward):
+                self._admission.on_forward(client, request)
             elif isinstance(request, BootstrapRequest):  # the cluster already exists
                 self.system.replica.refuse(client, 0, request.request_id, ErrorCode.BAD_REQUEST)
             else:
@@ -213,6 +222,7 @@ class Server:
     def on_disconnected(self) -> None:
         """Forget all logins after the listener was reset, because connection IDs may be reused."""
         self._admission.log_out_all()
+        self.audit.on_disconnected()
 
     def on_raft(self, message: ToServer) -> None:
         """Handle a message from the Raft actor."""

@@ -47,6 +47,7 @@ from ...messages.payload import (
 )
 from ...messages.peer import COMMAND, MEMBERSHIP, NOOP, Entry, Membership, Snapshot
 from ...messages.regions import Shard
+from ..audit.trail import AuditTrail
 from ..auth import Authorizer
 from ..commands import FEATURE_LEVEL, OPCODE, PUT, TRANSACTION, Cost, cost_of, decode, revision_of
 from ..commands.command import NAME_BYTES_MAX, Rejected, Sliced, complete, execute
@@ -134,6 +135,7 @@ class StateMachine:
         shard: Which part of a sharded space the region holds. It is None in the system region, and
             in a new replica that has yet to receive a snapshot.
         is_sealed: Whether the region has been split or dropped, so that its state is final.
+        trail: The audit records that the owner has yet to take. They are not part of the state.
 
     Raises:
         UnsupportedFeatureLevel: The state was written by a newer version of Kvorum.
@@ -165,6 +167,8 @@ class StateMachine:
         self.sessions = Sessions(session_idle_ms)
         self.hashes = HashChain(scrub_interval_ms, self.applied_index)
         self.operations_executed = 0
+        self.trail = AuditTrail()
+        self._committing: SessionWrite | None = None  # whose transaction is being published
         self._transfer_to: int | None = None
         self._scanned_revision: int | None = None
         self._queued_puts: list[KeyWrite] = []
@@ -402,6 +406,7 @@ class StateMachine:
             self.leases.renew_all(self.sessions.clock_ms)
         elif entry.kind == MEMBERSHIP:
             membership = decode_membership(entry.payload)
+            self.trail.on_membership(membership)
         self.applied_index, self.applied = log_index, Snapshot(log_index, entry.term, membership)
         self.hashes.remember(log_index)
         return responses
@@ -519,7 +524,16 @@ class StateMachine:
             self.index_revision += 1
         if _USERS in counters:
             self.users_revision += 1
-            self.auth.invalidate()
+            self._on_users_changed()
+
+    def _on_users_changed(self) -> None:
+        request, was_enabled = self._committing, self.auth.is_enabled
+        self.auth.invalidate()
+        if space := self.catalog.spaces.get(USERS):
+            users = self.keyspaces[space.database]
+            self.trail.on_users_changed(request, users, self.users_revision)
+        if self.auth.is_enabled != was_enabled:
+            self.trail.add(request, ("auth.disable" if was_enabled else "auth.enable", {}))
 
     def compact(self, revision: int, *, keep_events: bool) -> None:
         """Discard the key versions that are older than `revision`.
@@ -575,7 +589,7 @@ class StateMachine:
                 return ErrorResponse(session_id, expected, ErrorCode.UNACKNOWLEDGED, "")
             if budget.total and budget.is_exhausted(session_id, new_operations[0]):
                 return ErrorResponse(session_id, expected, ErrorCode.OVERLOADED, "")
-            yield from self._execute(session, new_operations, user, budget)
+            yield from self._execute(session, new_operations, request, budget)
             resume_at = session.last_sequence + 1
             if resume_at < expected + len(new_operations):
                 # OVERLOADED would wrongly promise that no part of the request was executed.
@@ -588,14 +602,14 @@ class StateMachine:
         self,
         session: Session,
         operations: tuple[Operation, ...],
-        user: bytes | None,
+        request: SessionWrite,
         budget: "EntryBudget",
     ) -> Sliced[None]:
         """Execute a session's writes in order, and keep their results to deduplicate retries.
 
         If the work `budget` of the log entry runs out, the remaining writes are not executed.
         """
-        first_revision = self.revision + 1
+        first_revision, user = self.revision + 1, request.user
         count = self._queue_puts(operations, user)
         results: list[Result] = []
         value: object
@@ -607,7 +621,7 @@ class StateMachine:
             if operation[OPCODE] == TRANSACTION and self._queue_conditional_put(operation, user):
                 code, value, steps = _OK, (True, (self.revision,)), CONDITIONAL_PUT_STEPS
             else:
-                code, value, steps = yield from self._execute_in_txn(operation, user)
+                code, value, steps = yield from self._execute_in_txn(operation, request)
                 if steps:
                     yield min(steps, SESSION_STEPS_MAX)
             results.append(tuple.__new__(Result, (self.revision, code, value)))
@@ -622,13 +636,13 @@ class StateMachine:
         self.sessions.record(session, tuple.__new__(BatchResult, fields))
 
     def _execute_in_txn(
-        self, operation: Operation, user: bytes | None
+        self, operation: Operation, request: SessionWrite
     ) -> Sliced[tuple[ErrorCode, Any, int]]:
         """Execute one write in a transaction of its own, which is rolled back if it is rejected.
 
         Return the code and the value of its `Result`, and the work done, roughly in keys visited.
         """
-        txn = WriteTxn(self, self.auth.guard(user), self.sessions.clock_ms, user)
+        txn = WriteTxn(self, self.auth.guard(request.user), self.sessions.clock_ms, request.user)
         try:
             value = decode(operation).apply(txn)
             if hasattr(value, "__next__"):
@@ -637,8 +651,14 @@ class StateMachine:
                 txn.check_space_quota(space_bytes_max)
         except Rejected as rejected:
             yield from txn.rollback()
+            if request.origin or rejected.code == ErrorCode.PERMISSION_DENIED:
+                self.trail.on_rejected(request, operation, rejected.code)
             return rejected.code, rejected.limit, txn.steps
+        if request.origin:
+            self.trail.on_executed(request, operation, value, is_admin=txn.guard is None)
+        self._committing = request
         txn.commit()
+        self._committing = None
         if value is None and _USERS in txn.written.values():
             value = self.users_revision
         return _OK, value, txn.steps

@@ -16,6 +16,7 @@ from ...kv.clerk.watch import WatchCall
 from ...kv.commands import COMMANDS, Kind
 from ...kv.commands import encode as encode_operation
 from ...kv.commands.alarms import ListAlarms, SetAlarm
+from ...kv.commands.audit import RecordDenial, RecordExport, RecordRecovery, RecordRegionRestore
 from ...kv.commands.backups import GetBackupRecord, RecordBackup, RecordRestore
 from ...kv.commands.command import Bound, Command, Key, Name, Noop, Signed, SpaceName, Value
 from ...kv.commands.delete import Delete
@@ -62,6 +63,7 @@ OPERATOR_COMMANDS = (
     RecordBackup,
     RecordRestore,
     GetBackupRecord,
+    *(RecordDenial, RecordExport, RecordRecovery, RecordRegionRestore),
     *IMPORT_COMMANDS,
 )
 

@@ -1,0 +1,51 @@
+"""Commands that change nothing, and exist only to appear in the audit log."""
+
+from typing import NamedTuple
+
+from ...messages.errors import ErrorCode
+from .command import Name, Rejected, Txn, Value, View
+
+
+class RecordExport(NamedTuple):
+    """Record that the default space was saved as an etcd snapshot. The user must be its reader."""
+
+    revision: int
+
+    def apply(self, txn: Txn) -> bool:
+        txn.keys(None).scan((b"", b""), values=False, limit=1)  # checks the permission
+        return True
+
+
+class RecordRegionRestore(NamedTuple):
+    """Record that the missing keys of a region are about to be restored from a backup."""
+
+    name: Name  # of the region's space
+    region: int
+
+    def apply(self, txn: Txn) -> bool:
+        return bool(txn.sharded_spaces(self.name))
+
+
+class RecordRecovery(NamedTuple):
+    """Record that `kvorum recover` has built this cluster from the data of one node."""
+
+    node: int
+
+    def apply(self, txn: Txn) -> bool:
+        txn.admin()
+        return True
+
+
+class RecordDenial(NamedTuple):
+    """Stands for a call that a gateway has denied. It is a read, and is always denied itself.
+
+    If the operator sends it, the audit log attributes the denial to the gateway's client.
+    """
+
+    user: Value  # empty if the client has not logged in
+    source: Name
+    action: Name
+    code: int
+
+    def apply(self, _: View) -> None:
+        raise Rejected(ErrorCode.PERMISSION_DENIED)
