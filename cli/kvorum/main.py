@@ -23,6 +23,7 @@ MODULES = {
     "status": "cluster",
     "doctor": "doctor",
     "logs": "cluster",
+    "web": "web",
     "recover": "recover",
     "wipe": "cluster",
     "node": "node",

@@ -1,7 +1,7 @@
 """The API behind the web page's key browser. Keys and values are sent as base64.
 
-The key browser uses stale reads, so it also works without a leader. It has no credentials, so it
-shows nothing when authentication is enabled. Requests for keys take the name of a `space`.
+The key browser uses stale reads, so it also works without a leader. Requests for keys take the name
+of a `space`.
 """
 
 from base64 import b64decode
@@ -49,7 +49,7 @@ class KeyBrowser:
     """Serves the page's requests for keys and leases. docs/web.md describes the responses."""
 
     def __init__(self, target: Target) -> None:
-        self._clerk = AsyncClerk(target._replace(credentials=None), timeout=TIMEOUT_S)
+        self._clerk = AsyncClerk(target, timeout=TIMEOUT_S)
 
     async def spaces(self) -> dict[str, Any]:
         """List the named spaces."""
@@ -87,9 +87,9 @@ class KeyBrowser:
     async def watch(self, query: Query) -> AsyncGenerator[bytes, None]:
         """Stream changes under `prefix` as server-sent events. Ends if the watch fails."""
         with suppress(KvorumError):  # the page reconnects
-            # The regions of a sharded space have no common revision to start from.
-            revision = None if query.get("space") else await self._revision()
             prefix = _bytes_parameter(query, "prefix")
+            # The regions of a sharded space have no common revision to start from.
+            revision = None if query.get("space") else await self._revision(prefix)
             async with self._space(query).watch(prefix, after=revision) as watch:
                 async for event in watch:
                     value = event.value or b""
@@ -141,8 +141,9 @@ class KeyBrowser:
     def _space(self, query: Query) -> AsyncClerk:
         return self._clerk.space(query.get("space", ""))
 
-    async def _revision(self) -> int:
-        return (await self._clerk.call(op.changes(consistency=STALE))).revision
+    async def _revision(self, prefix: bytes = b"") -> int:
+        request = op.changes(*op.key_range(prefix), consistency=STALE)
+        return (await self._clerk.call(request)).revision
 
 
 async def _list(

@@ -147,16 +147,27 @@ class LiveCluster:
     async def _request_all(
         self, request: Callable[[AsyncAdmin, str], Awaitable[T]]
     ) -> dict[str, T]:
-        """Send a request to every node. Nodes that fail or time out are left out."""
+        """Send a request to every node. Nodes that fail or time out are left out.
+
+        Raises:
+            PermissionDenied: A node denied the request.
+        """
         nodes = list(self._model.nodes)
+        denials: list[PermissionDenied] = []
         responses: dict[str, T] = {}
 
         async def send(admin: AsyncAdmin, node: NodeAddress) -> None:
-            with suppress(NotApplied):
+            try:
                 responses[node.name] = await request(admin, node.client)
+            except PermissionDenied as error:
+                denials.append(error)
+            except NotApplied:
+                pass
 
         async with AsyncClerk(self._target) as clerk:
             await asyncio.gather(*(send(clerk.admin, node) for node in nodes if node.client))
+        if denials:
+            raise denials[0]
         return {node.name: responses[node.name] for node in nodes if node.name in responses}
 
     def _start(self) -> None:
@@ -265,7 +276,7 @@ class LiveCluster:
     async def _read_catalog(self) -> list[op.CatalogPage] | None:
         """Read the catalog of regions with stale reads, which work without a quorum.
 
-        Return None if authentication is enabled, because the web page has no credentials.
+        Return None if the page has no credentials, or its user has access to no sharded space.
         """
         pages: list[op.CatalogPage] = []
         try:
@@ -275,7 +286,7 @@ class LiveCluster:
                 pages.append(await self._clerk.call(request))
         except PermissionDenied:
             return None
-        return pages
+        return pages if pages[0].spaces or not self._target.credentials else None
 
     async def _poll_supervisor(self, request: SupervisorRequest) -> None:
         report = await asyncio.to_thread(request, "report", "", TIMEOUT_S)

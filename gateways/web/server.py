@@ -9,7 +9,7 @@ from functools import cache, partial
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from ...client import KvorumError, PermissionDenied, operator_target, read_key
+from ...client import KvorumError, PermissionDenied, Target, operator_target, read_key
 from ..http import HttpRequest, HttpResponse, serve_until
 from .keys import KeyBrowser, Query
 from .live import LiveCluster
@@ -38,7 +38,7 @@ This replaces the `mimetypes` module, which is slow to load and would delay the 
 
 JSON, EVENT_STREAM = "application/json", "text/event-stream"
 NOT_FOUND = "not found"
-AUTH_ENABLED = "authentication is enabled; use the `clerk` and `kvorum` commands instead"
+AUTH_ENABLED = "authentication is enabled; use `kvorum web` or the other commands, with a login"
 
 Route = Callable[[Query], Awaitable[dict[str, Any] | None]]
 """A JSON API handler. It returns the response body, or None for status 404."""
@@ -79,7 +79,8 @@ class PageServer:
     """Handles the HTTP requests on one node's web port."""
 
     def __init__(self, settings: PageSettings) -> None:
-        config, node, self._supervisor = settings
+        config, node, _ = settings
+        assert node is not None
         key = read_key(config.data_directory)
         self._token = page_token(key.secret, node.name)
         self._hosts = allowed_hosts(node.host, config.ports(node)["web"])
@@ -88,11 +89,44 @@ class PageServer:
         # The page has no login, so it must never act with the operator's credentials.
         local = operator_target(config)._replace(endpoints=[node.client], credentials=None)
         others = (other.client for other in config.nodes if other is not node)
-        self._new_live = partial(LiveCluster, settings, key.cluster, local)
+        target = local._replace(endpoints=[node.client, *others])
+        self._page = Page(settings, key.cluster, target, self._token)
+        self._monitoring = Monitoring(local)
+
+    def close(self) -> None:
+        """Close the connections to the nodes."""
+        self._page.close()
+        self._monitoring.close()
+
+    async def handle(self, request: HttpRequest) -> HttpResponse:
+        """Return the response to a request, with the security headers added."""
+        response = await self._monitoring.handle(request) or await self._handle_page(request)
+        return response._replace(headers=(*response.headers, *SECURITY_HEADERS))
+
+    async def _handle_page(self, request: HttpRequest) -> HttpResponse:
+        if not self._has_page:
+            return message(403, "the page is disabled on this node; see web.access in config.yaml")
+        if problem := check_origin(request, self._hosts):
+            return message(403, problem)
+        if not (_is_static(request) or has_token(request, self._token)):
+            return message(403, "missing or invalid token; reload the page")
+        return await self._page.handle(request)
+
+
+class Page:
+    """Serves the page's files and its API, with the permissions of `target`.
+
+    The caller must check each request's origin and token.
+    """
+
+    def __init__(self, settings: PageSettings, cluster_id: str, target: Target, token: str) -> None:
+        self._supervisor = settings.supervisor
+        self._token = token
+        self._has_login = target.credentials is not None
+        self._new_live = partial(LiveCluster, settings, cluster_id, target)
         self._live = self._new_live()
         self._live_regions: dict[int, LiveCluster] = {}  # those that someone is viewing
-        self._browser = KeyBrowser(local._replace(endpoints=[node.client, *others]))
-        self._monitoring = Monitoring(local)
+        self._browser = KeyBrowser(target)
         self._routes: dict[str, Route] = {
             "history": lambda _: self._live.history(),
             "replay": self._replay,
@@ -107,30 +141,19 @@ class PageServer:
     def close(self) -> None:
         """Close the connections to the nodes."""
         self._browser.close()
-        self._monitoring.close()
 
     async def handle(self, request: HttpRequest) -> HttpResponse:
-        """Return the response to a request, with the security headers added."""
-        response = await self._monitoring.handle(request) or await self._handle_page(request)
-        return response._replace(headers=(*response.headers, *SECURITY_HEADERS))
-
-    async def _handle_page(self, request: HttpRequest) -> HttpResponse:
-        if not self._has_page:
-            return _message(403, "the page is disabled on this node; see web.access in config.yaml")
-        if problem := check_origin(request, self._hosts):
-            return _message(403, problem)
-        if request.method in ("GET", "HEAD") and not request.path.startswith("/api/"):
+        """Return the response to a request."""
+        if _is_static(request):
             return self._static_file(request.path.removeprefix("/") or INDEX)
-        if not has_token(request, self._token):
-            return _message(403, "missing or invalid token; reload the page")
         try:
             return await self._handle_api(request)
-        except PermissionDenied:
-            return _message(403, AUTH_ENABLED)
+        except PermissionDenied as error:
+            return message(403, str(error) if self._has_login else AUTH_ENABLED)
         except KvorumError as error:
-            return _message(503, str(error))
+            return message(503, str(error))
         except (ValueError, KeyError) as error:
-            return _message(400, f"invalid request: {error}")
+            return message(400, f"invalid request: {error}")
 
     async def _handle_api(self, request: HttpRequest) -> HttpResponse:
         match request.method, request.path.split("/")[2:]:
@@ -145,20 +168,22 @@ class PageServer:
             case "GET" | "HEAD", [name] if name in self._routes:
                 if (body := await self._routes[name](request.query)) is not None:
                     return HttpResponse(200, JSON, json.dumps(body).encode())
-        return _message(404, NOT_FOUND)
+        return message(404, NOT_FOUND)
 
     async def _run_action(self, node: str, action: NodeAction) -> HttpResponse:
         if not self._supervisor:
-            return _message(409, "this node has no supervisor; start the cluster with `kvorum up`")
+            return message(
+                409, "this page has no supervisor; use the one that `kvorum up` links to"
+            )
         await self._browser.check_auth_disabled(fail_closed=action.is_disruptive)
         report = await asyncio.to_thread(
             self._supervisor, action.command, node, SUPERVISOR_TIMEOUT_S
         )
         if report is None:
-            return _message(409, "the supervisor did not respond")
+            return message(409, "the supervisor did not respond")
         if report["error"]:
-            return _message(409, report["error"])
-        return _message(200, action.confirmation.format(node))
+            return message(409, report["error"])
+        return message(200, action.confirmation.format(node))
 
     async def _region_frames(self, region: int) -> AsyncGenerator[bytes, None]:
         if region not in self._live_regions:
@@ -179,12 +204,16 @@ class PageServer:
 
     def _static_file(self, name: str) -> HttpResponse:
         if name not in _static_files():  # an allowlist, which rules out path traversal
-            return _message(404, NOT_FOUND)
+            return message(404, NOT_FOUND)
         content = (PAGE_DIRECTORY / name).read_bytes()
         if name == INDEX:
             content = content.replace(TOKEN_PLACEHOLDER, self._token.encode())
         content_type = CONTENT_TYPES.get(Path(name).suffix, "application/octet-stream")
         return HttpResponse(200, content_type, content)
+
+
+def _is_static(request: HttpRequest) -> bool:
+    return request.method in ("GET", "HEAD") and not request.path.startswith("/api/")
 
 
 def _region_parameter(query: Query) -> int:
@@ -200,5 +229,6 @@ def _static_files() -> frozenset[str]:
     return frozenset(file.relative_to(PAGE_DIRECTORY).as_posix() for file in files)
 
 
-def _message(status: int, text: str) -> HttpResponse:
+def message(status: int, text: str) -> HttpResponse:
+    """Return a response with a text for the page to show."""
     return HttpResponse(status, JSON, json.dumps({"text": text}).encode())

@@ -20,10 +20,10 @@ class PageSettings(NamedTuple):
 
     Attributes:
         config: The cluster's configuration.
-        node: The node that serves the page.
+        node: The node that serves the page, or None for `kvorum web`.
         supervisor: Sends a command to the node's supervisor. None if there is no supervisor.
     """
 
     config: Config
-    node: NodeAddress
+    node: NodeAddress | None
     supervisor: SupervisorRequest | None

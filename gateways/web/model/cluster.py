@@ -138,17 +138,17 @@ class ClusterModel:
 
     Args:
         config: The cluster's configuration.
-        node: The node that serves the page.
+        node: The node that serves the page, or None for `kvorum web`.
         epoch_ms: The offset that converts this process's monotonic time to Unix time.
     """
 
-    def __init__(self, config: Config, node: NodeAddress, epoch_ms: float) -> None:
+    def __init__(self, config: Config, node: NodeAddress | None, epoch_ms: float) -> None:
         self.nodes = list(config.nodes)
         self.names = {other.node_id: other.name for other in config.nodes}
         self.events = ClusterEvents()
         self.sample_every = 1  # nodes trace one in this many entries or read rounds
         self._config = config
-        self._serving_node = node
+        self._served_by = node.name if node else "kvorum web"
         self._epoch_ms = epoch_ms
         self._states = {other.name: _NodeState() for other in config.nodes}
         self._member_kinds: dict[int, str] = {}
@@ -304,7 +304,7 @@ class ClusterModel:
         shown = (node for node in self.nodes if not self._has_left(node, now))
         return {
             "now": self.unix_ms(now),
-            "node": self._serving_node.name,
+            "node": self._served_by,
             "nodes": [self._node_json(node, now) for node in shown],
             "messages": [
                 message.to_json(self.names, self._epoch_ms)

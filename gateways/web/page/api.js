@@ -36,17 +36,19 @@ export function subscribe(path, parameters, onMessage) {
 }
 
 async function request(method, path, isRetry = false) {
+  const sent = token;
   const response = await fetch(`api/${path}`, { method, headers: { "X-Kvorum-Token": token } });
   if (response.status === 403 && !isRetry) {
     await renewToken();
-    return request(method, path, true);
+    if (token !== sent) return request(method, path, true);
   }
   const body = await response.json();
-  if (!response.ok) throw new Error(body.text);
+  const isDenied = response.status === 403;
+  if (!response.ok) throw Object.assign(new Error(body.text), { isDenied });
   return body;
 }
 
 async function renewToken() {
   const page = new DOMParser().parseFromString(await (await fetch("./")).text(), "text/html");
-  token = page.querySelector('meta[name="kvorum-token"]').content;
+  token = page.querySelector('meta[name="kvorum-token"]')?.content ?? token;
 }

@@ -157,7 +157,10 @@ export class ClusterView {
   /** Counting keys is expensive for the node, so it is done rarely. */
   async #countKeys() {
     this.#countedAt = this.#live.buffer.latest?.now ?? 0;
-    this.#keys = await getJson("keys", { limit: 0 }).catch(() => null);
+    this.#keys = await getJson("keys", { limit: 0 }).catch((error) => {
+      if (error.isDenied) this.#countedAt = Infinity; // each attempt would be in the audit log
+      return null;
+    });
   }
 
   #onFrame(rawFrame) {

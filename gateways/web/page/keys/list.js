@@ -82,7 +82,8 @@ export class KeyList {
   async open(prefix) {
     if (prefix !== null) this.#elements.input.value = prefix;
     await this.load();
-    if (!this.#elements.groups.children.length) this.#loadGroups();
+    // The groups are only shortcuts, and need permission to read all keys.
+    if (!this.#elements.groups.children.length) this.#loadGroups().catch(() => {});
   }
 
   close() {
@@ -92,19 +93,30 @@ export class KeyList {
 
   /** Start over in the space that has just been selected. */
   reset() {
+    this.#clear();
+    this.open("");
+  }
+
+  #clear() {
     this.close();
     this.#rows.clear();
     const { groups, body, count: total, more } = this.#elements;
     for (const element of [groups, body, total]) element.replaceChildren();
     more.hidden = true;
-    this.open("").catch((error) => setText(this.#elements.none, error.message));
+  }
+
+  #showError(error) {
+    const advice = error.isDenied ? " You can list only a prefix that your user may read." : "";
+    this.#clear();
+    setText(this.#elements.none, `Cannot list these keys: ${error.message}.${advice}`);
   }
 
   async load() {
     const [prefix, space] = [this.#elements.input.value, this.#spaces.selected];
-    const response = await this.#list({ prefix, limit: PAGE_SIZE });
+    const response = await this.#list({ prefix, limit: PAGE_SIZE }).catch((error) => ({ error }));
     const isCurrent = prefix === this.#elements.input.value && this.#space === space.name;
     if (!isCurrent) return; // the filter changed meanwhile
+    if (response.error) return this.#showError(response.error);
     this.#revision = space.sharded ? 0 : response.revision; // each region has its own revisions
     this.element.classList.toggle("sharded", space.sharded);
     this.#newKeys.clear();
@@ -137,13 +149,12 @@ export class KeyList {
 
   async #loadMore() {
     const after = [...this.#rows.keys()].at(-1);
-    this.#add(
-      await this.#list({
-        prefix: this.#elements.input.value,
-        after64: after,
-        limit: PAGE_SIZE,
-      }),
-    );
+    const prefix = this.#elements.input.value;
+    try {
+      this.#add(await this.#list({ prefix, after64: after, limit: PAGE_SIZE }));
+    } catch (error) {
+      this.#showError(error);
+    }
   }
 
   #add({ items, more }) {

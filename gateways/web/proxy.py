@@ -1,0 +1,83 @@
+"""The server of `kvorum web`, which shows a cluster's page with one user's permissions.
+
+The token is the first segment of every path. The page's URLs are relative, so each request carries
+it without a cookie, which the browser would also send to other ports (decision 0087).
+"""
+
+import asyncio
+import hmac
+import secrets
+import signal
+import socket
+from collections.abc import Callable
+from contextlib import closing
+
+from ...client import AsyncClerk, Target, Unavailable
+from ...config import Config, NodeAddress, WebSettings, join_endpoint, split_endpoint
+from ..http import HttpRequest, HttpResponse, HttpServer
+from .security import SECURITY_HEADERS, allowed_hosts, check_origin
+from .server import BODY_BYTES_MAX, Page, message
+from .settings import PageSettings
+
+BAD_TOKEN = "missing or invalid token; open the link that `kvorum web` printed"  # noqa: S105
+
+
+async def serve(listener: socket.socket, target: Target, on_ready: Callable[[str], None]) -> None:
+    """Log in, call `on_ready` with the page's link, and serve it until SIGINT or SIGTERM.
+
+    Raises:
+        KvorumError: No node responded, or the login failed.
+    """
+    async with AsyncClerk(target) as clerk:
+        await clerk.spaces(consistency="stale")  # needs a login, but no permission and no quorum
+        config, cluster_id = await _discover(clerk)
+        target = Target(
+            [node.client for node in config.nodes], clerk.credentials, target.encryption
+        )
+    host, port, *_ = listener.getsockname()
+    token, stopped = secrets.token_urlsafe(), asyncio.Event()
+    for number in (signal.SIGINT, signal.SIGTERM):
+        asyncio.get_running_loop().add_signal_handler(number, stopped.set)
+    with closing(Page(PageSettings(config, None, None), cluster_id, target, token)) as page:
+        proxy = _Proxy(page, token, allowed_hosts(host, port))
+        await asyncio.start_server(HttpServer(proxy.handle, BODY_BYTES_MAX).serve, sock=listener)
+        on_ready(f"http://{join_endpoint(host, port)}/{token}/")
+        await stopped.wait()
+
+
+async def _discover(clerk: AsyncClerk) -> tuple[Config, str]:
+    """Return the cluster's name and members as a configuration, and the cluster's ID."""
+    statuses = await clerk.admin.statuses(clerk.target.endpoints)
+    responses = {endpoint: status for endpoint, status in statuses.items() if status}
+    if not responses:
+        raise Unavailable("no node reported its status in time: try again")
+    latest = max(responses, key=lambda endpoint: responses[endpoint].applied_index)
+    given = {status.node: endpoint for endpoint, status in responses.items()}  # may be tunnels
+    nodes = []
+    for member in await clerk.admin.members(latest):
+        host, port = split_endpoint(given.get(member.node, member.client))
+        if member.kind != "removed" and host:
+            name = member.name or f"node{member.node}"
+            nodes.append(NodeAddress(name, member.node, host, int(port), 0))
+    status = responses[latest]
+    config = Config(status.cluster, nodes=tuple(nodes), web=WebSettings(access="none"))
+    return config, status.cluster_id
+
+
+class _Proxy:
+    def __init__(self, page: Page, token: str, hosts: frozenset[str]) -> None:
+        self._page = page
+        self._token = token
+        self._hosts = hosts
+
+    async def handle(self, request: HttpRequest) -> HttpResponse:
+        token, slash, path = request.path.removeprefix("/").partition("/")
+        if problem := check_origin(request, self._hosts):
+            response = message(403, problem)
+        elif not hmac.compare_digest(token.encode(), self._token.encode()):
+            response = message(403, BAD_TOKEN)
+        elif not slash:  # relative URLs would lose the token
+            response = HttpResponse(307, "text/plain", b"", (("Location", f"/{token}/"),))
+        else:
+            response = await self._page.handle(request._replace(path=f"/{path}"))
+        return response._replace(headers=(*response.headers, *SECURITY_HEADERS))
