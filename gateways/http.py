@@ -10,6 +10,7 @@ from urllib.parse import parse_qs, urlsplit
 
 import h11
 
+from ..config import join_endpoint, normalize_host
 from .connections import ConnectionTracker
 
 HEAD_BYTES_MAX = 16_384
@@ -41,6 +42,7 @@ class HttpRequest(NamedTuple):
     query: Mapping[str, str]
     headers: Mapping[str, str]
     body: bytes
+    peer: str = ""  # the client's host:port
 
 
 class HttpResponse(NamedTuple):
@@ -116,6 +118,8 @@ class HttpConnection:
     ) -> None:
         self._reader, self._writer, self._tracker = reader, writer, tracker
         self._protocol = h11.Connection(h11.SERVER, max_incomplete_event_size=HEAD_BYTES_MAX)
+        host, port, *_ = writer.get_extra_info("peername") or ("", 0)  # None if disconnected
+        self._peer = join_endpoint(normalize_host(host), port)
         self._is_head_request = False
         self._body_bytes = self._pipelined_bytes = 0
         self.idle_since: float | None = asyncio.get_running_loop().time()
@@ -153,7 +157,9 @@ class HttpConnection:
         headers = {name.decode(): value.decode("latin-1") for name, value in head.headers}
         parameters = parse_qs(target.query, keep_blank_values=True)
         query = {name: ",".join(values) for name, values in parameters.items()}
-        return HttpRequest(head.method.decode(), target.path, query, headers, bytes(body))
+        return HttpRequest(
+            head.method.decode(), target.path, query, headers, bytes(body), self._peer
+        )
 
     async def respond(self, response: Awaitable[HttpResponse]) -> bool:
         """Await a response and send it, cancelling it if the client disconnects.

@@ -20,7 +20,7 @@ import zmq
 from ...config import split_endpoint
 from ...kv.clerk.admin import NodeRequest
 from ...kv.clerk.explain import cross_shard_advice, ranges_of, show_crossing
-from ...kv.clerk.login import Credentials
+from ...kv.clerk.login import Credentials, Forwarding
 from ...kv.clerk.observer import Observer
 from ...kv.clerk.op import Request, to_seconds
 from ...kv.clerk.outcomes import NEVER, Completion, Failed, Unknown
@@ -104,6 +104,7 @@ class Target(NamedTuple):
     credentials: Credentials | None = None
     encryption: Encryption = WITHOUT_KEY
     space: bytes = b""
+    forwarding: Forwarding | None = None  # only for gateways
 
 
 def check_public_key(target: Target, make_error: ErrorFactory) -> None:
@@ -205,6 +206,7 @@ class Connections:
             SystemRandom(),
             time.monotonic(),
             target.credentials,
+            forwarding=target.forwarding,
             observer=_LoggingObserver(),
         )
         self.bad_replies = 0

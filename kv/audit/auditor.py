@@ -80,6 +80,7 @@ class Auditor:
 
     def on_forward(self, client: bytes, source: str) -> None:
         """Trust a connection as a gateway's. The caller must have verified the cluster key."""
+        self._awaited.pop(client, None)
         self._forwarded[client] = text(source.encode())
         if len(self._forwarded) > GATEWAY_CONNECTIONS_MAX:
             del self._forwarded[next(iter(self._forwarded))]

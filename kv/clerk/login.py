@@ -3,7 +3,7 @@
 from typing import NamedTuple
 
 from ...messages.access import PASSWORD_BYTES, password_secret
-from ...messages.client import Login
+from ...messages.client import Forward, Login
 from ...messages.errors import ErrorCode
 
 
@@ -18,6 +18,19 @@ class Credentials(NamedTuple):
         return f"Credentials(user={self.user!r})"
 
 
+class Forwarding(NamedTuple):
+    """What a gateway sends in a `Forward` message. The repr does not show the secret."""
+
+    secret: bytes
+    source: str = ""
+
+    def __repr__(self) -> str:
+        return f"Forwarding(source={self.source!r})"
+
+    def request(self, request_id: int) -> Forward:
+        return Forward(request_id, self.secret.hex(), self.source)
+
+
 class Authenticator:
     """Builds a client's Login requests.
 
@@ -25,7 +38,8 @@ class Authenticator:
     a secret that is derived from the password and the salt.
     """
 
-    def __init__(self, credentials: Credentials | None) -> None:
+    def __init__(self, credentials: Credentials | None, forwarding: Forwarding | None) -> None:
+        self.forwarding = forwarding
         self._has_credentials = credentials is not None
         self._user, self._password, self.secret = credentials or Credentials()
         self.is_required = False

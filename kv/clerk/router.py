@@ -27,7 +27,7 @@ from ..commands import OPCODE, SPACE, encode
 from ..commands.validate import SizeLimits, Validator
 from .admin import NodeCalls, NodeRequest
 from .follow_up import PARTIAL_OPCODES, FollowedCall, follow_up, is_complete
-from .login import Authenticator, Credentials
+from .login import Authenticator, Credentials, Forwarding
 from .observer import Observer
 from .outcomes import NEVER, Completion, Failed, Ok, Outcome, Token, Unknown
 from .reads import ReadCall
@@ -68,6 +68,7 @@ class Router:
         now: float,
         credentials: Credentials | None = None,
         *,
+        forwarding: Forwarding | None = None,
         observer: Observer | None = None,
         watch_check_s: float = CHECK_INTERVAL_S,
     ) -> None:
@@ -78,7 +79,7 @@ class Router:
         self._completed: list[Completion] = []
         self.shards = ShardRouter(self)
         self._shared = SharedState(
-            Authenticator(credentials),
+            Authenticator(credentials, forwarding),
             observer or Observer(),
             watch_check_s,
             self.shards.check_route,

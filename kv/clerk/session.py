@@ -287,6 +287,9 @@ class RegionSession:
             if now >= self._members_at:
                 self._members_at = now + MEMBERS_S
                 requests.append(MembersRequest(self._next_id()))
+        forwarding = self._shared.authenticator.forwarding
+        if forwarding and forwarding.source and requests:  # ZeroMQ may have reconnected silently
+            requests.insert(0, forwarding.request(self._next_id()))
         for request in requests:
             messages.append((selector.endpoint, request))
         return messages
@@ -294,11 +297,13 @@ class RegionSession:
     def _start_handshake(self) -> list[ClientRequest]:
         authenticator = self._shared.authenticator
         self._handshake.on_sent(with_login=authenticator.is_required)
-        hello = Hello(self._next_id(), VERSION, self._region)
+        requests: list[ClientRequest] = [Hello(self._next_id(), VERSION, self._region)]
+        if forwarding := authenticator.forwarding:
+            requests.append(forwarding.request(self._next_id()))
         if authenticator.is_required:
-            return [hello, authenticator.request(self._next_id())]
+            return [*requests, authenticator.request(self._next_id())]
         self._handshake.on_login_ended()  # another region's session may have given up on the login
-        return [hello]
+        return requests
 
     def _read_requests(self) -> list[ClientRequest]:
         requests: list[ClientRequest] = []
@@ -493,6 +498,8 @@ class RegionSession:
             self._switch("login required", endpoint)
         else:
             self._completed += self.fail_all(ErrorCode.UNAUTHENTICATED)
+            if forwarding := self._shared.authenticator.forwarding:  # the connection may be new
+                self._outbox.append((endpoint, forwarding.request(self._next_id())))
 
     def _on_result(self, endpoint: str, flow_control: FlowControl) -> None:
         self._selector.on_result(self._now)

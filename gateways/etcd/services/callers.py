@@ -11,8 +11,15 @@ from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from contextvars import ContextVar
 from time import time
+from typing import NamedTuple
 
-from ....client import AsyncClerk, Credentials, PermissionDenied
+from ....client import AsyncClerk, Credentials, ErrorCode, KvorumError, PermissionDenied, Request
+from ....config import split_endpoint
+from ....kv.clerk.login import Forwarding
+from ....kv.commands.audit import RecordDenial
+from ....kv.commands.command import Name, Value
+from ....messages.client import STALE
+from ....messages.client_codec import TEXT_BYTES_MAX
 from ..calls import Context
 from .errors import AUTH_FAILED, failed
 from .passwords import convert_password
@@ -31,7 +38,26 @@ The gateway does not reject such a token itself, because some clients send their
 Authenticate, which must succeed.
 """
 
+AUDITED_METHODS = frozenset(
+    {
+        *("AuthEnable", "AuthDisable", "UserAdd", "UserDelete", "UserChangePassword"),
+        *("UserGrantRole", "UserRevokeRole", "RoleAdd", "RoleDelete"),
+        *("RoleGrantPermission", "RoleRevokePermission", "Snapshot", "MoveLeader"),
+        *("MemberAdd", "MemberRemove", "MemberUpdate", "MemberPromote"),
+    }
+)
+"""These use a Kvorum client that tells the nodes the caller's address, for the audit log."""
+
 _login: ContextVar[str] = ContextVar("login", default="")
+_method_and_peer: ContextVar[tuple[str, str]] = ContextVar("method_and_peer", default=("", ""))
+
+
+class Call(NamedTuple):
+    """Describes an etcd call for the audit log."""
+
+    user: str  # empty without a valid token or certificate
+    method: str
+    peer: str  # empty if the gateway made the call itself
 
 
 class Callers:
@@ -48,16 +74,20 @@ class Callers:
         self._operator = operator
         self._operator_secret = credentials.secret if credentials else None
         self._tokens = Tokens(self._operator_secret or secrets.token_bytes())
-        self._anonymous = operator.as_user(None)
+        self._has_cluster_key = credentials is not None and not credentials.user
+        self._reports: set[asyncio.Task[None]] = set()
+        self._anonymous = self._connect("")
+        self._audited: dict[tuple[str, str], AsyncClerk] = {}  # by login and source, as in `_users`
         self._users: dict[str, AsyncClerk] = {}  # login -> client, least recently used first
         self._watch_clerks: dict[str, Counter[AsyncClerk]] = {}  # login -> watches per client
 
-    def enter(self, context: Context) -> None:
+    def enter(self, method: str, context: Context) -> None:
         """Identify the user of a call from its auth token or TLS client certificate.
 
         The identity applies to the current asyncio task or callback, and to any tasks that it
         starts from now on.
         """
+        _method_and_peer.set((method, context.peer))
         metadata = context.metadata
         token = metadata.get(b"token") or metadata.get(b"authorization")
         if token:
@@ -75,7 +105,38 @@ class Callers:
     @property
     def clerk(self) -> AsyncClerk:
         """The Kvorum client that is logged in as the current call's user."""
-        return self.clerk_for(_login.get())
+        login, (method, peer) = _login.get(), _method_and_peer.get()
+        if method not in AUDITED_METHODS:
+            return self.clerk_for(login)
+        source, _ = split_endpoint(peer)
+        clerk = self._audited.pop((login, source), None) or self._connect(login, source)
+        if len(self._audited) >= USERS_MAX:
+            self._audited.pop(next(iter(self._audited))).close()
+        self._audited[login, source] = clerk
+        return clerk
+
+    @property
+    def call(self) -> Call:
+        """The current call."""
+        login = _login.get()
+        user = "" if login == INVALID_LOGIN else login.rpartition(".")[0]
+        return Call(user, *_method_and_peer.get())
+
+    def report_denial(self, call: Call, code: ErrorCode) -> asyncio.Future[None]:
+        """Send a denied call to the audit log. That continues if the call is cancelled."""
+        task = asyncio.create_task(self._report(self._operator, call, code))
+        self._reports.add(task)
+        task.add_done_callback(self._reports.discard)
+        return asyncio.shield(task)
+
+    async def _report(self, operator: AsyncClerk, call: Call, code: ErrorCode) -> None:
+        if not (self._has_cluster_key and call.peer):
+            return  # without the key, the nodes record the denial with the gateway's address
+        user, (source, _) = call.user.encode()[:TEXT_BYTES_MAX], split_endpoint(call.peer)
+        action = "login" if call.method == "Authenticate" else f"etcd.{call.method}"
+        denial = RecordDenial(Value(user), Name(source.encode()), Name(action.encode()), int(code))
+        with suppress(KvorumError):  # it is always denied
+            await operator.call(Request(denial, consistency=STALE))
 
     def clerk_for(self, login: str) -> AsyncClerk:
         """Return the Kvorum client for a login. Do not keep it, because it is closed when idle."""
@@ -152,7 +213,7 @@ class Callers:
 
     def _clerks(self) -> list[AsyncClerk]:
         watch_clerks = [clerk for counts in self._watch_clerks.values() for clerk in counts]
-        return [self._anonymous, *self._users.values(), *watch_clerks]
+        return [self._anonymous, *self._users.values(), *self._audited.values(), *watch_clerks]
 
     async def _verify(self, name: str, password: str) -> str:
         login = await self._log_in(name, password)  # first, because the nodes throttle guesses
@@ -161,12 +222,15 @@ class Callers:
                 with suppress(PermissionDenied):  # the gateway's user is not an administrator
                     if await convert_password(operator, name, password):
                         login = await self._log_in(name, password)
+                if not login:  # in this thread, which a client cannot cancel to hide its guess
+                    call = self.call._replace(user=name)
+                    await self._report(operator, call, ErrorCode.INVALID_CREDENTIALS)
         if not login:
             raise failed(AUTH_FAILED)
         return login
 
     async def _log_in(self, name: str, password: str) -> str | None:
-        async with self._operator.as_user((name, password)) as clerk:
+        async with self._new_clerk(Credentials(name, password)) as clerk:
             try:
                 await clerk.spaces()
             except PermissionDenied:
@@ -174,7 +238,13 @@ class Callers:
             assert clerk.credentials is not None
             return f"{name}.{clerk.credentials.secret.hex()}"
 
-    def _connect(self, login: str) -> AsyncClerk:
+    def _connect(self, login: str, source: str = "") -> AsyncClerk:
         name, _, secret = login.rpartition(".")
         credentials = Credentials(name, secret=bytes.fromhex(secret)) if login else None
-        return self._operator.as_user(credentials)
+        return self._new_clerk(credentials, source)
+
+    def _new_clerk(self, credentials: Credentials | None, source: str = "") -> AsyncClerk:
+        target = self._operator.target._replace(credentials=credentials)
+        if self._has_cluster_key and self._operator_secret:
+            target = target._replace(forwarding=Forwarding(self._operator_secret, source))
+        return AsyncClerk(target)

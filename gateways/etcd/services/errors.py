@@ -91,6 +91,13 @@ ROOT_USER_NOT_FOUND = _error(StatusCode.FAILED_PRECONDITION, "root user does not
 USER_NOT_FOUND = _error(StatusCode.FAILED_PRECONDITION, "user name not found")
 ROLE_NOT_FOUND = _error(StatusCode.FAILED_PRECONDITION, "role name not found")
 
+DENIALS = {
+    USER_EMPTY.message: ErrorCode.UNAUTHENTICATED,
+    INVALID_TOKEN.message: ErrorCode.INVALID_CREDENTIALS,
+    PERMISSION_DENIED.message: ErrorCode.PERMISSION_DENIED,
+}
+"""The errors that the audit log records, and their outcomes there."""
+
 _BY_CODE: dict[ErrorCode | None, EtcdError] = {
     ErrorCode.KEY_NOT_FOUND: KEY_NOT_FOUND,
     ErrorCode.UNAUTHENTICATED: USER_EMPTY,

@@ -11,7 +11,7 @@ from google.protobuf.message_factory import GetMessageClass
 
 from ....client import AsyncClerk, KvorumError, op
 from ....config import EtcdSettings, NodeAddress
-from ..calls import Api, Context, Method, Stream, StreamMethod, Unary, UnaryMethod
+from ..calls import Api, CallFailed, Context, Method, Stream, StreamMethod, Unary, UnaryMethod
 from ..composite import Response
 from ..kv.service import KeyValueService
 from ..protobuf import etcdserverpb_pb2, healthpb_pb2, v3electionpb_pb2, v3lockpb_pb2
@@ -20,7 +20,7 @@ from .auth import AuthService
 from .callers import Callers
 from .cluster import ClusterService, SoleMember, register_node
 from .concurrency import Candidates, ElectionService, LockService
-from .errors import to_etcd_error
+from .errors import DENIALS, to_etcd_error
 from .health import HealthService
 from .lease import LeaseService
 from .maintenance import MaintenanceService
@@ -192,41 +192,51 @@ def _method(
     path = f"/{descriptor.containing_service.full_name}/{method}"
     json_path = json_path and f"/v3/{json_path}"
     if descriptor.server_streaming:
-        stream = _streaming(handler, callers)
+        stream = _streaming(method, handler, callers)
         return StreamMethod(path, json_path, request, stream, descriptor.client_streaming)
     may_block = name in ("Lock/Lock", "Election/Campaign")
-    return UnaryMethod(path, json_path, request, _unary(handler, view, callers), may_block)
+    return UnaryMethod(path, json_path, request, _unary(method, handler, view, callers), may_block)
 
 
-def _streaming(handler: Callable[..., AsyncGenerator[Response, None]], callers: Callers) -> Stream:
+def _streaming(
+    method: str, handler: Callable[..., AsyncGenerator[Response, None]], callers: Callers
+) -> Stream:
     """Wrap a streaming handler so that it runs as the caller and raises etcd's errors."""
 
     async def handle(
         requests: AsyncIterator[Message], context: Context
     ) -> AsyncGenerator[Response, None]:
-        callers.enter(context)
+        callers.enter(method, context)
         try:
             async with aclosing(handler(requests, context)) as responses:
                 async for response in responses:
                     yield response
                     del response  # an idle stream must not keep its spooled data alive
-        except KvorumError as error:
-            raise to_etcd_error(error) from None
+        except (KvorumError, CallFailed) as error:
+            raise await _on_failure(error, callers) from None
 
     return handle
 
 
 def _unary(
-    handler: Callable[..., Awaitable[Response]], view: ClusterView, callers: Callers
+    method: str, handler: Callable[..., Awaitable[Response]], view: ClusterView, callers: Callers
 ) -> Unary:
     """Wrap a unary handler so that it runs as the caller and raises etcd's errors."""
 
     async def handle(request: Message, context: Context) -> Response:
         view.check_leader(context)
-        callers.enter(context)
+        callers.enter(method, context)
         try:
             return await handler(request, context)
         except KvorumError as error:
-            raise to_etcd_error(error) from None
+            raise await _on_failure(error, callers) from None
 
     return handle
+
+
+async def _on_failure(error: KvorumError | CallFailed, callers: Callers) -> CallFailed:
+    """Return the error for the client, after recording it if it is a denial."""
+    failure = error if isinstance(error, CallFailed) else to_etcd_error(error)
+    if code := DENIALS.get(failure.message):
+        await callers.report_denial(callers.call, code)
+    return failure

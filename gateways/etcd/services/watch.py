@@ -147,6 +147,7 @@ class WatchStream:
     def __init__(self, service: WatchService) -> None:
         self.callers, self.view, self.spool = service.callers, service.view, service.spool
         self._service = service
+        self._call = service.callers.call
         self._watchers: dict[int, Watcher] = {}
         self._next_id = 0
         self._unsent = deque[Composite[Any]]()
@@ -237,6 +238,7 @@ class WatchStream:
         if isinstance(error, Compacted):
             self._cancel(watcher.id, compact_revision=error.limit)
         elif isinstance(error, PermissionDenied):
+            self.callers.report_denial(self._call, error.code or ErrorCode.PERMISSION_DENIED)
             self._cancel(watcher.id, reason=str(error))
         elif isinstance(error, QuotaExceeded):
             self._cancel(watcher.id, reason=OVER_QUOTA)
@@ -311,6 +313,7 @@ class WatchStream:
                     *watched_range(request), revision, allow_stale=request.start_revision > 0
                 )
             except PermissionDenied:
+                await callers.report_denial(self._call, ErrorCode.PERMISSION_DENIED)
                 return PERMISSION_DENIED.message
         return ""
 

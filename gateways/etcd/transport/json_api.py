@@ -86,7 +86,8 @@ class JsonApi:
         try:
             count = None if isinstance(method, StreamMethod) else 1
             messages = list(islice(_messages(request.body, method.request), count))
-            return await _dispatch(method, messages, _context(request.headers), self._metrics)
+            context = _context(request.headers, request.peer)
+            return await _dispatch(method, messages, context, self._metrics)
         except MalformedRequest as failure:
             return MalformedRequestResponse(*_error_response(failure))
         except CallFailed as failure:
@@ -199,12 +200,12 @@ def _messages(body: bytes, message_type: type[Message]) -> Iterator[Message]:
         raise MalformedRequest(StatusCode.INVALID_ARGUMENT, str(error)) from None
 
 
-def _context(headers: Mapping[str, str]) -> Context:
+def _context(headers: Mapping[str, str], peer: str = "") -> Context:
     metadata = {
         name.removeprefix(METADATA_PREFIX).encode(): value.encode()
         for name, value in headers.items()
     }
-    return Context(metadata, "")
+    return Context(metadata, peer)
 
 
 def _as_json(response: Response) -> dict[str, Any]:
