@@ -99,4 +99,4 @@ supervisor:  # how `kvorum up` manages node processes
 logging:  # the nodes' event logs
   level: info               # debug, info, warning or error
   format: human             # human, or json for one object per line
-  file_bytes_max: 16777216  # rotate a log file at this size; one old file is kept
+  file_bytes_max: 16777216  # rotate a log or audit file at this size; one old file is kept

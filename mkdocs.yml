@@ -123,6 +123,7 @@ nav:
       - settings.md
       - Metrics: metrics.md
       - logs.md
+      - audit.md
       - data-directory.md
       - Limits: limits.md
       - platforms.md

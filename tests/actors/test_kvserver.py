@@ -5,6 +5,7 @@ from contextlib import closing
 import pytest
 import zmq
 
+from kvorum.actors.host.audit import AuditLog
 from kvorum.actors.host.logging import EventLog
 from kvorum.actors.kvserver import KVServerActor
 from kvorum.kv.commands import encode as encode_operation
@@ -19,13 +20,16 @@ from tests.kv.conftest import Node, fill
 
 
 @pytest.mark.parametrize("value_bytes", [1, 30, 100])
-def test_a_response_is_refunded_even_if_it_is_smaller_than_estimated(value_bytes):
+def test_a_response_is_refunded_even_if_it_is_smaller_than_estimated(value_bytes, tmp_path):
     node = Node()
     fill(node.store, {b"%d" % number: bytes(value_bytes) for number in range(PAGE_KEYS)})
     scan = encode_operation(Scan(Bound(b""), Bound(b""), 0, PAGE_KEYS, 0))
     context, log = zmq.Context(), EventLog("node1", "error", "human")
+    audit = AuditLog(tmp_path, "node1", 4_096, log)
     try:
-        with closing(KVServerActor(context, node.server, ("127.0.0.1", 0), None, 1, log)) as actor:
+        with closing(
+            KVServerActor(context, node.server, ("127.0.0.1", 0), None, 1, log, audit)
+        ) as actor:
             node.server.on_frame(b"gone", encode(ReadRequest(1, STALE, (scan,))))
             actor.flush()
             actor.flush()
@@ -36,11 +40,14 @@ def test_a_response_is_refunded_even_if_it_is_smaller_than_estimated(value_bytes
     assert node.server.response_budget.has_capacity(b"gone", UNSENT_BYTES_MAX)
 
 
-def test_a_batch_is_timed_by_the_messages_of_its_own_region():
+def test_a_batch_is_timed_by_the_messages_of_its_own_region(tmp_path):
     server = Node().server
     context, log = zmq.Context(), EventLog("node1", "error", "human")
+    audit = AuditLog(tmp_path, "node1", 4_096, log)
     try:
-        with closing(KVServerActor(context, server, ("127.0.0.1", 0), None, 1, log)) as actor:
+        with closing(
+            KVServerActor(context, server, ("127.0.0.1", 0), None, 1, log, audit)
+        ) as actor:
             on_raft, *_ = actor.sockets().values()
             server.metrics.on_proposed(0, region=5)
 

@@ -7,6 +7,7 @@ from kvorum.kv.commands import (
     COMMANDS,
     FEATURE_LEVEL,
     LARGE_RESULTS_MAX,
+    audit,
     decode,
     encode,
     imports,
@@ -97,6 +98,13 @@ GOLDEN = [
     ),
     (op.Request(imports.HashImport()), (54,)),
     (op.Request(imports.FinishImport()), (55,)),
+    (op.Request(audit.RecordExport(7)), (62, 7)),
+    (op.Request(audit.RecordRegionRestore(Name(b"s"), 7)), (63, b"s", 7)),
+    (op.Request(audit.RecordRecovery(7)), (64, 7)),
+    (
+        op.Request(audit.RecordDenial(Value(b"u"), Name(b"s"), Name(b"a"), 7), consistency=0),
+        (65, b"u", b"s", b"a", 7),
+    ),
 ]
 """An example of every command. Logs on disk and clients in other languages rely on this format."""
 
