@@ -1,10 +1,12 @@
 """Builds a new cluster from one node's data after a quorum has been lost permanently."""
 
+import shutil
 import time
 from contextlib import ExitStack, closing
 from pathlib import Path
 from typing import NamedTuple
 
+from ..actors.host.audit import audit_files
 from ..actors.host.members_file import KnownMembers, read_members_file, write_members_file
 from ..actors.net.keys import make_key, read_key, write_private_file
 from ..actors.net.member_key import create_member_key
@@ -22,7 +24,7 @@ from ..messages.codec import INTEGER_MAX, encode_membership
 from ..messages.hello import MemberStage, node_of, server_of
 from ..messages.history import CorruptRecord
 from ..messages.payload import (
-    Origin,
+    AuditedWrite,
     Payload,
     SessionOpen,
     SessionWrite,
@@ -129,6 +131,8 @@ def _copy(
     identity = Identity(make_key(into).cluster, node)
     write_members_file(into, known._replace(cluster_id=identity.cluster))
     copy_node(directory, into / name, identity, create_member_key)
+    for file in audit_files(directory.path.parent, name):
+        shutil.copy(file, into)
     copy_peers(directory, into / name, identity, plan)
     with ExitStack() as stack:
         copy = _open_verified(into / name, identity, stack)
@@ -186,6 +190,5 @@ def _recovery_write(machine: StateMachine, node: int, plan: RegionPlan) -> Sessi
         encode(each._replace(skip=skip) if isinstance(each, RecoverRegion) else each)
         for each in plan.commands
     )
-    origin = Origin(int(time.time() * 1000), "")
     # Write as the administrator, in case authentication is enabled.
-    return SessionWrite(SESSION, 1, 1, tuple(operations), OPERATOR, origin)
+    return AuditedWrite(SESSION, 1, 1, tuple(operations), OPERATOR, int(time.time() * 1000))

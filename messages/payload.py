@@ -40,14 +40,7 @@ class SessionOpen(_Array, tag=1, frozen=True):
     user: bytes | None = None  # whose quota the session counts against
 
 
-class Origin(NamedTuple):
-    """When and from where the leader received a write, for every replica's audit log."""
-
-    time_ms: int  # Unix time
-    source: str
-
-
-class SessionWrite(_Array, tag=2, frozen=True, omit_defaults=True):
+class SessionWrite(_Array, tag=2, frozen=True):
     """A batch of one client session's writes in a log entry, with the user who sent them.
 
     The other fields are those of `WriteRequest`.
@@ -58,10 +51,16 @@ class SessionWrite(_Array, tag=2, frozen=True, omit_defaults=True):
     acknowledged_below: int
     operations: tuple[Operation, ...]
     user: bytes | None = None  # None if the client has not logged in; b"" for the operator
-    origin: Origin | None = None  # only if the request is audited
 
 
-LogRequest = SessionOpen | SessionWrite
+class AuditedWrite(SessionWrite, tag=3, frozen=True):
+    """Writes for the audit log, with when and from where the leader received them."""
+
+    time_ms: int = 0  # Unix time
+    source: str = ""
+
+
+LogRequest = SessionOpen | SessionWrite | AuditedWrite
 
 
 class Quotas(NamedTuple):

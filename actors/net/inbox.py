@@ -271,6 +271,6 @@ class Inbox:
 
 def _peer_address(frame: zmq.Frame) -> str:
     try:
-        return str(frame.get("Peer-Address")).removeprefix("::ffff:")  # type: ignore[arg-type]
+        return str(frame.get("Peer-Address")).removeprefix("::ffff:")
     except (zmq.ZMQError, UnicodeError):  # the connection was reset while it was accepted
         return ""

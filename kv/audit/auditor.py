@@ -3,10 +3,12 @@
 from collections.abc import Callable
 from typing import NamedTuple
 
+from msgspec.structs import asdict
+
 from ...messages.access import OPERATOR
 from ...messages.client import Operation
 from ...messages.errors import ErrorCode
-from ...messages.payload import Origin
+from ...messages.payload import AuditedWrite, SessionWrite
 from ..commands import OPCODE, OPCODES
 from ..commands.audit import RecordDenial
 from ..timers import Timers
@@ -66,9 +68,10 @@ class Auditor:
         """Set the function that returns the IP address of a connection."""
         self._address_of = address_of
 
-    def origin_of(self, client: bytes) -> Origin:
-        """Return the time and the source of a request that has just arrived."""
-        return Origin(int(self._wall_clock() * 1000), self._source_of(client))
+    def stamp(self, client: bytes, write: SessionWrite) -> AuditedWrite:
+        """Add the time and the source to a write that has just arrived."""
+        time_ms = int(self._wall_clock() * 1000)
+        return AuditedWrite(**asdict(write), time_ms=time_ms, source=self._source_of(client))
 
     def record(self, *records: AuditRecord) -> None:
         """Queue records of changes, which are not rate-limited."""

@@ -8,7 +8,7 @@ from ...messages.client import Operation
 from ...messages.errors import ErrorCode
 from ...messages.hello import node_of
 from ...messages.history import KEY, VALUE, VERSION, Position, Row, position_of
-from ...messages.payload import Origin, SessionWrite
+from ...messages.payload import AuditedWrite, SessionWrite
 from ...messages.peer import Entry, Membership
 from ..commands import decode
 from ..state.keyspace import Keyspace
@@ -47,11 +47,10 @@ class AuditTrail:
 
     def add(self, request: SessionWrite | None, action: Action) -> None:
         """Record a change that `request` made, or with None, one that the cluster made itself."""
-        if request is None:
-            self.changes.append(AuditRecord(CLUSTER, "", *action))
-        else:
-            time_ms, source = request.origin or Origin(0, "")
-            self.changes.append(AuditRecord(actor_of(request.user), source, *action, "ok", time_ms))
+        record = AuditRecord(actor_of(request.user) if request else CLUSTER, "", *action)
+        if isinstance(request, AuditedWrite):
+            record = record._replace(source=request.source, time_ms=request.time_ms)
+        self.changes.append(record)
 
     def on_executed(
         self, request: SessionWrite, operation: Operation, result: object, *, is_admin: bool

@@ -6,6 +6,7 @@ sequence number.
 """
 
 from collections.abc import Callable, Iterable
+from itertools import repeat
 from random import Random
 from typing import Any, NamedTuple
 
@@ -290,8 +291,7 @@ class RegionSession:
         forwarding = self._shared.authenticator.forwarding
         if forwarding and forwarding.source and requests:  # ZeroMQ may have reconnected silently
             requests.insert(0, forwarding.request(self._next_id()))
-        for request in requests:
-            messages.append((selector.endpoint, request))
+        messages += zip(repeat(selector.endpoint), requests)
         return messages
 
     def _start_handshake(self) -> list[ClientRequest]:

@@ -161,6 +161,7 @@ AUDITED: dict[type, tuple[str, ...]] = {
     SetMember: ("member.set", "node", "name", "client", "peer", "is_new", "force"),
     SetLearner: ("member.set_learner", "node", "name", "client", "peer", "is_new", "force"),
     RemoveMember: ("member.remove", "node", "force"),
+    SetOutage: ("member.outage", "node", "active", "force"),
     MoveLeader: ("member.move_leader", "node"),
     RecordBackup: ("backup.create",),
     RecordRestore: ("backup.restore", "revision", "is_finished"),

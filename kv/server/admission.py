@@ -145,8 +145,9 @@ class Admission:
         size += len(user or b"")  # the log entry includes the user's name
         cost = size + OPERATION_COST * len(operations)
         size += OPERATION_OVERHEAD_BYTES * len(operations)
-        origin = self._audit.origin_of(client) if self._write_validator.is_audited else None
-        write = SessionWrite(session, first_sequence, acknowledged_below, operations, user, origin)
+        write = SessionWrite(session, first_sequence, acknowledged_below, operations, user)
+        if self._write_validator.is_audited:
+            write = self._audit.stamp(client, write)
         account, changes_members = self.account_of(client), self._write_validator.changes_members
         region.submit(
             Pending(client, account, session, first_sequence, size, cost, write, changes_members)

@@ -37,6 +37,7 @@ from ...messages.meta import (
 )
 from ...messages.payload import (
     NO_QUOTAS,
+    AuditedWrite,
     PeerFlags,
     Quotas,
     SessionOpen,
@@ -651,10 +652,10 @@ class StateMachine:
                 txn.check_space_quota(space_bytes_max)
         except Rejected as rejected:
             yield from txn.rollback()
-            if request.origin or rejected.code == ErrorCode.PERMISSION_DENIED:
+            if type(request) is AuditedWrite or rejected.code == ErrorCode.PERMISSION_DENIED:
                 self.trail.on_rejected(request, operation, rejected.code)
             return rejected.code, rejected.limit, txn.steps
-        if request.origin:
+        if type(request) is AuditedWrite:
             self.trail.on_executed(request, operation, value, is_admin=txn.guard is None)
         self._committing = request
         txn.commit()

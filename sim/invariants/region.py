@@ -19,7 +19,7 @@ from ...messages.errors import ErrorCode
 from ...messages.hello import node_of
 from ...messages.history import position_of
 from ...messages.meta import Alarm, Members
-from ...messages.payload import decode_payload
+from ...messages.payload import SessionWrite, decode_payload
 from ...messages.peer import COMMAND, NOOP, Entry, Membership, Snapshot
 from ...storage.mvcc.database import DictDatabase
 from ...storage.mvcc.keyspaces import Keyspaces as MemoryKeyspaces
@@ -192,11 +192,11 @@ class ReferenceMachine(StateMachine):
         self,
         session: Session,
         operations: tuple[Operation, ...],
-        user: bytes | None,
+        request: SessionWrite,
         budget: EntryBudget,
     ) -> Sliced[None]:
         first_sequence, revision_before = session.last_sequence + 1, self.revision
-        yield from super()._execute(session, operations, user, budget)
+        yield from super()._execute(session, operations, request, budget)
         for write in executed_writes(session, first_sequence, operations, revision_before):
             self._invariants.calls.on_executed(session.id, *write)
 

@@ -23,7 +23,7 @@ from ...messages.client import Operation, Result
 from ...messages.history import KeyRange
 from ...messages.local import StartPeer
 from ...messages.meta import Alarm, Members, Space
-from ...messages.payload import decode_payload
+from ...messages.payload import SessionWrite, decode_payload
 from ...messages.peer import (
     COMMAND,
     SYSTEM_REGION,
@@ -395,11 +395,11 @@ class ShardMachine(_ReportingMachine):
         self,
         session: Session,
         operations: tuple[Operation, ...],
-        user: bytes | None,
+        request: SessionWrite,
         budget: EntryBudget,
     ) -> Sliced[None]:
         first_sequence, revision = session.last_sequence + 1, self.revision
-        yield from super()._execute(session, operations, user, budget)
+        yield from super()._execute(session, operations, request, budget)
         if self._is_first:
             for write in executed_writes(session, first_sequence, operations, revision):
                 self._invariants.on_executed(session.id, *write)

@@ -182,6 +182,10 @@ def test_deploy_a_cluster_then_replace_a_host_restore_a_backup_and_recover(site)
     assert site.run(blocks("Restore a backup")).split()[-1] == "hello"
     assert "authentication is enabled" in site.run(anonymous, code=1)
 
+    audit = site.run("ssh 10.0.0.1 kvorum logs --audit --config /etc/kvorum/config.yaml")
+    for action in ("backup.create", "member.remove", "raft.reconfigure", "backup.restore"):
+        assert f"action={action} outcome=ok" in audit
+
     site.run(f"clerk {admin} put shop/greeting after-the-backup")
     site.run("kvorum member transfer node1")  # so that the survivor has the write
     assert site.run(blocks("Recover from a lost quorum")).split()[-1] == "after-the-backup"

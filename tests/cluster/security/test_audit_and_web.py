@@ -20,6 +20,7 @@ from kvorum.cli.kvorum.main import main
 from kvorum.client import Credentials
 from kvorum.cluster.detach import LAUNCHER
 from kvorum.messages.access import operator_secret
+from tests.cluster.harness.cluster import until
 from tests.gateways.browser import CHROMIUM, chromium
 from tests.ports import reserve_base_port
 
@@ -65,10 +66,13 @@ class Secured:
         reader = AuditReader(self.cluster.directory)
         earlier = set(map(kind_of, reader.new_records()))  # their counts may be yet to come
         yield
-        found, deadline = set[object](), time.monotonic() + DEADLINE_S
-        while not found >= set(expected) and time.monotonic() < deadline:
+        found = set[object]()
+
+        def has_all():
             found.update(map(kind_of, reader.new_records()))
-            time.sleep(0.05)
+            return found >= set(expected)
+
+        until(has_all, DEADLINE_S, ok=True)
         assert found - earlier == set(expected)
 
 
@@ -124,10 +128,13 @@ def test_json_calls_are_attributed_to_the_client_instead_of_the_gateway(secured)
         ("anonymous", REMOTE, "etcd.Put", "unauthenticated"),
     ):
         secured.post("auth/authenticate", name="root", password=VALUE)
-        for name in ("root", "ann"):
-            token = secured.post("auth/authenticate", name=name, password=PASSWORD)["token"]
+        root, ann = (
+            secured.post("auth/authenticate", name=name, password=PASSWORD)["token"]
+            for name in ("root", "ann")
+        )
+        for token in (root, ann):
             secured.post("auth/user/add", token, name="json", password=PASSWORD)
-        secured.post("watch", token, create_request={"key": "eA=="})
+        secured.post("watch", ann, create_request={"key": "eA=="})
         secured.post("kv/range", "forged", key="eA==")
         secured.post("kv/put", key="eA==")
 

@@ -10,7 +10,7 @@ from kvorum.kv.commands.command import Name, Value
 from kvorum.messages.access import AUTH_ENABLED, USERS
 from kvorum.messages.client import STALE, Forward, Login, ReadRequest, WriteRequest
 from kvorum.messages.errors import ErrorCode
-from tests.kv.conftest import FOLLOWER, Node, get, put
+from tests.kv.conftest import FOLLOWER, Node, get, open_session, put
 from tests.kv.server import test_admission
 from tests.kv.server.test_admission import ANN, KEY, OPERATOR_SECRET, OTHER, SECRET, change
 
@@ -40,7 +40,7 @@ def test_a_follower_records_a_change_once_even_if_the_leader_never_applies_it_an
     leader.server.audit.use_addresses(lambda _: "10.0.0.9")
     txn = op.txn([op.missing("k")], [op.create_space("run")], [op.create_space("not run")])
     write = WriteRequest(1, 1, 1, (encode(txn.command),))
-    leader.send(b"clerk", test_admission.open_session(1, 1), write, write)
+    leader.send(b"clerk", open_session(1, 1), write, write)
 
     follower.log = leader.log
     follower.commit()
