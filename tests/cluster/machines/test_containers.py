@@ -179,6 +179,8 @@ def test_compose_runs_as_documented(network):
     assert compose.processes["backup"].wait(TIMEOUT_S) == 0
     compose.start("backup")
     until(lambda: list(network.volume("backups").glob("*.kvorum")), TIMEOUT_S, "a backup")
+    admin = compose.containers["admin"]
+    until(lambda: "backup.create" in admin.run(*ENTRYPOINT, "logs", "--audit"), TIMEOUT_S)
 
 
 class Pod:
