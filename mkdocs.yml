@@ -137,6 +137,7 @@ nav:
       - architecture.md
       - storage.md
       - regions.md
+      - transactions.md
       - wire.md
       - internal-limits.md
       - Testing:

@@ -6,9 +6,10 @@ import random
 import time
 from asyncio import Future
 from collections import deque
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from copy import copy
+from functools import partial
 from typing import Any, Generic, Literal, Self, SupportsIndex, TypeVar, overload
 
 from ..actors.clerk.aio import AsyncPendingCall, AsyncTransport
@@ -16,7 +17,7 @@ from ..actors.clerk.connections import Target
 from ..kv.clerk import op
 from ..kv.clerk.login import Credentials
 from ..kv.clerk.op import UNSET, Codec, Consistency, Duration, Item, Request, Text, V
-from ..kv.clerk.txn import TxnBuffer
+from ..kv.clerk.txn import TxnBuffer, confirmations, never_changed
 from ..kv.clerk.watch import WatchLoop
 from ..kv.commands.command import Name
 from ..kv.commands.get import Get
@@ -24,8 +25,10 @@ from ..kv.commands.leases import PAGE_LEASES
 from ..kv.commands.put import Put
 from ..kv.commands.scan import SortOrder
 from ..kv.commands.transaction import Compare
+from ..kv.commands.validate import LIST_LENGTH_MAX
 from ..messages.client import VALUE_BYTES_LIMIT
 from ..messages.codec import INTEGER_MAX
+from ..messages.regions import Sharding
 from . import hints
 from .async_admin import POLL_S, AsyncAdmin
 from .async_link import AsyncLink, AsyncLinked, default_links
@@ -565,41 +568,75 @@ class AsyncClerk(AsyncLinked, hints.ClerkHints, Generic[V]):
         consistency: Consistency = "linearizable",
         timeout: float | None = None,
     ) -> list[Any]:
-        """Return the values of several keys, in order and at one revision.
+        """Return the values of several keys, in order and as of one moment.
 
         A missing key yields `default` or the codec's empty value, as with `get`.
 
         Raises:
             TypeError: `keys` is a single key.
+            CrossShard: A `revision` was given for several shard keys.
+            Conflict: The keys are in a sharded space, and kept changing.
         """
         if isinstance(keys, str | bytes):
             raise TypeError("get_many takes a list of keys; use get for a single key")
         keys = list(keys)
 
-        async def read(wanted: list[Text], at: int) -> list[op.WithRevision[Any]]:
+        get = partial(op.get, default=default, consistency=consistency, timeout=timeout)
+        if revision:
             try:
-                return await self.batch(
-                    op.with_revision(
-                        op.get(key, default, revision=at, consistency=consistency, timeout=timeout)
-                    )
-                    for key in wanted
-                )
-            except BatchFailed as failure:
-                raise next(one for one in failure.results if isinstance(one, Exception)) from None
+                return await self._read_all([get(key, revision=revision) for key in keys])
             finally:
-                encoded = map(op.encode_key, wanted if self._space else ())
-                ranges = ((self._space, (key, key + b"\0")) for key in encoded)
+                ranges = ((self._space, (key, key + b"\0")) for key in map(op.encode_key, keys))
                 check_one_shard(self._transport.router, ranges)
+        if self._has_several_shard_keys(keys):
+            return await self._get_across_shards(keys, default, consistency, timeout)
 
         # The reads usually share a request. If a write came between them, repeat the older ones.
-        results = await read(keys, revision)
+        results = await self._read_all([op.with_revision(get(key)) for key in keys])
         latest = max((result.revision for result in results), default=0)
         outdated = [index for index, one in enumerate(results) if one.revision < latest]
-        if outdated and not revision:
-            repeated = await read([keys[index] for index in outdated], latest)
-            for index, result in zip(outdated, repeated, strict=True):
-                results[index] = result
-        return [result.result for result in results]
+        if self._sharding_of(self._space) and (outdated or self._has_several_shard_keys(keys)):
+            return await self._get_across_shards(keys, default, consistency, timeout)
+        repeated = await self._read_all([get(keys[index], revision=latest) for index in outdated])
+        values = [result.result for result in results]
+        for index, value in zip(outdated, repeated, strict=True):
+            values[index] = value
+        return values
+
+    async def _get_across_shards(
+        self, keys: list[Text], default: object, consistency: Consistency, timeout: float | None
+    ) -> list[Any]:
+        if len(keys) <= LIST_LENGTH_MAX:
+            gets = [op.get(key, default) for key in keys]
+            result = await self._call(op.txn(then=gets, consistency=consistency, timeout=timeout))
+            return result.results
+        lookups = [op.with_revision(op.lookup(key, timeout=timeout)) for key in keys]
+        missing = self._codec.empty if default is UNSET else default
+        for _ in range(TRANSACT_ATTEMPTS):
+            found = await self._read_all(lookups)
+            compares = [
+                never_changed(op.encode_key(key), item, revision)
+                for key, (revision, item) in zip(keys, found, strict=True)
+            ]
+            with suppress(Compacted):  # a region has been split or merged
+                checks = await self._read_all(confirmations(compares, timeout))
+                if all(check.succeeded for check in checks):
+                    return [item.value if item else missing for _, item in found]
+        raise Conflict(f"the keys kept changing; read at most {LIST_LENGTH_MAX:,} at a time")
+
+    async def _read_all(self, requests: Sequence[Request[Any]]) -> list[Any]:
+        try:
+            return await self.batch(requests)
+        except BatchFailed as failure:
+            raise next(one for one in failure.results if isinstance(one, Exception)) from None
+
+    def _sharding_of(self, space: bytes) -> Sharding | None:
+        router = self._transport.router
+        return router.shards.sharding_of(space) if router else None
+
+    def _has_several_shard_keys(self, keys: list[Text]) -> bool:
+        sharding = self._sharding_of(self._space)
+        return bool(sharding and len({sharding.shard_key(op.encode_key(key)) for key in keys}) > 1)
 
     async def put_many(
         self,
@@ -611,7 +648,8 @@ class AsyncClerk(AsyncLinked, hints.ClerkHints, Generic[V]):
     ) -> int:
         """Atomically set several keys, and return the new revision.
 
-        `ttl` (seconds or a timedelta) or `lease` applies to every key, as with `put`.
+        `ttl` (seconds or a timedelta) or `lease` applies to every key, as with `put`. In a sharded
+        space, the revision is that of the first key.
 
         Raises:
             TooLarge: There are more than 1,024 keys, or they exceed the request size limit (2 MiB
@@ -812,7 +850,9 @@ class AsyncClerk(AsyncLinked, hints.ClerkHints, Generic[V]):
 
         `timeout` applies to each read and to the commit separately.
         """
-        return AsyncTransaction(self._transport, TxnBuffer(timeout), self._space, self._codec)
+        return AsyncTransaction(
+            self._transport, TxnBuffer(timeout, self._sharding_of), self._space, self._codec
+        )
 
     async def transact(
         self,
@@ -826,6 +866,9 @@ class AsyncClerk(AsyncLinked, hints.ClerkHints, Generic[V]):
         have other side effects. If it raises, nothing is written, unless it has called `commit`
         itself. It never runs again after a commit that was, or may have been, applied.
 
+        Reads of different shard keys may be inconsistent with each other. The function then runs
+        again, so that the caller sees neither its result nor its exception.
+
         `function` receives the transaction. `timeout` applies to each read and to the commit
         separately.
 
@@ -835,7 +878,7 @@ class AsyncClerk(AsyncLinked, hints.ClerkHints, Generic[V]):
                 raised even if the function has caught it.
         """
         for attempt in range(TRANSACT_ATTEMPTS):
-            buffer = TxnBuffer(timeout)
+            buffer = TxnBuffer(timeout, self._sharding_of)
             transaction = AsyncTransaction(self._transport, buffer, self._space, self._codec)
             try:
                 result = await function(transaction)
@@ -846,6 +889,9 @@ class AsyncClerk(AsyncLinked, hints.ClerkHints, Generic[V]):
             except Compacted as error:  # the attempt outlasted the history
                 if buffer.committed:
                     error.add_note("The transaction had already been committed.")
+                    raise
+            except Exception as error:
+                if await transaction._discard(type(error)):  # noqa: SLF001 - not for applications
                     raise
             finally:
                 buffer.close()

@@ -10,11 +10,12 @@ from ..kv.clerk.txn import Steps, TxnBuffer
 from ..kv.commands.command import Rejected
 from ..kv.commands.validate import SizeLimits
 from .errors import (
+    Compacted,
     Conflict,
     KvorumError,
     OutcomeUnknown,
     TransactionClosed,
-    check_one_shard,
+    Unavailable,
     make_error,
 )
 
@@ -24,9 +25,12 @@ T = TypeVar("T")
 class AsyncTransaction(Generic[V]):
     """An optimistic transaction; see `AsyncClerk.transact` and `AsyncClerk.transaction`.
 
-    All reads see one revision, plus the transaction's own writes. Writes are buffered until the
+    Reads see the transaction's own writes. Writes are buffered until the
     commit, which succeeds only if nothing that was read has changed. Once it has been committed or
     discarded, every method raises `TransactionClosed`.
+
+    All reads see one revision, except that each shard key of a sharded space has its own. If such
+    reads were inconsistent, the transaction ends with a conflict, even if its code raised an error.
     """
 
     def __init__(
@@ -136,7 +140,8 @@ class AsyncTransaction(Generic[V]):
 
     async def __aexit__(self, error_type: type[BaseException] | None, *_: object) -> None:
         if error_type is not None:
-            self._buffer.close()
+            if not await self._discard(error_type):
+                raise Conflict("the transaction read inconsistent values; nothing was written")
             return
         if self._buffer.is_open:
             await self.commit()
@@ -146,6 +151,23 @@ class AsyncTransaction(Generic[V]):
     def __repr__(self) -> str:
         return f"<AsyncTransaction {'open' if self._buffer.is_open else 'closed'}>"
 
+    async def _discard(self, error_type: type[BaseException]) -> bool:
+        """Close the transaction after an error. Return False if its reads may be the cause."""
+        buffer = self._buffer
+        buffer.close()
+        is_interrupt = not issubclass(error_type, Exception)
+        if (
+            is_interrupt
+            or issubclass(error_type, Unavailable)
+            or buffer.committed
+            or buffer.commit_error
+        ):
+            return True
+        try:
+            return await self._drive(buffer.check_reads())
+        except Compacted:
+            return False
+
     def _write(self, request: op.Request[Any]) -> None:
         self._check_open()
         command: Any = op.bind(request, b"", self._codec).command
@@ -153,22 +175,18 @@ class AsyncTransaction(Generic[V]):
 
     async def _run(self, steps: Steps[T]) -> T:
         self._check_open()
+        return await self._drive(steps)
+
+    async def _drive(self, steps: Steps[T]) -> T:
         try:
             request = next(steps)
             while True:
-                request = steps.send(await self._call(request))
+                request = steps.send(await self._transport.call(request))
         except StopIteration as end:
             result: T = end.value
             return result
         except Rejected as error:
             raise make_error(rejected(error.code, error.limit), None, SizeLimits()) from None
-
-    async def _call(self, request: op.Request[T]) -> T:
-        try:
-            return await self._transport.call(request)
-        finally:  # also on errors: a read that uses another region's revision can fail or be wrong
-            reads = self._buffer.reads
-            check_one_shard(self._transport.router, reads[:1] + reads[-1:])
 
     def _check_open(self) -> None:
         if not self._buffer.is_open:

@@ -3,7 +3,7 @@
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Any
 
-from ..kv.clerk.explain import BATCH_ADVICE, ranges_of, show_crossing, show_key, show_ranges
+from ..kv.clerk.explain import REVISION_ADVICE, ranges_of, show_crossing, show_key, show_ranges
 from ..kv.clerk.op import DecodeError
 from ..kv.clerk.outcomes import Failed, Unknown
 from ..kv.clerk.router import Router
@@ -152,11 +152,14 @@ class NotANumber(NotApplied, ValueError):
 
 
 class Conflict(NotApplied):
-    """A key that the transaction read was changed before it could commit."""
+    """A key that the transaction read was changed before it could commit.
+
+    Across regions, it also means that other transactions held the keys until the timeout.
+    """
 
 
 class CrossShard(NotApplied):
-    """A transaction, or a read at one revision, spans several shard keys of a sharded space.
+    """A request applies one revision to several shard keys of a sharded space.
 
     A key's shard key is its prefix up to and including the space's `shard_separator` (such as
     "ann/" for "ann/cart"), or else the whole key. Only keys with the same shard key are guaranteed
@@ -241,6 +244,8 @@ EXCEPTIONS: dict[ErrorCode, type[NotApplied]] = {
     ErrorCode.UNSUPPORTED: WrongVersion,
     ErrorCode.CLOSED: ClerkClosed,
     ErrorCode.CROSS_SHARD: CrossShard,
+    ErrorCode.CONFLICT: Conflict,
+    ErrorCode.LOCKED: Unavailable,
     ErrorCode.BAD_REQUEST: InvalidRequest,
     ErrorCode.SHARDED: InvalidRequest,
     ErrorCode.REGION_SEALED: InvalidRequest,
@@ -278,7 +283,7 @@ def check_one_shard(router: Router | None, reads: Iterable[tuple[bytes, KeyRange
     """
     reads = list(reads)
     if router is not None and router.shards.is_cross_shard(reads):
-        diagnosis = f"{show_crossing(reads, router.shards.sharding_of)}; {BATCH_ADVICE}"
+        diagnosis = f"{show_crossing(reads, router.shards.sharding_of)}; {REVISION_ADVICE}"
         raise make_error(Failed(ErrorCode.CROSS_SHARD), None, router.limits, diagnosis) from None
 
 

@@ -26,6 +26,7 @@ from ..messages.access import (
 )
 from ..messages.codec import CodecError
 from ..messages.errors import ErrorCode
+from ..messages.regions import union
 from .commands import COMMANDS, OPCODES, Kind
 from .commands.command import Command, Rejected
 from .commands.delete import DeleteRange
@@ -35,8 +36,9 @@ from .commands.put import PutWithOptions
 from .commands.scan import Count, Scan
 from .commands.transaction import Transaction
 from .commands.ttl import Expire
+from .commands.two_phase import Decide, Prepare
 
-Ranges = list[tuple[bytes, bytes]]
+Ranges = tuple[tuple[bytes, bytes], ...]
 """Sorted, disjoint ranges `[start, end)`. An empty end is unbounded."""
 
 _START = itemgetter(0)
@@ -93,6 +95,8 @@ class Guard:
             source = command.space or b"", command.start, command.end
             may_take = self.allows(READ, *source) and self.allows(WRITE, *source)
             return may_take and self.allows_key(WRITE, command.space or b"", command.target)
+        if isinstance(command, Prepare | Decide):
+            return self.allows_command(command.part)
         if not spec.single_key:
             return not spec.needs_admin
         space, key = fields.space or b"", fields.key
@@ -113,19 +117,11 @@ class Guard:
         self.check(action, space, key, key + b"\0")
 
     def _merged_ranges(self, action: int, space: bytes | None) -> Ranges:
-        ranges = sorted(
+        return union(
             (permission.start, permission.end)
             for permission in self._permissions
             if permission.actions & action and permission.space in (None, space)
         )
-        merged = ranges[:1]
-        for start, end in ranges[1:]:
-            last_start, last_end = merged[-1]
-            if not last_end or start <= last_end:
-                merged[-1] = last_start, max(last_end, end) if last_end and end else b""
-            else:
-                merged.append((start, end))
-        return merged
 
 
 class Authorizer:

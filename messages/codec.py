@@ -27,6 +27,7 @@ from .peer import (
     PreVoteReply,
     ReadIndex,
     ReadIndexReply,
+    RegionNotices,
     RequestVote,
     RequestVoteReply,
     StateChunk,
@@ -84,6 +85,7 @@ TAGS: dict[type, int] = {  # part of the wire format: append only, never renumbe
     StoreReport: 22,
     StoreHeartbeat: 23,
     StoreRemoved: 24,
+    RegionNotices: 25,
 }
 
 

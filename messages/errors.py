@@ -62,7 +62,7 @@ class ErrorCode(IntEnum):
     REGION_SEALED = 31, "the region has been split or dropped"
     REGION_GONE = 32, "the region does not exist, or has been split; see `kvorum region list`"
     WRONG_REGION = 33, "the request is for keys that the region does not hold"
-    CROSS_SHARD = 34, "in a sharded space, transactions and revisions are limited to one shard key"
+    CROSS_SHARD = 34, "in a sharded space, a revision applies to only one shard key"
     LEASE_UNSUPPORTED = (
         35,
         "keys in a sharded space cannot be attached to a lease; use `ttl`, or an unsharded space",
@@ -94,6 +94,10 @@ class ErrorCode(IntEnum):
             " source's revision; import into a new cluster"
         ),
     )
+
+    # Transactions across regions. With LOCKED comes the number of requests that are ahead.
+    LOCKED = 56, "the keys are locked by a transaction across regions, which may lack a quorum"
+    CONFLICT = 57, "other transactions kept conflicting with this one; nothing was written"
 
     # Detected by the client; these never appear on the wire.
     UNAVAILABLE = 64, "no leader responded before the timeout; the cluster may have no quorum"

@@ -321,6 +321,15 @@ class StoreReport(NamedTuple):
     status: bytes  # an encoded StoreStatus
 
 
+class RegionNotices(NamedTuple):
+    """Carries notices about transactions from the sender's regions to the receiver's."""
+
+    group: int
+    source: int
+    target: int
+    notices: bytes  # see messages/notices.py
+
+
 class StoreHeartbeat(NamedTuple):
     """Tells another node that the sender is up.
 
@@ -381,6 +390,7 @@ ServerMessage = (
     | StateRequest
     | StateChunk
     | StoreReport
+    | RegionNotices
     | StoreRemoved
 )
 """Any message that another node sends to a KVServer."""

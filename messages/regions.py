@@ -8,7 +8,7 @@ A region's key range never changes. A split closes the region to writes (*seals*
 it with two new regions, its *children*.
 """
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from enum import IntEnum
 from typing import Any, NamedTuple
 
@@ -89,6 +89,18 @@ def intersection(first: KeyRange, second: KeyRange) -> KeyRange | None:
     """Return the keys that two ranges have in common, or None if there are none."""
     start, end = max(first[0], second[0]), min(first[1] or second[1], second[1] or first[1])
     return (start, end) if not end or start < end else None
+
+
+def union(ranges: Iterable[KeyRange]) -> tuple[KeyRange, ...]:
+    """Return the keys that are in any of the ranges, as sorted and disjoint ranges."""
+    merged: list[KeyRange] = []
+    for start, end in sorted(keys for keys in ranges if intersection(keys, keys)):
+        last_start, last_end = merged[-1] if merged else (start, start)
+        if merged and (not last_end or start <= last_end):
+            merged[-1] = last_start, max(last_end, end) if last_end and end else b""
+        else:
+            merged.append((start, end))
+    return tuple(merged)
 
 
 class ShardedSpace(NamedTuple):

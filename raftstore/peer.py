@@ -47,6 +47,7 @@ from ..messages.peer import (
     Heartbeat,
     PeerAddress,
     PeerMessage,
+    RegionNotices,
     ServerMessage,
     StateChunk,
     StateHashReply,
@@ -472,6 +473,7 @@ _HANDLERS: dict[type, Callable[[Peer, Any], None]] = {
     SupportedLevel: Peer._relay,
     StateChunk: Peer._relay,
     StoreReport: Peer._relay,
+    RegionNotices: Peer._relay,
 }
 
 

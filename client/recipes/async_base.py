@@ -103,8 +103,7 @@ class AsyncLeaseHolder:
         Add it to the `when` list of a transaction. The writes in `then` are then skipped if this
         client has lost its ownership, for example during a long pause.
 
-        The transaction may use any unsharded space. A write to a sharded space cannot be fenced,
-        and raises `CrossShard`.
+        The transaction may use any space.
         """
         lease_id = self.lease.id
         return op.in_space(self._clerk.target.space, op.lease(self._key) == lease_id)

@@ -6,14 +6,14 @@ from ...messages.history import KeyRange
 from ...messages.regions import Sharding
 from ..commands import encode
 from ..commands.command import Command
+from ..commands.move import MoveFirst
 from ..commands.spans import spans_of
-from ..commands.transaction import Transaction
 from ..commands.watch import Changes
 
 KEY_SHOWN_BYTES_MAX = 64
 RANGES_SHOWN_MAX = 20
 
-BATCH_ADVICE = "give related keys the same shard key, or send separate requests (`batch` in Python)"
+REVISION_ADVICE = "read without revisions, or limit the request to one shard key"
 
 SpaceRange = tuple[bytes, KeyRange]
 
@@ -64,12 +64,9 @@ def cross_shard_advice(command: Command) -> str:
     """Return what to do instead of a command that crosses shards."""
     if isinstance(command, Changes):
         return "resume the watch from a cursor instead of a revision, or watch one shard key"
-    if not isinstance(command, Transaction):
-        return "read without revisions, or limit the range to one shard key"
-    if command.compares:
-        return "a condition, such as a fence, can guard only keys of its own space and shard key"
-    is_single = len(ranges_of(command)) == 1
-    return "limit the range to one shard key" if is_single else BATCH_ADVICE
+    if isinstance(command, MoveFirst):
+        return "a key can be moved only within its shard key"
+    return REVISION_ADVICE
 
 
 def _show_range(keys: KeyRange) -> str:

@@ -41,6 +41,8 @@ REJECTED = {
     ErrorCode.IMPORTING,
     ErrorCode.NOT_EMPTY,
     ErrorCode.BAD_REQUEST,
+    ErrorCode.LOCKED,
+    ErrorCode.CONFLICT,
 }
 """The codes with which a server can reject one operation."""
 

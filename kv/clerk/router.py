@@ -23,7 +23,7 @@ from ...messages.client_codec import REQUEST_HEADER_BYTES, request_bytes_max
 from ...messages.codec import CodecError
 from ...messages.errors import ErrorCode
 from ...messages.peer import SYSTEM_REGION
-from ..commands import OPCODE, SPACE, encode
+from ..commands import OPCODE, SPACE, TWO_PHASE_OPCODES, encode, is_write
 from ..commands.validate import SizeLimits, Validator
 from .admin import NodeCalls, NodeRequest
 from .follow_up import PARTIAL_OPCODES, FollowedCall, follow_up, is_complete
@@ -34,6 +34,7 @@ from .reads import ReadCall
 from .session import Outgoing, RegionSession, SharedState
 from .shards import ROUTED_TOKENS, RoutedCall, ShardRouter, named_space
 from .subscriptions import CHECK_INTERVAL_S
+from .two_phase import Send
 
 ID_BITS = 41
 """Each session has its own range of 2**ID_BITS request IDs.
@@ -77,7 +78,7 @@ class Router:
         self._random = random
         self._now = now
         self._completed: list[Completion] = []
-        self.shards = ShardRouter(self)
+        self.shards = ShardRouter(self, random)
         self._shared = SharedState(
             Authenticator(credentials, forwarding),
             observer or Observer(),
@@ -85,7 +86,7 @@ class Router:
             self.shards.check_route,
         )
         self._has_unsent_follow_ups = False
-        self._sessions: dict[int, RegionSession] = {}  # by region
+        self._sessions: dict[int, RegionSession] = {}  # by region, or by `_two_phase_key`
         self._id_ranges: dict[int, RegionSession] = {}
         self._next_id_range = 0
         self._active: dict[int, RegionSession] = {}  # by region: those with calls or timers
@@ -99,7 +100,7 @@ class Router:
         """Return this client's session with a region, creating it on first use."""
         session = self._sessions.get(region)
         if session is None:
-            session = self._sessions[region] = self._new_session(region)
+            session = self._sessions[region] = self._new_session(abs(region))
         self._active[region] = session
         return session
 
@@ -109,7 +110,9 @@ class Router:
         for session in self._active.values():
             if session.has_work:
                 return True
-        return bool(self._node_calls.pending or self.shards.stalled)
+        return bool(
+            self._node_calls.pending or self.shards.stalled or self.shards.coordinator.is_busy
+        )
 
     @property
     def has_completed(self) -> bool:
@@ -174,6 +177,17 @@ class Router:
         if not session.writes.submit(token, operation, deadline, idle_timeout_s):
             self.complete(token, Failed(ErrorCode.QUEUE_FULL))
 
+    def send_step(self, token: Token, step: Send) -> None:
+        """Submit a request of a transaction across regions."""
+        region, operation = step.region, encode(step.command)
+        if not is_write(operation):
+            self.send_read(LINEARIZABLE, ReadCall(token, operation, step.deadline), region)
+        elif failure := _validate(self._write_validator, operation):
+            self.complete(token, failure)
+        else:
+            key = _two_phase_key(region) if operation[OPCODE] in TWO_PHASE_OPCODES else region
+            self.send_write(token, operation, step.deadline, key, 0)
+
     def read(self, consistency: int, call: ReadCall, region: int = SYSTEM_REGION) -> None:
         """Submit a read. It may overtake writes that were submitted earlier."""
         validator = self._write_validator if consistency == RENEW else self._read_validator
@@ -231,19 +245,22 @@ class Router:
 
     def abandon(self, region: int) -> None:
         """End the pending calls to a region that does not exist."""
-        if region in self._sessions:
-            self._completed += self._sessions[region].fail_all(ErrorCode.REGION_GONE)
+        for key in self._session_keys(region):
+            self._completed += self._sessions[key].fail_all(ErrorCode.REGION_GONE)
 
     def on_region_sealed(self, region: int, *, keep_reads: bool) -> None:
         """Fail the pending calls that can safely be resent to a sealed region's children."""
-        if region in self._sessions:
-            self._completed += self._sessions[region].on_region_sealed(keep_reads=keep_reads)
+        for key in self._session_keys(region):
+            self._completed += self._sessions[key].on_region_sealed(keep_reads=keep_reads)
 
     def retire(self, region: int) -> None:
         """Discard the session with a split or dropped region, once it has no pending calls."""
-        if region != SYSTEM_REGION and region in self._sessions:
-            self._retired.add(region)
-            self.session(region)
+        for key in self._session_keys(region) if region != SYSTEM_REGION else ():
+            self._retired.add(key)
+            self.session(key)
+
+    def _session_keys(self, region: int) -> list[int]:
+        return [key for key in (region, _two_phase_key(region)) if key in self._sessions]
 
     def request(self, token: Token, request: NodeRequest[Any], deadline: float) -> None:
         """Submit a request for one specific node."""
@@ -298,6 +315,8 @@ class Router:
         completed = self.take_completed() if self._completed else []  # may queue follow-up reads
         if self.shards.stalled:
             self.shards.turn(now)
+        if self.shards.coordinator.is_busy:
+            self.shards.coordinator.turn(now)
         self._has_unsent_follow_ups = False
         messages: list[Outgoing] = []
         for session in self._active.values():
@@ -398,6 +417,8 @@ class Router:
         due = self._node_calls.due(now) if self._node_calls.pending else NEVER
         if self.shards.stalled:
             due = min(due, self.shards.due(now))
+        if self.shards.coordinator.is_busy:
+            due = min(due, self.shards.coordinator.due(now))
         for session in self._active.values():
             if (session_due := session.due(now)) < due:  # faster than `min`
                 due = session_due
@@ -463,6 +484,15 @@ class Router:
         self.limits = limits
         self._write_validator = Validator(limits)
         self._read_validator = Validator(limits, reads=True)
+
+
+def _two_phase_key(region: int) -> int:
+    """Return the key of the session that carries a region's two-phase commands.
+
+    In the ordinary session, the command that releases a lock could be stuck behind a write that
+    waits for one. The system region has no locks, and so needs only one session.
+    """
+    return -region
 
 
 def _validate(validator: Validator, operation: Operation) -> Failed | None:

@@ -9,11 +9,15 @@ A call on a key range may span several regions:
 
 - A count, a sort or a deletion runs in each of them, and the results are combined.
 - A scan or a watch reads only one of them. Its result includes the key range that it covers.
+
+A transaction that spans several regions is passed to the `Coordinator`.
 """
 
 from collections.abc import Iterable
 from dataclasses import dataclass, field, replace
+from functools import partial
 from operator import attrgetter, itemgetter
+from random import Random
 from typing import Any, Protocol
 
 from ...messages.client import LINEARIZABLE, STALE, Operation
@@ -30,18 +34,17 @@ from ...messages.regions import (
     intersection,
 )
 from ..commands import OPCODE, SPACE, TRANSACTION, decode, encode
-from ..commands.command import Name
+from ..commands.command import Command, Name
 from ..commands.delete import DeleteRange
+from ..commands.move import MoveFirst
 from ..commands.regions import ListRegions
 from ..commands.scan import (
-    KEYS_ONLY,
     PINNED,
     REVERSE,
     SORT_BITS,
     SORT_OPTIONS,
     Count,
     Scan,
-    without_values,
 )
 from ..commands.spans import (
     COMPACT,
@@ -51,17 +54,26 @@ from ..commands.spans import (
     sharding_error,
     spans_of,
 )
+from ..commands.transaction import PINNED_RELATION, UNCHANGED, Transaction
+from ..commands.ttl import WallClock
 from ..commands.watch import Changes
+from .coordinator import Coordinator, ShardKey, StepToken
+from .fan_out import combine_results, for_each_region
 from .outcomes import NEVER, Failed, Ok, Outcome, Token, Unknown
 from .reads import ReadCall
 from .routes import Route, Routes
 from .stream import Stream
+from .two_phase import TURN_S, Send, find_sharded, sleep
+from .txn_plan import commands_in
 
 LIST_INTERVAL_S, LIST_TIMEOUT_S = 0.02, 5.0
 """The pause before a space's regions are listed again, and the timeout of one listing."""
 
 LINEARIZABLE_LIST_S = 1.0
 """The timeout of a linearizable catalog read. After it, the client falls back to a stale read."""
+
+LOCKED_READS_MAX = 3
+"""After finding its keys locked this often, a read goes through the log, where it is queued."""
 
 _REROUTED = {ErrorCode.SHARDED, ErrorCode.REGION_SEALED, ErrorCode.REGION_GONE}
 _MISROUTED = {ErrorCode.WRONG_REGION, ErrorCode.CROSS_SHARD}
@@ -109,6 +121,7 @@ class RoutedCall:
     compacted: Failed | None = None  # the result if no ancestor has the history either
     whole_range: KeyRange | None = None  # for one region's part of a call: the range of that call
     was_misrouted: bool = False
+    times_locked: int = 0
     position: tuple[int, int] | None = None  # of its stream, when it was last dispatched
 
 
@@ -130,7 +143,7 @@ class _Listing:
     records: dict[int, RegionRecord] = field(default_factory=dict)
 
 
-ROUTED_TOKENS = RoutedCall, _FanOut, _Listing
+ROUTED_TOKENS = RoutedCall, _FanOut, _Listing, StepToken
 
 
 class Sessions(Protocol):
@@ -143,6 +156,9 @@ class Sessions(Protocol):
 
     def send_read(self, consistency: int, call: ReadCall, region: int, /) -> None:
         """Submit a validated read to a region."""
+
+    def send_step(self, token: Token, step: Send, /) -> None:
+        """Submit a request of a transaction across regions."""
 
     def cancel(self, call: ReadCall, region: int, /) -> None:
         """Cancel a watch."""
@@ -166,13 +182,15 @@ class ShardRouter:
     Args:
         sessions: Sends calls to regions. It must pass the outcomes whose tokens have a type in
             `ROUTED_TOKENS` to `on_completed`.
+        random: The source of transaction IDs.
 
     Attributes:
         stalled: The routing tables that must be refreshed before waiting calls can proceed, by
             keyspace name.
     """
 
-    def __init__(self, sessions: Sessions) -> None:
+    def __init__(self, sessions: Sessions, random: Random) -> None:
+        self.coordinator = Coordinator(random, sessions.send_step, self._dispatch, self._finish)
         self.stalled: dict[bytes, Routes] = {}
         self._sessions = sessions
         self._spaces: dict[bytes, Routes] = {}
@@ -221,6 +239,8 @@ class ShardRouter:
         """Handle the outcome of a request that this router sent, identified by `token`."""
         if type(token) is RoutedCall:
             self._on_result(token, outcome)
+        elif type(token) is StepToken:
+            self.coordinator.on_completed(token, outcome, now)
         elif type(token) is _Listing:
             self._on_page(token, outcome, now)
         else:
@@ -264,11 +284,30 @@ class ShardRouter:
         """Fail all calls that are waiting for a route, with the error `code`."""
         for routes in self.stalled.values():
             self._fail_held(routes, code)
+        self.coordinator.fail_all(code)
+
+    def _routes_of(self, space: bytes) -> Routes:
+        return self._spaces.get(space) or self._spaces.setdefault(space, Routes())
+
+    def _shard_keys(self, operation: Operation) -> dict[ShardKey, None]:
+        keys: dict[ShardKey, None] = {}
+        for span in spans_of(operation):
+            if span.space and (sharding := self.sharding_of(span.space)):
+                shard_key = span.space, sharding.shard_key(span.keys[0])
+                keys[shard_key if sharding.is_one_shard(span.keys) else None] = None
+        return keys
 
     def _dispatch(self, call: RoutedCall) -> None:
-        routes = self._spaces.get(call.space)
-        if routes is None:
-            routes = self._spaces[call.space] = Routes()
+        coordinator = self.coordinator
+        is_ordered = bool(coordinator.claims) and call.consistency is None
+        if is_ordered and coordinator.delays(call, self._shard_keys(call.operation)):
+            return
+        if call.operation[OPCODE] == TRANSACTION:
+            self._dispatch_transaction(call)
+            return
+        if is_ordered:
+            coordinator.release(call)
+        routes = self._spaces.get(call.space) or self._routes_of(call.space)
         operation, sharding = call.operation, routes.sharding
         call.scope = call.compacted = None
         call.position = call.stream.position if call.stream else None
@@ -281,6 +320,94 @@ class ShardRouter:
         else:
             key, _ = _keys_of(operation)
             self._send(call, routes.of_key(key))
+
+    def _dispatch_transaction(self, call: RoutedCall) -> None:
+        spans = [(span.space, span.keys) for span in spans_of(call.operation)]
+        call.compacted = None
+        if not self.is_cross_shard((space or b"", keys) for space, keys in spans):
+            spans = list(dict(spans).items())  # one for each space
+        elif self._misuses_revisions(decode(call.operation)):
+            self._refuse(call, self._routes_of(call.space), ErrorCode.CROSS_SHARD)
+            return
+        routes = {
+            (space, keys): self._routes_of(space or b"").of_range(keys) for space, keys in spans
+        }
+        spaces = {route: space for (space, _), covering in routes.items() for route in covering}
+        is_local = len({route.region for route in spaces}) == 1
+        if is_local:
+            self.coordinator.release(call)
+        elif call.consistency is None:
+            self.coordinator.claim(call, self._shard_keys(call.operation))
+        named = {route: space for route, space in spaces.items() if space}
+        route = max(named, key=attrgetter("is_closed"))
+        if is_local or route.is_closed:
+            call.space = named[route]
+            self._send(call, route)
+        else:
+            transaction: Any = decode(call.operation)
+            self.coordinator.commit(
+                call, transaction, routes, partial(self._on_commit, call, named)
+            )
+
+    def _misuses_revisions(self, command: Command) -> bool:
+        """Return whether a transaction over several shard keys contains what needs a single one."""
+        if type(command) is Transaction:
+            return any(
+                compare.target == UNCHANGED
+                and compare.relation != PINNED_RELATION
+                and self.is_cross_shard([(compare.space or b"", (compare.start, compare.end))])
+                for compare in command.compares
+            ) or any(map(self._misuses_revisions, (*command.then, *command.otherwise)))
+        if type(command) is MoveFirst or (
+            type(command) is Scan and _needs_common_revision(command)
+        ):
+            spans = spans_of(encode(command))
+            if self.is_cross_shard((span.space or b"", span.keys) for span in spans):
+                return True
+        space = getattr(command, "space", None)
+        return bool(getattr(command, "revision", 0) and space and self.sharding_of(space))
+
+    def _on_commit(self, call: RoutedCall, spaces: dict[Route, bytes], outcome: Outcome) -> None:
+        if isinstance(outcome, Failed) and outcome.code in _REROUTED | _MISROUTED:
+            for route, space in spaces.items():
+                if route.region == outcome.region:
+                    call.space, call.route, call.region = space, route, route.region
+                    self._on_outcome(call, route, outcome)
+                    return
+        self._finish(call, outcome)
+
+    def _find_sharded_spaces(self, call: RoutedCall) -> None:
+        """Find out which of a refused transaction's spaces are sharded, and reroute it."""
+        routes = {space: self._routes_of(space).all[0] for space in _named_spaces(call)}
+
+        def reroute(sharded: list[bytes]) -> None:
+            for space in sharded:
+                routes[space].is_closed |= routes[space].region == SYSTEM_REGION
+            self._dispatch(call)
+
+        self.coordinator.run(call, find_sharded(list(routes), call.deadline), reroute)
+
+    def _on_locked_read(self, call: RoutedCall, route: Route) -> None:
+        call.times_locked += 1
+        operation = _with_range(call.operation, call.scope) if call.scope else call.operation
+        transaction = Transaction((), (decode(operation),), ())
+        can_be_logged = not any(type(each) is WallClock for each in commands_in(transaction.then))
+        if call.times_locked < LOCKED_READS_MAX or not can_be_logged:
+            pause = sleep(TURN_S * call.times_locked)
+            self.coordinator.run(call, pause, lambda _: self._dispatch(call))
+            return
+
+        def on_done(outcome: Outcome) -> None:
+            if isinstance(outcome, Ok):
+                _, (result,) = outcome.value
+                self._on_outcome(call, route, Ok(result, outcome.revision))
+            elif outcome.code is ErrorCode.CONFLICT:
+                self._finish(call, Failed(ErrorCode.LOCKED))
+            else:
+                self._on_outcome(call, route, outcome)
+
+        routes = {(span.space, span.keys): [route] for span in spans_of(operation)}
+        self.coordinator.commit(call, transaction, routes, on_done)
 
     def _refuse(self, call: RoutedCall, routes: Routes, code: ErrorCode) -> None:
         if call.route is None:  # the routes have not been checked since the call was submitted
@@ -309,8 +436,7 @@ class ShardRouter:
             self._send(call, covering[0])
         else:
             fan_out = _FanOut(call, len(covering))
-            if _is_sort(command) and command.options & SORT_OPTIONS["value"]:
-                command = command._replace(options=command.options & ~KEYS_ONLY)
+            command = for_each_region(command)
             whole = call.whole_range or keys
             for route in covering:
                 part = _with_range(encode(command), intersection(keys, route.keys) or keys)
@@ -338,16 +464,20 @@ class ShardRouter:
         self._sessions.send_read(call.consistency, call.read, region)
 
     def _on_result(self, call: RoutedCall, outcome: Outcome) -> None:
-        route, routes = call.route, self._spaces[call.space]
+        route = call.route
         assert route is not None
         call.read = None
         route.writes -= call.consistency is None
         if call.region != route.region:
             self._sessions.retire(call.region)
+        self._on_outcome(call, route, outcome)
+
+    def _on_outcome(self, call: RoutedCall, route: Route, outcome: Outcome) -> None:
         if isinstance(outcome, Ok):
             value = (*outcome.value, call.scope) if call.scope else outcome.value
             self._finish(call, Ok(value, outcome.revision) if call.scope else outcome)
             return
+        routes = self._spaces[call.space]
         parent = routes.parent_of(call.region) if call.consistency is not None else 0
         has_advanced = call.stream and call.stream.position != call.position
         if has_advanced and call.token is not None and outcome.code in _REROUTED | _MISROUTED:
@@ -356,8 +486,10 @@ class ShardRouter:
         elif outcome.code is ErrorCode.COMPACTED and parent and isinstance(outcome, Failed):
             call.compacted = outcome
             self._read(call, parent)
-        elif outcome.code is ErrorCode.SHARDED and _uses_other_spaces(call):
-            self._finish(call, Failed(ErrorCode.CROSS_SHARD))
+        elif outcome.code is ErrorCode.SHARDED and len(_named_spaces(call)) > 1:
+            self._find_sharded_spaces(call)
+        elif outcome.code is ErrorCode.LOCKED and call.consistency is not None:
+            self._on_locked_read(call, route)
         elif outcome.code in _MISROUTED and route.region and not call.was_misrouted:
             self._on_misrouted(call, route, outcome)
         elif outcome.code not in _REROUTED:
@@ -384,6 +516,8 @@ class ShardRouter:
         if call.token is not None:
             self._sessions.complete(call.token, outcome)
             call.token = None
+            if self.coordinator.claims:
+                self.coordinator.release(call)
 
     def _list(self, listing: _Listing, now: float) -> None:
         self._spaces[listing.space].is_listing = True
@@ -447,8 +581,8 @@ class ShardRouter:
             route.held = [call for call in route.held if call.token is not None]
 
 
-def _uses_other_spaces(call: RoutedCall) -> bool:
-    return any(span.space != call.space for span in spans_of(call.operation))
+def _named_spaces(call: RoutedCall) -> list[bytes]:
+    return sorted({span.space for span in spans_of(call.operation) if span.space})
 
 
 def _keys_of(operation: Operation) -> KeyRange:
@@ -508,10 +642,4 @@ def _combine(operation: Operation, outcomes: list[Outcome]) -> Outcome:
         is_partial = isinstance(command, DeleteRange) and has_effect
         return Unknown(failures[0].code) if is_partial else failures[0]
     revision = max(result.revision for result in results)
-    if isinstance(command, Count):
-        return Ok((revision, sum(count for (_, count), _ in results)), revision)
-    if isinstance(command, Scan):
-        rows = command.first_in_order([row for (_, _, page, _), _ in results for row in page])
-        rows = without_values(rows) if command.options & KEYS_ONLY else rows
-        return Ok((revision, b"", tuple(rows), 0), revision)
-    return Ok(sum(result.value for result in results), revision)
+    return Ok(combine_results(command, [result.value for result in results]), revision)

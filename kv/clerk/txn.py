@@ -1,18 +1,21 @@
 """The client side of an interactive transaction: its read set and its buffered writes.
 
-All reads use one revision. Buffered writes are overlaid on them by the same code that servers
-execute. The commit sends the writes, on the condition that nothing in the read set has changed.
+All reads of the unsharded spaces use one revision, and so do all reads of one shard key. Buffered
+writes are overlaid on them by the same code that servers execute. The commit sends the writes, on
+the condition that nothing in the read set has changed.
 """
 
-from collections.abc import Generator
+from collections.abc import Callable, Generator
 from typing import Any, TypeVar
 
 from ...messages.client import VALUE_BYTES_LIMIT
 from ...messages.history import KeyRange, Record
+from ...messages.regions import Sharding
 from ..commands.delete import Delete
 from ..commands.increment import Increment
 from ..commands.put import Append, Put, PutWithOptions
-from ..commands.transaction import Compare
+from ..commands.transaction import PINNED_RELATION, Compare
+from ..commands.validate import LIST_LENGTH_MAX
 from . import op
 from .op import Item, Page, Request, Text
 
@@ -70,18 +73,23 @@ class TxnBuffer:
         committed: The result of `commit`, or None if it has none.
         commit_error: Why `commit` has no result although it was called.
         is_open: Whether reads and writes are still allowed.
-        reads: The space and the range of each read that was requested.
     """
 
-    def __init__(self, timeout: float | None = None) -> None:
+    def __init__(
+        self,
+        timeout: float | None = None,
+        sharding_of: Callable[[bytes], Sharding | None] = lambda _: None,
+    ) -> None:
         self.committed: bool | None = None
         self.commit_error: Exception | None = None
         self.is_open = True
         self._timeout = timeout  # for each request
-        self._revision = 0  # set by the first read
-        self._items: dict[SpaceKey, Item | None] = {}
-        self._ranges: list[tuple[bytes, bytes, bytes]] = []
-        self.reads: list[tuple[bytes, KeyRange]] = []
+        self._sharding_of = sharding_of  # it knows a space only after the first read there
+        self._spaces = {b""}  # those that have been read
+        self._revisions: dict[SpaceKey | None, int] = {}  # by shard key; None if unsharded
+        self._items: dict[SpaceKey, tuple[Item | None, int]] = {}  # with the revision of the read
+        self._ranges: list[Compare] = []  # that each scanned range is unchanged
+        self._has_wide_scan = False  # over several shard keys
         self._writes: list[tuple[bytes, Write]] = []
 
     def write(self, command: Write, space: bytes = b"") -> None:
@@ -95,8 +103,8 @@ class TxnBuffer:
         """
         if (space, key) not in self._items:
             page = yield from self._read_page(space, key, key + b"\0")
-            self._items[space, key] = page.items[0] if page.items else None
-        item = self._items[space, key]
+            self._items[space, key] = page.items[0] if page.items else None, page.revision
+        item, _ = self._items[space, key]
         return self._overlay(space, key, item.value if item else None)
 
     def scan(
@@ -105,12 +113,19 @@ class TxnBuffer:
         """Read the keys and values of a range, including the effect of buffered writes."""
         low, high = op.key_range(prefix, start, end)
         values: dict[bytes, bytes] = {}
-        rest: tuple[bytes, bytes] | None = (low, high)
-        while rest is not None:
-            page = yield from self._read_page(space, *rest)
-            values |= {item.key: item.value for item in page.items}
-            rest = page.rest
-        self._ranges.append((space, low, high))
+        page = yield from self._read_page(space, low, high)
+        pages = op.Paginator(start=low, end=high, timeout=self._timeout)
+        is_first_of_region, low_of_page = True, low
+        while True:
+            if is_first_of_region:
+                keys = page.scope if isinstance(page, op.ScopedPage) else None
+                self._on_scanned(space, keys or (low_of_page, high), page.revision)
+            values |= {item.key: item.value for item in pages.take(page)}
+            if (request := pages.next()) is None:
+                break
+            scan: Any = request.command
+            page, is_first_of_region = (yield _in_space(space, request)), not scan.revision
+            low_of_page = scan.start
         written = {
             key
             for write_space, (key, *_) in self._writes
@@ -125,8 +140,24 @@ class TxnBuffer:
         Return False, and write nothing, if data that the transaction read has changed since.
         """
         self.close()
-        self.committed = True if not self._writes else (yield self._commit_request()).succeeded
+        if self._writes:
+            self.committed = (yield self._commit_request()).succeeded
+        else:
+            self.committed = yield from self.check_reads()
         return bool(self.committed)
+
+    def check_reads(self) -> Steps[bool]:
+        """Return whether all reads saw the store as it was at one moment."""
+        if len(self._revisions) <= 1 and not self._has_wide_scan:
+            return True
+        compares = [
+            _in_space(space, never_changed(key, item, revision))
+            for (space, key), (item, revision) in self._items.items()
+        ]
+        for request in confirmations(compares + self._ranges, self._timeout):
+            if not (yield request).succeeded:
+                return False
+        return True
 
     def on_commit_failed(self, error: Exception) -> None:
         self.commit_error = error
@@ -136,22 +167,33 @@ class TxnBuffer:
 
     def _commit_request(self) -> Request[op.TxnResult]:
         compares = [
-            _in_space(space, _is_unchanged(key, item)) for (space, key), item in self._items.items()
+            _in_space(space, _is_unchanged(key, item))
+            for (space, key), (item, _) in self._items.items()
         ]
-        compares += [
-            _in_space(space, op.unchanged(self._revision, start=low, end=high))
-            for space, low, high in self._ranges
-        ]
+        compares += self._ranges
         writes = [_in_space(space, Request[Any](command)) for space, command in self._writes]
         return op.txn(compares, writes, timeout=self._timeout)
 
+    def _on_scanned(self, space: bytes, keys: KeyRange, revision: int) -> None:
+        compare = op.unchanged(revision, start=keys[0], end=keys[1])
+        if self._sharding_of(space):
+            compare = compare._replace(relation=PINNED_RELATION)
+        self._ranges.append(_in_space(space, compare))
+
     def _read_page(self, space: bytes, start: bytes, end: bytes) -> Steps[Page]:
-        request = op.page(start, end, revision=self._revision, timeout=self._timeout)
-        self.reads.append((space, (start, end)))
-        page: Page = yield _in_space(space, request)
-        if self._revision not in (0, page.revision):  # a concurrent first read has chosen another
-            return (yield from self._read_page(space, start, end))
-        self._revision = page.revision
+        """Read the first page of a range, at the revision of the earlier reads if it has one."""
+        page: Page | None = None
+        if space not in self._spaces:
+            page = yield _in_space(space, op.page(start, end, timeout=self._timeout))
+            self._spaces.add(space)
+        sharding = self._sharding_of(space)
+        shard = (space, sharding.shard_key(start)) if sharding else None
+        revisions = self._revisions
+        if sharding and not sharding.is_one_shard((start, end)):
+            self._has_wide_scan, revisions = True, {}
+        while page is None or revisions.setdefault(shard, page.revision) != page.revision:
+            request = op.page(start, end, revision=revisions.get(shard, 0), timeout=self._timeout)
+            page = yield _in_space(space, request)
         return page
 
     def _overlay(self, space: bytes, key: bytes, value: bytes | None) -> bytes | None:
@@ -160,6 +202,21 @@ class TxnBuffer:
             if (write_space, command.key) == (space, key):
                 command.apply(store)
         return OneKey.get(store, key)
+
+
+def never_changed(key: bytes, item: Item | None, revision: int) -> Compare:
+    """Build a compare that fails for good once a key changes after it was read at `revision`."""
+    return _is_unchanged(key, item) if item else op.unchanged(revision, start=key, end=key + b"\0")
+
+
+def confirmations(compares: list[Compare], timeout: float | None) -> list[Request[op.TxnResult]]:
+    """Build the reads that evaluate any number of compares, which must fail for good if at all.
+
+    If all succeed, the compares held together before the first of them was sent.
+    """
+    starts = range(0, len(compares), LIST_LENGTH_MAX)
+    groups = (compares[start : start + LIST_LENGTH_MAX] for start in starts)
+    return [op.txn(group, consistency="linearizable", timeout=timeout) for group in groups]
 
 
 def _in_space(space: bytes, request: Any) -> Any:  # noqa: ANN401 - a request or a compare

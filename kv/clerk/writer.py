@@ -61,6 +61,7 @@ NOT_EXECUTED = {
     ErrorCode.REGION_NOT_FOUND,
     ErrorCode.OVERLOADED,
     ErrorCode.DISK_FULL,
+    ErrorCode.LOCKED,
     ErrorCode.SESSION_EXPIRED,
     ErrorCode.UNACKNOWLEDGED,
     ErrorCode.UNAUTHENTICATED,
@@ -214,7 +215,8 @@ class Writer:
         if is_full and not reply.session:  # without a session, no write can be in doubt
             self.fail_all(ErrorCode.DISK_FULL)
         size = self.queue.bytes_in_flight if reply.code == ErrorCode.OVERLOADED else 0
-        code = ErrorCode.DISK_FULL if is_full else ErrorCode.OVERLOADED
+        is_specific = is_full or reply.code == ErrorCode.LOCKED
+        code = ErrorCode(reply.code) if is_specific else ErrorCode.OVERLOADED
         self.flow_control.back_off(now, code, size)
         if reply.session:
             # The session may be full of results whose responses were lost, so fetch them again.

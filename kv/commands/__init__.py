@@ -42,6 +42,7 @@ from .scan import Count, Scan
 from .spaces import CreateSpace, DropSpace, ListSpaces
 from .transaction import UNCHANGED, Compare, Transaction
 from .ttl import Clock, Expire, Ttl, WallClock
+from .two_phase import Decide, Finish, GetEpoch, GetFinished, HandleNotice, Prepare
 from .watch import Changes
 
 FEATURE_LEVEL = 1
@@ -151,6 +152,12 @@ COMMANDS: dict[int, Spec] = {
     63: Spec(RecordRegionRestore, Kind.WRITE),
     64: Spec(RecordRecovery, Kind.WRITE, needs_admin=True),
     65: Spec(RecordDenial, Kind.READ, on_full_disk=True),
+    70: Spec(Prepare, Kind.WRITE, Cost.HEAVY),  # its other properties follow from its part
+    71: Spec(Decide, Kind.WRITE, Cost.HEAVY),  # likewise
+    72: Spec(Finish, Kind.WRITE, Cost.LARGE_RESULT, on_full_disk=True),
+    73: Spec(HandleNotice, Kind.WRITE, on_full_disk=True, needs_admin=True),
+    74: Spec(GetEpoch, Kind.READ, on_full_disk=True),
+    75: Spec(GetFinished, Kind.READ, on_full_disk=True),
 }
 """All commands by opcode. Opcodes are part of the wire and log formats: never reuse one."""
 
@@ -178,6 +185,14 @@ OPCODES = {spec.command: opcode for opcode, spec in COMMANDS.items()}
 
 PUT, TRANSACTION = OPCODES[Put], OPCODES[Transaction]
 
+PART_OPCODES = frozenset({OPCODES[Prepare], OPCODES[Decide]})
+"""The commands whose last field, at the index PART, is a transaction."""
+
+PART = -1
+TWO_PHASE_OPCODES = PART_OPCODES | {
+    OPCODES[each] for each in (Finish, HandleNotice, GetEpoch, GetFinished)
+}
+
 _HISTORICAL_OPCODES = {OPCODES[command] for command in (Get, Lookup, Scan, Count)}
 
 _new: Any = tuple.__new__  # three times as fast as calling a NamedTuple class
@@ -185,6 +200,8 @@ _new: Any = tuple.__new__  # three times as fast as calling a NamedTuple class
 
 def encode(command: Command) -> Operation:
     """Convert a command object to an operation: the tuple form that is sent and logged."""
+    if type(command) is Prepare or type(command) is Decide:
+        return OPCODES[type(command)], *command[:PART], encode(command.part)
     if type(command) is not Transaction:
         return OPCODES[type(command)], *command
     compares, then, otherwise = command
@@ -205,6 +222,8 @@ def decode(operation: Operation) -> Command:
         return Transaction(tuple([_new(Compare, compare) for compare in compares]), *branches)
     if opcode not in COMMANDS:
         raise UnsupportedFeatureLevel(f"unknown opcode {opcode}; upgrade this node")
+    if opcode in PART_OPCODES:
+        operation = *operation[:PART], decode(operation[PART])
     command: Command = _new(COMMANDS[opcode].command, operation[1:])
     return command
 
@@ -231,6 +250,8 @@ def specs_in(operation: Operation) -> Iterator[Spec]:
 
     For a transaction, yield the spec of each command in both branches instead.
     """
+    if operation[OPCODE] in PART_OPCODES:
+        operation = operation[PART]
     if operation[OPCODE] != TRANSACTION:
         yield COMMANDS[operation[OPCODE]]
         return

@@ -7,7 +7,7 @@ from ...messages.client import Operation
 from ...messages.errors import ErrorCode
 from ...messages.history import KeyRange
 from ...messages.regions import Shard, Sharding, contains, intersection
-from . import COMMANDS, OPCODE, OPCODES, TRANSACTION, decode
+from . import COMMANDS, OPCODE, OPCODES, PART, PART_OPCODES, TRANSACTION, decode
 from .command import Noop
 from .compact import Compact
 from .delete import DeleteRange
@@ -15,13 +15,16 @@ from .move import MoveFirst
 from .put import PutWithOptions
 from .scan import Count, Scan
 from .ttl import Clock, WallClock
+from .two_phase import Finish, GetEpoch, GetFinished
 from .watch import Changes
 
 RANGE_OPCODES = frozenset(OPCODES[command] for command in (DeleteRange, Scan, Count, Changes))
 SINGLE_KEY_OPCODES = frozenset(opcode for opcode, spec in COMMANDS.items() if spec.single_key)
 COMPACT, MOVE_FIRST = OPCODES[Compact], OPCODES[MoveFirst]
 
-_KEYLESS_OPCODES = OPCODES[Noop], OPCODES[Clock], OPCODES[WallClock]
+_KEYLESS_OPCODES = {
+    OPCODES[each] for each in (Noop, Clock, WallClock, Finish, GetEpoch, GetFinished)
+}
 _PUT_WITH_OPTIONS, _DELETE_RANGE = OPCODES[PutWithOptions], OPCODES[DeleteRange]
 
 
@@ -38,6 +41,8 @@ def spans_of(operation: Operation) -> Iterator[Span]:
 
     For a transaction, yield the range of each compare and of each nested operation.
     """
+    if operation[OPCODE] in PART_OPCODES:
+        operation = operation[PART]
     opcode = operation[OPCODE]
     if opcode == TRANSACTION:
         _, compares, then, otherwise = operation
@@ -64,11 +69,11 @@ def spans_of(operation: Operation) -> Iterator[Span]:
 def sharding_error(operation: Operation, space: bytes, sharding: Sharding) -> ErrorCode | None:
     """Return the error code if an operation is not allowed in a sharded space, or else None.
 
-    Leases are not allowed, and all keys of a transaction must have the same shard key (key prefix).
+    Leases are not allowed, and all keys of a compaction or a move must have the same shard key.
     Being in the same region is not enough, because a later split could separate them.
     """
     shard: KeyRange | None = None
-    needs_one_shard = operation[OPCODE] in (TRANSACTION, COMPACT, MOVE_FIRST)
+    needs_one_shard = operation[OPCODE] in (COMPACT, MOVE_FIRST)
     for span in spans_of(operation):
         if span.has_lease:
             return ErrorCode.LEASE_UNSUPPORTED

@@ -36,6 +36,9 @@ REVISIONS_PER_STEP = 10
 VALUE, VERSION, CREATE_REVISION, MOD_REVISION, LEASE, UNCHANGED = range(6)
 """Compare targets. UNCHANGED holds if no key in the range changed after revision `operand`."""
 
+PINNED_RELATION = 1
+"""UNCHANGED has no operator. Clients use this one like the option PINNED of a scan."""
+
 METADATA_TARGETS = frozenset({VERSION, CREATE_REVISION, MOD_REVISION, LEASE})
 
 RELATIONS: tuple[Callable[[Any, Any], bool], ...] = (eq, ne, lt, gt)

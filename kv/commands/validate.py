@@ -15,8 +15,11 @@ from . import (
     LARGE_RESULTS_MAX,
     OPCODE,
     OPCODES,
+    PART,
+    PART_OPCODES,
     SPACE,
     TRANSACTION,
+    TWO_PHASE_OPCODES,
     Cost,
     Kind,
     cost_of,
@@ -35,7 +38,7 @@ from .command import (
 from .imports import IMPORT_COMMANDS
 from .leases import LeaseIds
 from .members import RemoveMember, SetLearner, SetMember, SetOutage
-from .transaction import RELATIONS, UNCHANGED, VALUE, Compare
+from .transaction import RELATIONS, UNCHANGED, VALUE, Compare, Transaction
 from .ttl import WallClock
 
 LIST_LENGTH_MAX = 1_024
@@ -93,6 +96,7 @@ def _schema(opcode: int, limits: SizeLimits | None) -> type[Struct]:
         int: Annotated[int, Meta(ge=0, le=integer_max)],
         Signed: Annotated[int, Meta(ge=-INTEGER_MAX, le=integer_max)],
         LeaseIds: sized(LeaseIds, LIST_LENGTH_MAX),
+        Transaction: sized(tuple, 1 + len(Transaction._fields), minimum=1),
         tuple[Compare, ...]: sized(tuple, LIST_LENGTH_MAX),
         tuple[Command, ...]: sized(tuple, LIST_LENGTH_MAX),
     }
@@ -122,7 +126,9 @@ class Validator:
         self._limits = limits
         self._txn_bytes_max = request_bytes_max(limits.value_bytes_max) - REQUEST_HEADER_BYTES
         self._allowed = _READS if reads else _WRITES
-        self._nestable = (_READS if reads else _DETERMINISTIC) - _WATCHES - _IMPORTS
+        self._nestable = (
+            (_READS if reads else _DETERMINISTIC) - _WATCHES - _IMPORTS - TWO_PHASE_OPCODES
+        )
 
     def first_too_large(self, operations: tuple[Operation, ...], depth: int = 0) -> int | None:
         """Validate a request, and return the index of its first oversized operation, or None.
@@ -152,6 +158,8 @@ class Validator:
                 return index
             if opcode == TRANSACTION and not self._transaction_fits(operation, index, depth + 1):
                 return index
+            if opcode in PART_OPCODES and not self._part_fits(operation[PART], index):
+                return index
             if opcode in _MEMBER_CHANGES:
                 self.changes_members = True
             if opcode in _AUDITED or operation[SPACE] == USERS:
@@ -170,6 +178,13 @@ class Validator:
             )
         if not self._reads:
             raise UnknownOperation(opcode, index)
+
+    def _part_fits(self, part: Operation, index: int) -> bool:
+        if type(part[OPCODE]) is not int or part[OPCODE] != TRANSACTION:
+            raise CodecError("a region's part of a transaction must be a transaction")
+        _check_shape(part)
+        _, *lists = part
+        return max(map(len, lists)) <= LIST_LENGTH_MAX and self._transaction_fits(part, index, 1)
 
     def _transaction_fits(self, operation: Operation, index: int, depth: int) -> bool:
         _, compares, then, otherwise = operation

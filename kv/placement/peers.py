@@ -290,7 +290,9 @@ class LocalPeers:
         elif sealed_index or self._now_ms - local.flushed_at_ms >= SPLIT_FLUSH_MS:
             local.flushed_at_ms = self._now_ms
             region.flushes.start()
-        if record.state is RegionState.SEALING and shard and not sealed_index:
+        transactions = region.machine.transactions
+        is_draining = transactions.is_closing and not transactions.is_drained
+        if record.state is RegionState.SEALING and shard and not (sealed_index or is_draining):
             region.propose_internal([_SEAL])
         return region
 

@@ -12,9 +12,11 @@ from ...messages.codec import CodecError
 from ...messages.errors import ErrorCode
 from ...messages.hello import node_of
 from ...messages.local import ReadIndexRequest, ReadIndexResponse
+from ...messages.notices import decode_notices
 from ...messages.payload import PeerFlags
-from ...messages.peer import SYSTEM_REGION, StoreReport
+from ...messages.peer import SYSTEM_REGION, RegionNotices, StoreReport
 from ...messages.regions import (
+    PREPARED,
     SERVING,
     PeerReport,
     RegionCatalog,
@@ -27,6 +29,7 @@ from ..commands.regions import PlaceRegion
 from ..region.host import Host
 from ..region.region import Region
 from .controller import DOWN_REPORTS, Cluster, Controller
+from .courier import Courier
 from .monitor import ChangeLog, ClusterReports, store_gauges
 from .peers import LocalPeers, StoreSetup
 
@@ -77,6 +80,7 @@ class Placement:
         self._host = host
         self._setup = setup
         self._interval_ms = setup.settings.report_ms
+        self._courier = Courier(regions, host, self._interval_ms)
         self._controller: Controller | None = None
         self._controller_since_ms = 0
         self._changes = ChangeLog(setup.log_event)
@@ -98,8 +102,9 @@ class Placement:
 
     @property
     def is_needed(self) -> bool:
-        """Whether a sharded keyspace exists, or this node still hosts a replica of one."""
-        return bool(self._system.machine.catalog.regions.spaces or self.peers)
+        """Whether a sharded keyspace exists, or this node still has something left of one."""
+        machine = self._system.machine
+        return bool(machine.catalog.regions.spaces or self.peers or machine.transactions.decisions)
 
     def reports(self) -> list[PeerReport]:
         """Return the latest status report of each peer on this store."""
@@ -155,10 +160,14 @@ class Placement:
             jitter_ms = crc32(b"%d" % self._now_ms) % (2 * delay_ms + 1)
             self._confirm_at_ms = self._now_ms + delay_ms + jitter_ms
 
-    def on_report(self, message: StoreReport) -> None:
-        """Pass another store's report to the controller, if it runs on this node."""
+    def on_report(self, message: StoreReport | RegionNotices) -> None:
+        """Pass another store's report to the controller, or its notices to the courier."""
         try:
-            self._on_status(message.source, decode_status(message.status))
+            if isinstance(message, StoreReport):
+                self._on_status(message.source, decode_status(message.status))
+            else:
+                for target, notice in decode_notices(message.notices):
+                    self._courier.receive(target, notice)
         except CodecError as error:
             self._setup.log_event(
                 "bad_report", "warning", node=node_of(message.source), reason=error
@@ -187,6 +196,7 @@ class Placement:
         """
         self._now_ms = now_ms
         self._confirm(now_ms)
+        self._courier.turn()
         if self._confirmed_ms is None:
             # The peers already serve, so operators must see them even without a system quorum.
             if self.peers.is_report_due or now_ms - self._reported_ms >= self._interval_ms:
@@ -239,7 +249,13 @@ class Placement:
 
     def _report(self) -> None:
         catalog, system = self.catalog, self._system
-        self._reports = self.peers.reports(catalog)
+        # A region that waits for another cannot be sealed, so that must not be decided yet.
+        self._reports = [
+            each._replace(flags=each.flags & ~PREPARED)
+            if each.region in self._courier.stuck
+            else each
+            for each in self.peers.reports(catalog)
+        ]
         self.peers.is_report_due = False
         self._reported_ms, self._reported_to = self._now_ms, system.replica.role.leader_id
         records = filter(None, (catalog.regions.get(report.region) for report in self._reports))

@@ -107,9 +107,10 @@ class Reads:
             return 0
         values: list[Any] = []
         size = refused = 0
+        is_stale = request.consistency == STALE
         for operation in request.operations:
             try:
-                if machine.shard and (code := machine.read_error(operation)):
+                if machine.shard and (code := machine.read_error(operation, is_stale=is_stale)):
                     raise Rejected(code)  # noqa: TRY301 - like the command's own errors
                 value = decode(operation).apply(view)
                 if hasattr(value, "__next__"):  # such a command is alone in its request

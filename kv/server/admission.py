@@ -2,6 +2,7 @@
 
 from collections import Counter
 from collections.abc import Mapping
+from typing import Any
 
 from ...messages.access import OPERATOR, PASSWORD_BYTES, SALT_DIGITS, digest_of, matches_any
 from ...messages.client import (
@@ -23,9 +24,10 @@ from ...messages.payload import SessionOpen, SessionWrite
 from ...messages.peer import SYSTEM_REGION
 from ...messages.regions import RegionState
 from ..audit.auditor import Auditor
-from ..commands import COMMANDS, OPCODE, OPCODES, decode, specs_in
+from ..commands import COMMANDS, OPCODE, OPCODES, PART_OPCODES, decode, specs_in
 from ..commands.leases import Renew, Revoke
 from ..commands.spans import region_error
+from ..commands.two_phase import Prepare
 from ..commands.validate import SizeLimits, UnknownOperation, Validator
 from ..commands.watch import Changes
 from ..region.host import Limits, Outbox, SystemReplica
@@ -293,9 +295,26 @@ class Admission:
         for index, operation in enumerate(operations) if level < self._highest_level else ():
             if any(spec.feature_level > level for spec in specs_in(operation)):
                 return index, ErrorCode.UNSUPPORTED
+        is_part = operations and operations[0][OPCODE] in PART_OPCODES  # it is alone in its request
+        if is_part and not self._can_reach_others(operations[0]):
+            return 0, ErrorCode.OVERLOADED
         if replica.id != SYSTEM_REGION:
             return self._check_sharded_write(replica, user, operations)
         return self._first_denied(replica, user, operations) if user else None
+
+    def _can_reach_others(self, operation: Operation) -> bool:
+        """Return whether the other regions of a Prepare or a Decide have started.
+
+        One that has not might never reply to a notice, which would keep keys locked forever.
+        """
+        command: Any = decode(operation)
+        catalog = self.system.machine.catalog.regions
+        for region in [command.decider] if type(command) is Prepare else command.participants:
+            record = catalog.regions.get(region)
+            is_pending = record is not None and record.state is RegionState.PENDING
+            if is_pending or not 0 <= region <= catalog.last_region:
+                return False
+        return True
 
     def _may_serve(self, replica: Replica, user: bytes | None) -> bool:
         """Return whether a region of a sharded space may accept a user's requests right now.

@@ -48,7 +48,14 @@ from ...messages.local import (
     ToServer,
     TransferLeadership,
 )
-from ...messages.peer import SYSTEM_REGION, StateChunk, StateRequest, StoreRemoved, StoreReport
+from ...messages.peer import (
+    SYSTEM_REGION,
+    RegionNotices,
+    StateChunk,
+    StateRequest,
+    StoreRemoved,
+    StoreReport,
+)
 from ..audit.auditor import Auditor
 from ..placement.peers import StoreSetup
 from ..placement.placement import CONFIRMATION, Placement
@@ -239,7 +246,7 @@ class Server:
             self.system.request_turn()
         elif isinstance(message, (LogStatus, RaftView)):
             self._admin.on_raft(message)
-        elif isinstance(message, StoreReport):
+        elif isinstance(message, (StoreReport, RegionNotices)):
             self.placement.on_report(message)
         elif isinstance(message, (PeerStopped, StoreRemoved)):
             self.placement.peers.on_message(message)

@@ -52,8 +52,10 @@ from ..audit.trail import AuditTrail
 from ..auth import Authorizer
 from ..commands import FEATURE_LEVEL, OPCODE, PUT, TRANSACTION, Cost, cost_of, decode, revision_of
 from ..commands.command import NAME_BYTES_MAX, Rejected, Sliced, complete, execute
+from ..commands.footprint import footprint_of
 from ..commands.spans import region_error
 from ..commands.transaction import METADATA_TARGETS, Compare
+from ..commands.two_phase import GetFinished
 from ..commands.watch import Changes
 from . import index
 from .hash import SCRUB_INTERVAL_MS, HashChain
@@ -61,6 +63,7 @@ from .keyspace import Keyspaces
 from .leases import LeaseTable, encode_lease
 from .sessions import SESSION_IDLE_MS, Session, Sessions
 from .system import Catalog, Revisions
+from .transactions import Transactions
 from .txn import ReadView, WriteTxn
 
 Response = SessionOpened | WriteResponse | Sealed | ErrorResponse
@@ -80,6 +83,9 @@ EXPIRED_KEYS_MAX = 1_000
 Expiring leases has a separate limit of the same size. If more keys are due, the leader immediately
 proposes another entry.
 """
+
+LOCKED_EXPIRY_MS = 100
+"""How often an idle leader checks for expired keys while locks may keep it from deleting them."""
 
 EXPIRY_STEPS = 10
 """Expiring one key or lease costs as much as visiting this many keys."""
@@ -166,6 +172,7 @@ class StateMachine:
         self.is_sealed = False
         self.deadlines = index.DeadlineBounds()
         self.sessions = Sessions(session_idle_ms)
+        self.transactions = Transactions()
         self.hashes = HashChain(scrub_interval_ms, self.applied_index)
         self.operations_executed = 0
         self.trail = AuditTrail()
@@ -209,6 +216,7 @@ class StateMachine:
             )
         self.leases = LeaseTable(self.keyspaces[INDEX_DATABASE], meta.leases)
         self.deadlines = index.DeadlineBounds(meta.earliest_deadline_ms)
+        self.transactions = Transactions(meta.transactions)
         self.sessions = Sessions.load(meta.sessions, session_idle_ms)
         self.hashes = HashChain(
             scrub_interval_ms, self.applied_index, meta.state_hash, meta.scrub_position
@@ -240,6 +248,7 @@ class StateMachine:
                 shard=self.shard,
                 backups=backups,
                 outages=outages,
+                transactions=self.transactions.dump(),
             )
         )
 
@@ -252,7 +261,7 @@ class StateMachine:
         """The latest applied Raft membership."""
         return self.applied.membership
 
-    def read_error(self, operation: Operation) -> ErrorCode | None:
+    def read_error(self, operation: Operation, *, is_stale: bool = False) -> ErrorCode | None:
         """Return the error with which a region of a sharded space must refuse a read, if any.
 
         A sealed region still serves past revisions, but not the current state. This is checked
@@ -262,9 +271,11 @@ class StateMachine:
         assert self.shard is not None
         if code := region_error(operation, self.shard):
             return code
-        if not self.is_sealed:
+        if self.transactions.locks and not is_stale:
+            footprint = footprint_of([decode(operation)], self.shard.sharding)
+            return ErrorCode.LOCKED if self.transactions.is_locked(footprint) else None
+        if not self.is_sealed or type(command := decode(operation)) is GetFinished:
             return None
-        command = decode(operation)
         revision = command.after + 1 if isinstance(command, Changes) else revision_of(operation)
         return None if 0 < revision <= self.revision else ErrorCode.REGION_SEALED
 
@@ -291,6 +302,8 @@ class StateMachine:
         result is None if nothing is waiting to expire.
         """
         timeout_ms, earliest_ms = self.sessions.clock_interval_ms, self.deadlines.earliest_ms
+        if earliest_ms and self.transactions.locks:
+            earliest_ms = max(earliest_ms, self.sessions.clock_ms + LOCKED_EXPIRY_MS)
         lease_ms = None if self.catalog.backups.is_importing else self.leases.next_expiry_ms
         for due_ms in (lease_ms and lease_ms + lease_grace_ms, earliest_ms and earliest_ms + 1):
             if due_ms is not None:
@@ -495,6 +508,8 @@ class StateMachine:
         for row_key in (yield from self.deadlines.take_due(keyspace, now_ms, limit)):
             txn = WriteTxn(self, None, now_ms)
             space_id, key = index.attachment_in(row_key)
+            if self.shard and self.transactions.delays_expiry(key, now_ms):
+                continue
             if space := self.catalog.space_by_id(space_id):
                 txn.keys(space.name).delete(key)
             else:  # the space was dropped, and only the index row is left
@@ -551,8 +566,14 @@ class StateMachine:
         self._deleted_below = self.revision
 
     def seal(self) -> None:
-        """Make the region read-only after the current log entry, for a split or a drop."""
+        """Make the region read-only after the current log entry, for a split or a drop.
+
+        If transactions still depend on the region, only close it to new ones.
+        """
         assert self.shard is not None
+        self.transactions.close()
+        if not self.transactions.is_drained:
+            return
         self.shard = self.shard._replace(sealed_index=self.applied_index + 1)
         self.is_sealed = True
 
@@ -590,6 +611,11 @@ class StateMachine:
                 return ErrorResponse(session_id, expected, ErrorCode.UNACKNOWLEDGED, "")
             if budget.total and budget.is_exhausted(session_id, new_operations[0]):
                 return ErrorResponse(session_id, expected, ErrorCode.OVERLOADED, "")
+            transactions = self.transactions
+            if (transactions.locks or transactions.waiters) and transactions.delays_writes(
+                session_id, new_operations, self.sessions.clock_ms
+            ):
+                return ErrorResponse(session_id, expected, ErrorCode.LOCKED, "")
             yield from self._execute(session, new_operations, request, budget)
             resume_at = session.last_sequence + 1
             if resume_at < expected + len(new_operations):

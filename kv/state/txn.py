@@ -231,6 +231,7 @@ class WriteTxn(ReadView):
     """
 
     # Most writes change only one key, so the rarely used attributes have class-level defaults.
+    has_limits = True
     dropped_databases: tuple[int, ...] = ()
     appended: tuple[tuple[Keyspace, bytes], ...] = ()
     _deferred: tuple[Callable[[], None], ...] = ()
@@ -308,6 +309,10 @@ class WriteTxn(ReadView):
         # The first append to a key copies its value. After a rollback, the next one does so again.
         self.steps += sum(keyspace.size(key) for keyspace, key in self.appended) // STEP_BYTES
 
+    def lift_limits(self) -> None:
+        """Ignore the leader's settings, which may have changed since the writes were prepared."""
+        self.has_limits = False
+
     def check_quota(self) -> None:
         """Reject the operation if a NOSPACE alarm is active."""
         if self.catalog.is_out_of_space:
@@ -317,7 +322,7 @@ class WriteTxn(ReadView):
         """Reject this transaction if its writes have grown a keyspace beyond `bytes_max` bytes."""
         dropped = [self.machine.keyspaces[database] for database in self.dropped_databases]
         for keyspace, counter in self.written.items():
-            is_over = counter is _KEYS and keyspace.live_bytes > bytes_max
+            is_over = self.has_limits and counter is _KEYS and keyspace.live_bytes > bytes_max
             if is_over and keyspace not in dropped and keyspace.growth_in(self.revision + 1) > 0:
                 raise Rejected(ErrorCode.SPACE_QUOTA_EXCEEDED, bytes_max)
 
@@ -452,6 +457,8 @@ class SpaceWriter(SpaceReader):
 
     @property
     def value_bytes_max(self) -> int:
+        if not self._txn.has_limits:
+            return self._space.value_bytes_max
         return min(self._space.value_bytes_max, self._txn.machine.settings.value_bytes_max)
 
     def size(self, key: bytes) -> int:

@@ -35,27 +35,23 @@ def clerk(cluster):
 
 
 @pytest.mark.parametrize("first", ["", "plain", "sharded"])
-def test_a_transaction_cannot_combine_a_sharded_space_with_another(clerk, first):
+def test_a_transaction_can_combine_a_sharded_space_with_another(clerk, first):
     clerk.create_space("plain")
     spaces = [first, "plain" if first == "sharded" else "sharded"]
 
-    with pytest.raises(CrossShard, match="space 'sharded'"):
-        clerk.txn(then=[op.in_space(name, op.put("a/k", "v")) for name in spaces])
-    with pytest.raises(CrossShard):
-        clerk.transact(lambda txn: [txn.space(name).get("a/k") for name in spaces])
+    clerk.txn(then=[op.in_space(name, op.put("a/k", first)) for name in spaces])
 
-    assert not any(clerk.space(name).exists("a/k") for name in spaces)
+    values = clerk.transact(lambda txn: [txn.space(name).get("a/k", None) for name in spaces])
+    assert values == [first.encode()] * 2
 
 
 def test_a_cross_shard_error_names_the_shard_keys_and_gives_advice_that_fits(clerk):
     space = clerk.space("sharded")
 
-    with pytest.raises(CrossShard, match=r"b'a/' and .*b'b/'.*`batch`"):
-        space.put_many({"a/1": "", "a/2": "", "b/1": ""})
-    with pytest.raises(CrossShard, match=r"b'a/' and .*b'b/'.*`batch`"):
-        space.get_many(["a/1", "b/1"])
-    with pytest.raises(CrossShard, match=r"b'a/' and .*b'b/'.*a fence"):
-        space.txn([op.missing("a/1")], [op.put("b/1", "")])
+    with pytest.raises(CrossShard, match=r"b'a/' and .*b'b/'.*without revisions"):
+        space.get_many(["a/1", "b/1"], revision=1)
+    with pytest.raises(CrossShard, match=r"all keys.*without revisions"):
+        space.txn([op.unchanged(1)], [op.put("b/1", "")])
     with pytest.raises(CrossShard, match=r"range \[b'a', b'b'\).*cursor"):
         space.watch(prefix="a", after=1).poll(30)
     with pytest.raises(CrossShard, match=r"all keys.*without revisions"):
@@ -81,7 +77,7 @@ def test_a_clerk_notices_that_another_has_replaced_the_space(cluster, clerk):
             space.get("b/1")
         other.create_space("sharded", sharded=True)
         with pytest.raises(CrossShard):
-            space.put_many(pair)
+            space.count(revision=1)
         other.drop_space("sharded")
         other.create_space("sharded")
 

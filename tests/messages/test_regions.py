@@ -9,6 +9,7 @@ from hypothesis import strategies as st
 
 from kvorum.messages.codec import CodecError, encode
 from kvorum.messages.envelope import Envelope, unpack_messages
+from kvorum.messages.notices import Notice, NoticeKind, decode_notices, encode_notices
 from kvorum.messages.packing import pack
 from kvorum.messages.peer import Heartbeat
 from kvorum.messages.regions import (
@@ -26,6 +27,7 @@ from kvorum.messages.regions import (
     encode_status,
     intersection,
     peer_id,
+    union,
 )
 
 keys = st.lists(st.sampled_from([b"a", b"/", b"0", b"\0", b"\xff"]), max_size=4).map(b"".join)
@@ -118,3 +120,15 @@ def test_the_descendants_of_a_region_include_its_grandchildren():
     catalog = RegionCatalog(regions={record.id: record for record in records})
 
     assert {record.id for record in catalog.descendants(1)} == {2, 3, 4}
+
+
+def test_a_union_merges_touching_ranges_and_drops_empty_ones():
+    ranges = [(b"x", b"y"), (b"b", b"c"), (b"a", b"b"), (b"m", b"k"), (b"w", b"")]
+    assert union(ranges) == ((b"a", b"c"), (b"w", b""))
+
+
+def test_notices_are_validated():
+    notice = Notice(NoticeKind.RESOLVE, 2**62, 3, 1)
+    assert decode_notices(encode_notices([(7, notice)])) == [(7, notice)]
+    with pytest.raises(CodecError):
+        decode_notices(encode_notices([(7, notice._replace(transaction=-1))]))

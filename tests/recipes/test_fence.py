@@ -2,7 +2,7 @@
 
 import pytest
 
-from kvorum import CrossShard, op
+from kvorum import op
 
 SPACES = ["", "first", "second"]
 
@@ -36,11 +36,10 @@ def test_fence_guards_every_unsharded_space(clerk, home, recipe):
 
 
 @pytest.mark.parametrize("home", ["", "first"])
-def test_fenced_write_to_a_sharded_space_is_refused(clerk, home):
+def test_fence_guards_a_write_to_a_sharded_space(clerk, home):
     sharded = clerk.space("sharded")
     with clerk.space(home).lock("name") as lock:
-        fenced = op.txn(when=[lock.fence], then=[op.put("key", "")], timeout=10)
-        for request in (fenced, fenced, op.txn(then=[fenced])):  # at first, the routes are unknown
-            with pytest.raises(CrossShard):
-                sharded.call(request)
-            assert not sharded.exists("key")
+        fence = lock.fence
+        assert sharded.txn(when=[fence], then=[op.put("key", "held")]).succeeded
+    assert not sharded.txn(when=[fence], then=[op.put("key", "lost")]).succeeded
+    assert sharded.get("key") == b"held"

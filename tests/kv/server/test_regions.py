@@ -161,12 +161,12 @@ def test_requests_for_a_region_that_is_not_hosted_are_refused(server, region, co
         (DeleteRange(Bound(b"x"), Bound(b""), SPACE), ErrorCode.WRONG_REGION),
         (PutWithOptions(KEY, Value(b""), 5, 0, 0, SPACE), ErrorCode.LEASE_UNSUPPORTED),
         (
-            Transaction((), (Delete(Key(b"a/"), SPACE), Delete(Key(b"b/"), SPACE)), ()),
-            ErrorCode.CROSS_SHARD,
+            Transaction((), (Delete(Key(b"a/"), SPACE), Delete(Key(b"y/"), SPACE)), ()),
+            ErrorCode.WRONG_REGION,
         ),
         (Seal(), ErrorCode.CROSS_SHARD),
     ],
-    ids=["other key", "other range", "lease", "two shard keys", "seal"],
+    ids=["other key", "other range", "lease", "two regions", "seal"],
 )
 def test_a_region_does_not_rely_on_clients_to_route_writes(server, command, code):
     server.on_frame(b"clerk", encode(WriteRequest(5, 1, 1, (encode_operation(command),), 7)))

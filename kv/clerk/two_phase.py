@@ -1,0 +1,308 @@
+"""The clerk's side of a transaction across regions (docs/transactions.md).
+
+The protocol is written as generators. They yield either requests, which are sent in parallel and
+come back as a list of outcomes, or a number of seconds to sleep.
+"""
+
+from collections.abc import Generator, Iterable
+from random import Random
+from typing import Any, NamedTuple, Protocol, TypeVar
+
+from ...messages.errors import ErrorCode
+from ...messages.peer import SYSTEM_REGION
+from ..commands import encode, is_write
+from ..commands.command import Command, Key, Name, Noop
+from ..commands.get import Get
+from ..commands.transaction import Transaction
+from ..commands.two_phase import Decide, Finish, GetEpoch, GetFinished, Prepare, Vote
+from .follow_up import follow_up
+from .outcomes import Failed, Ok, Outcome, Unknown, rejected
+from .txn_plan import Condition, Part, Plan, SpanRoutes, commands_in
+from .writer import SESSION_BITS
+
+T = TypeVar("T")
+
+CONTACT_S = 1.0
+"""A region that has not responded for this long is probed before any key is locked.
+
+Otherwise each transaction with a region that is down would lock keys in the healthy ones.
+"""
+
+TURN_S, PAUSE_S_MAX = 0.003, 0.1
+"""How long to wait for each request that is ahead in a region's queue, and at most."""
+
+RESERVE_S = 0.5
+"""No retry starts this close to the deadline, where it could end with an unknown outcome."""
+
+FINISH_S = 1.0
+"""The least time for unlocking, even if the call's deadline has passed."""
+
+_RETRIED = {ErrorCode.LOCKED, ErrorCode.CONFLICT, ErrorCode.REGION_BUSY, ErrorCode.SESSION_EXPIRED}
+
+
+class Send(NamedTuple):
+    """A read or a write for one region."""
+
+    region: int
+    command: Command
+    deadline: float
+
+
+class Contact(NamedTuple):
+    """A region's epoch, and when the region last responded."""
+
+    epoch: int
+    at: float
+
+
+Steps = Generator[list[Send] | float, Any, T]
+
+
+class Context(Protocol):
+    """What the transactions of one clerk share."""
+
+    now: float
+    random: Random
+    contacts: dict[int, Contact]
+
+
+class Refused(Exception):  # noqa: N818 - an expected outcome
+    """A request failed, and the transaction has not committed."""
+
+    def __init__(self, failure: Failed | Unknown, region: int = 0) -> None:
+        super().__init__(failure)
+        limit = failure.limit if isinstance(failure, Failed) else 0
+        self.failure = Failed(failure.code, limit, region)
+
+
+class TwoPhaseCommit:
+    """Runs one transaction, in as many attempts as its deadline allows.
+
+    Attributes:
+        is_in_doubt: Whether the transaction may have written something.
+    """
+
+    def __init__(
+        self, context: Context, transaction: Transaction, routes: SpanRoutes, deadline: float
+    ) -> None:
+        self.is_in_doubt = False
+        self._context = context
+        self._transaction = transaction
+        self._routes = routes
+        self._deadline = deadline
+        self._retry_until = deadline - min(RESERVE_S, (deadline - context.now) / 2)
+        self._has_writes = any(is_write(encode(each)) for each in commands_in((transaction,)))
+        self._seen: dict[Condition, bool] = {}
+        self._is_contended = False
+        self._id = 0  # of the current attempt
+        self._to_release: dict[int, None] = {}  # the regions where it has locks or is queued
+
+    def run(self) -> Steps[Outcome]:
+        """Return the transaction's outcome. A failure names the region that caused it."""
+        pause_s, is_behind_writes = 0.0, self._has_writes
+        while True:
+            self._id = self._context.random.getrandbits(SESSION_BITS)
+            try:
+                if is_behind_writes:
+                    yield from self._follow_earlier_writes()
+                    is_behind_writes = False
+                outcome = yield from self._attempt()
+            except Refused as refused:
+                outcome = refused.failure
+            yield from self._finish(self._to_release, is_committed=False)
+            if not isinstance(outcome, Failed) or outcome.code not in _RETRIED:
+                return outcome
+            if not (yield from self._pause(pause_s)):
+                return Failed(ErrorCode.CONFLICT)
+            pause_s = min(2 * pause_s + TURN_S, PAUSE_S_MAX)
+
+    def _follow_earlier_writes(self) -> Steps[None]:
+        """Wait for this clerk's ordinary writes, which travel in other sessions."""
+        routes = (route for covering in self._routes.values() for route in covering)
+        busy = {route.region for route in routes if route.writes} - {SYSTEM_REGION}
+        yield from self._ask(dict.fromkeys(sorted(busy), Noop()))
+
+    def _attempt(self) -> Steps[Outcome]:
+        plan = Plan(self._transaction, self._routes, self._seen)
+        # All transactions wait for regions in this order, so none waits for another in a cycle.
+        *participants, decider = regions = sorted(plan.parts, reverse=True)
+        epoch = (yield from self._probe(regions, decider)) if participants else 0
+        votes = yield from self._prepare(plan, participants, decider, epoch)
+        if (settled := self._count(plan, votes)) is not None:
+            return settled
+
+        rejections = (Vote(*vote.value).rejection for vote in votes.values())
+        part, rejection = plan.parts[decider], next(filter(None, rejections), None)
+        if rejection:  # it counts only if the decider's compares confirm the branch
+            part, participants = Part(part.compares), []
+        command = Decide(self._id, tuple(participants), epoch, part.failing, part.transaction)
+        decision = yield from self._decide(
+            decider, command, writes=self._has_writes and not rejection
+        )
+        if isinstance(decision, Unknown):
+            return decision._replace(region=decider)
+        if (settled := self._count(plan, {decider: decision})) is not None:
+            return settled
+        if rejection:
+            return rejected(*rejection)
+        return (yield from self._complete(plan, decider, decision))
+
+    def _probe(self, regions: list[int], decider: int) -> Steps[int]:
+        """Check that the regions are up, and return the decider's epoch."""
+        contacts, since = self._context.contacts, self._context.now - CONTACT_S
+        epochs = {n: contacts[n].epoch for n in regions if n in contacts and contacts[n].at > since}
+        results = yield from self._ask({n: GetEpoch() for n in regions if n not in epochs})
+        for region, result in results.items():
+            epochs[region] = result.value
+            contacts[region] = Contact(result.value, self._context.now)
+        return epochs[decider]
+
+    def _prepare(
+        self, plan: Plan, participants: list[int], decider: int, epoch: int
+    ) -> Steps[dict[int, Ok]]:
+        """Lock the participants' keys: all at once, or after a conflict, region by region."""
+        parts = {region: plan.parts[region] for region in participants}
+        commands: dict[int, Command] = {
+            region: Prepare(self._id, decider, epoch, part.failing, part.transaction)
+            for region, part in parts.items()
+        }
+        if len(commands) > 1 and not self._is_contended:
+            return (yield from self._ask(commands))
+        votes = {}
+        for region, command in commands.items():
+            outcome = yield from self._await_turn(region, command)
+            if not isinstance(outcome, Ok):
+                raise Refused(outcome, region)
+            votes[region] = outcome
+            if Vote(*outcome.value).failing != parts[region].failing:
+                break
+        return votes
+
+    def _decide(self, decider: int, command: Decide, *, writes: bool) -> Steps[Ok | Unknown]:
+        self.is_in_doubt = writes
+        outcome = yield from self._await_turn(decider, command)
+        if isinstance(outcome, Unknown) and writes:
+            self._to_release.clear()  # only the decider may release the locks now
+            return outcome
+        self.is_in_doubt = False
+        if not isinstance(outcome, Ok):
+            self._context.contacts.pop(decider, None)  # its epoch may have changed
+            raise Refused(outcome, decider)
+        return outcome
+
+    def _count(self, plan: Plan, votes: dict[int, Ok]) -> Outcome | None:
+        """Return how the attempt ends, or None if all compares had the expected results."""
+        outcome: Outcome | None = None
+        for region, vote in votes.items():
+            part, failing = plan.parts[region], Vote(*vote.value).failing
+            if failing == part.failing:
+                continue
+            for index, compare in enumerate(part.compares):
+                self._seen[region, compare] = index not in failing
+            corrected = Plan(self._transaction, self._routes, self._seen)
+            if corrected.is_settled_by(region, part):
+                return Ok(corrected.result({}), vote.revision)
+            outcome = Failed(ErrorCode.CONFLICT)
+        return outcome
+
+    def _complete(self, plan: Plan, decider: int, decision: Ok) -> Steps[Outcome]:
+        """Have the participants apply a committed transaction, and collect its results."""
+        self.is_in_doubt = self._has_writes
+        participants = [region for region in plan.parts if region != decider]
+        outcomes = yield from self._finish(participants, is_committed=True)
+        applied = {decider: Ok(Vote(*decision.value).result, decision.revision)}
+        results = {}
+        try:
+            for region, outcome in zip(participants, outcomes, strict=True):
+                if plan.parts[region].then:
+                    applied[region] = yield from self._result_of_finish(region, outcome)
+            for region, (result, _) in applied.items():
+                _, results[region] = yield from self._read_rest(region, plan.parts[region], result)
+        except Refused as refused:
+            if self._has_writes:
+                return Unknown(refused.failure.code, refused.failure.region)
+            raise
+        first = decider if plan.first_region is None else plan.first_region
+        return Ok(plan.result(results), applied[first].revision)
+
+    def _finish(self, regions: Iterable[int], *, is_committed: bool) -> Steps[list[Outcome]]:
+        deadline = self._context.now + FINISH_S
+        if is_committed:
+            deadline = self._deadline = max(deadline, self._deadline)
+        sends = [Send(each, Finish(self._id, int(is_committed)), deadline) for each in regions]
+        self._to_release.clear()
+        outcomes: list[Outcome] = (yield sends) if sends else []
+        return outcomes
+
+    def _result_of_finish(self, region: int, outcome: Outcome) -> Steps[Ok]:
+        if not (isinstance(outcome, Ok) and outcome.value):  # the decider's notice came first
+            outcome = (yield from self._ask({region: GetFinished(self._id)}))[region]
+        if not outcome.value:
+            raise Refused(Failed(ErrorCode.SESSION_EXPIRED), region)
+        return Ok(*outcome.value)
+
+    def _read_rest(self, region: int, part: Part, result: object) -> Steps[Any]:
+        reads, value = follow_up(encode(part.transaction), result), None
+        while True:
+            try:
+                command = reads.send(value)
+            except StopIteration as stop:
+                return stop.value
+            value = (yield from self._ask({region: command}))[region].value
+
+    def _await_turn(self, region: int, command: Command) -> Steps[Outcome]:
+        """Send a command, and repeat it while its keys are locked."""
+        while True:
+            (outcome,) = yield from self._send({region: command})
+            if not isinstance(outcome, Failed) or outcome.code is not ErrorCode.LOCKED:
+                return outcome
+            if not (yield from self._pause(TURN_S * outcome.limit)):
+                return outcome
+
+    def _ask(self, commands: dict[int, Command]) -> Steps[dict[int, Ok]]:
+        """Send commands in parallel, and raise `Refused` unless all succeed."""
+        outcomes = yield from self._send(commands)
+        results = {}
+        for region, outcome in zip(commands, outcomes, strict=True):
+            if not isinstance(outcome, Ok):
+                raise Refused(outcome, region)
+            results[region] = outcome
+        return results
+
+    def _send(self, commands: dict[int, Command]) -> Steps[list[Outcome]]:
+        sends = [Send(region, command, self._deadline) for region, command in commands.items()]
+        outcomes: list[Outcome] = (yield sends) if sends else []
+        for (region, command, _), outcome in zip(sends, outcomes, strict=True):
+            is_queued = isinstance(outcome, Failed) and outcome.code is ErrorCode.LOCKED
+            is_prepared = (
+                isinstance(outcome, Ok)
+                and type(command) is Prepare
+                and Vote(*outcome.value).failing == command.failing
+            )
+            self._is_contended |= is_queued
+            if is_queued or is_prepared:
+                self._to_release[region] = None
+        return outcomes
+
+    def _pause(self, seconds: float) -> Steps[bool]:
+        """Sleep before a retry. Return False, without sleeping, if there is no time for one."""
+        seconds = min(seconds, PAUSE_S_MAX) * self._context.random.uniform(0.5, 1)
+        if self._context.now + seconds >= self._retry_until:
+            return False
+        yield seconds
+        return True
+
+
+def sleep(seconds: float) -> Steps[None]:
+    """Wait, as a task of its own."""
+    yield seconds
+
+
+def find_sharded(spaces: list[bytes], deadline: float) -> Steps[list[bytes]]:
+    """Return those of the spaces that the system region reports to be sharded."""
+    outcomes = yield [Send(SYSTEM_REGION, Get(Key(b"?"), space=Name(s)), deadline) for s in spaces]
+    return [
+        space
+        for space, outcome in zip(spaces, outcomes, strict=True)
+        if isinstance(outcome, Failed) and outcome.code is ErrorCode.SHARDED
+    ]

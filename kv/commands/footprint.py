@@ -1,0 +1,66 @@
+"""The keys that commands read and write in one region, for finding conflicts with locks."""
+
+from bisect import bisect_left
+from collections.abc import Iterable, Iterator
+from typing import NamedTuple
+
+from ...messages.history import KeyRange
+from ...messages.regions import Sharding, intersection, union
+from . import COMMANDS, OPCODES, Kind, encode
+from .command import Command
+from .scan import Scan
+from .spans import spans_of
+from .transaction import Transaction
+
+
+class Footprint(NamedTuple):
+    """Two sets of keys, each as sorted and disjoint ranges."""
+
+    reads: tuple[KeyRange, ...]
+    writes: tuple[KeyRange, ...]
+
+    def conflicts_with(self, other: "Footprint") -> bool:
+        """Return whether one of the two writes a key that the other reads or writes."""
+        return (
+            _overlap(self.writes, other.writes)
+            or _overlap(self.writes, other.reads)
+            or _overlap(self.reads, other.writes)
+        )
+
+
+def footprint_of(commands: Iterable[Command], sharding: Sharding | None = None) -> Footprint:
+    """Return the current keys that commands may touch. Reading the history touches none.
+
+    With `sharding`, a scan counts as reading its first shard key in full. A clerk may go on to read
+    that shard key at the scan's revision, which must therefore include all committed transactions.
+    """
+    ranges: dict[Kind, list[KeyRange]] = {kind: [] for kind in Kind}
+    for kind, keys in _accesses(commands, sharding):
+        ranges[kind].append(keys)
+    return Footprint(union(ranges[Kind.READ]), union(ranges[Kind.WRITE]))
+
+
+def _accesses(
+    commands: Iterable[Command], sharding: Sharding | None
+) -> Iterator[tuple[Kind, KeyRange]]:
+    for command in commands:
+        if type(command) is Transaction:
+            for compare in command.compares:
+                yield Kind.READ, (compare.start, compare.end)
+            yield from _accesses((*command.then, *command.otherwise), sharding)
+        elif not getattr(command, "revision", 0):
+            for span in spans_of(encode(command)):
+                yield COMMANDS[OPCODES[type(command)]].kind, span.keys
+            if sharding and type(command) is Scan:
+                yield Kind.READ, sharding.shard_range(command.start)
+
+
+def _overlap(first: tuple[KeyRange, ...], second: tuple[KeyRange, ...]) -> bool:
+    if len(first) > len(second):
+        first, second = second, first
+    for keys in first:
+        index = bisect_left(second, keys)
+        for neighbor in second[max(0, index - 1) : index + 1]:
+            if intersection(keys, neighbor):
+                return True
+    return False

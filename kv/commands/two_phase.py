@@ -1,0 +1,93 @@
+"""The commands of a transaction across regions. docs/transactions.md describes the protocol.
+
+A *part* is what one region does for such a transaction. The clerk has already chosen the branch, so
+a part runs its `then` commands if exactly the compares at the indexes `failing` are false. Its
+`otherwise` commands never run, but the user needs permission for them.
+"""
+
+from typing import TYPE_CHECKING, Any, NamedTuple
+
+from .command import Sliced
+from .transaction import Transaction
+
+if TYPE_CHECKING:
+    from ..state.txn import ReadView, WriteTxn
+
+
+class Vote(NamedTuple):
+    """A region's response to its part."""
+
+    failing: tuple[int, ...]  # the compares that are false; nothing happened unless as expected
+    rejection: tuple[int, int] | None = None  # of Prepare: the error with which the part would fail
+    result: Any = None  # of Decide: the part's result
+
+
+class Prepare(NamedTuple):
+    """Lock a part's keys until its transaction is decided, and return a `Vote`."""
+
+    transaction: int
+    decider: int
+    epoch: int  # the decider's
+    failing: tuple[int, ...]
+    part: Transaction
+
+    def apply(self, txn: "WriteTxn") -> Sliced[Vote]:
+        return txn.machine.transactions.prepare(self, txn)
+
+
+class Decide(NamedTuple):
+    """Apply a part and record that the transaction has committed. Returns a `Vote`.
+
+    Nothing is recorded if there are no `participants`.
+    """
+
+    transaction: int
+    participants: tuple[int, ...]
+    epoch: int  # 0 if the transaction holds no locks
+    failing: tuple[int, ...]
+    part: Transaction
+
+    def apply(self, txn: "WriteTxn") -> Sliced[Vote]:
+        return txn.machine.transactions.decide(self, txn)
+
+
+class Finish(NamedTuple):
+    """Apply or discard a prepared part, and unlock its keys.
+
+    Returns `(result, revision)`, or False if this command applied nothing.
+    """
+
+    transaction: int
+    is_committed: int
+
+    def apply(self, txn: "WriteTxn") -> Sliced[Any]:
+        return txn.machine.transactions.finish(self, txn)
+
+
+class HandleNotice(NamedTuple):
+    """Apply a `Notice` from another region. Only a region's leader proposes this command."""
+
+    kind: int
+    transaction: int
+    source: int
+    epoch: int
+
+    def apply(self, txn: "WriteTxn") -> Sliced[None]:
+        txn.admin()
+        return txn.machine.transactions.on_notice(self, txn)
+
+
+class GetEpoch(NamedTuple):
+    """Return the epoch that a transaction must name for this region to decide it."""
+
+    def apply(self, view: "ReadView") -> int:
+        return view.machine.transactions.epoch
+
+
+class GetFinished(NamedTuple):
+    """Return what `Finish` would have, for a part that was applied without its clerk, or None."""
+
+    transaction: int
+
+    def apply(self, view: "ReadView") -> Any:  # noqa: ANN401 - any transaction's result
+        return view.machine.transactions.result_of(self.transaction)

@@ -1,0 +1,153 @@
+"""Carries notices between regions, which lets them finish transactions without the clerk.
+
+Nothing here is replicated or acknowledged. A leader repeats a notice for as long as it has the lock
+or the decision that the notice is about.
+"""
+
+from collections import defaultdict
+from collections.abc import Iterator, Mapping
+
+from ...messages.notices import Addressed, Notice, NoticeKind, encode_notices
+from ...messages.peer import SYSTEM_REGION, RegionNotices
+from ...messages.regions import RegionState
+from ..commands import encode
+from ..commands.two_phase import HandleNotice
+from ..region.host import Host
+from ..region.region import Region
+
+PATIENCE_REPORTS = 2
+"""For how many report intervals a transaction is left to its clerk."""
+
+STUCK_REPORTS = 5
+"""After this many report intervals, the other region of a transaction is presumed to be down."""
+
+ROUNDS_PER_REPORT, REPEAT_ROUNDS = 50, 12
+"""How often the courier runs, and after how many rounds it repeats a notice."""
+
+NOTICES_MAX = 4_096
+"""The most notices that wait for a region's next log entry. Further ones are dropped."""
+
+_DEFAULT_REPLIES = {NoticeKind.RESOLVE: NoticeKind.ABORT, NoticeKind.COMMIT: NoticeKind.FORGET}
+"""How a sealed region would reply, because it has neither locks nor decisions."""
+
+
+class Courier:
+    """Sends and receives the notices of one node's regions.
+
+    Attributes:
+        stuck: The regions that have been waiting for another region for too long.
+    """
+
+    def __init__(self, regions: Mapping[int, Region], host: Host, report_ms: int) -> None:
+        self.stuck: set[int] = set()
+        self._regions = regions
+        self._host = host
+        self._report_ms = report_ms
+        self._round_ms = max(1, report_ms // ROUNDS_PER_REPORT)
+        self._run_at_ms = self._repeat_at_ms = 0
+        self._since_ms: dict[tuple[int, Notice], int] = {}  # by sender
+        self._inboxes: defaultdict[int, dict[Notice, None]] = defaultdict(dict)  # by region
+        self._outboxes: defaultdict[int, list[Addressed]] = defaultdict(list)  # by store
+
+    def receive(self, target: int, notice: Notice) -> None:
+        """Queue a notice for the log of region `target`, if this node leads it."""
+        region = self._regions.get(target)
+        if region is None:
+            return
+        if region.machine.is_sealed:
+            if notice.kind in _DEFAULT_REPLIES:
+                self._send(target, notice._replace(kind=_DEFAULT_REPLIES[notice.kind]))
+        elif region.replica.is_leader and len(self._inboxes[target]) < NOTICES_MAX:
+            self._inboxes[target][notice] = None
+        self._host.timers.call_within(self._round_ms, self.turn)
+
+    def turn(self) -> None:
+        """Send the notices that are due, and propose those that have arrived."""
+        now_ms = self._host.timers.now_ms
+        if now_ms >= self._run_at_ms:
+            self._run_at_ms = now_ms + self._round_ms
+            self._run(now_ms)
+
+    def _run(self, now_ms: int) -> None:
+        if now_ms >= self._repeat_at_ms:
+            self._repeat_at_ms = now_ms + REPEAT_ROUNDS * self._round_ms
+            self._send_overdue(now_ms)
+        for region in self._regions.values():
+            transactions = region.replica.machine.transactions
+            notices = transactions.take_replies() if transactions.replies else []
+            if (
+                transactions.is_closing
+                and not transactions.is_drained
+                and region.id not in self.stuck
+            ):
+                notices += _unanswered(region)  # a split or a merge is waiting
+            for notice in notices if region.replica.is_leader else ():
+                self._send(region.id, notice)
+        self._propose()
+        own = self._regions[SYSTEM_REGION].replica.server_id
+        for store, addressed in self._outboxes.items():
+            message = RegionNotices(SYSTEM_REGION, own, store, encode_notices(addressed))
+            self._host.outbox.to_raft.append(message)
+        self._outboxes.clear()
+
+    def _send_overdue(self, now_ms: int) -> None:
+        earlier, self._since_ms, self.stuck = self._since_ms, {}, set()
+        for region in self._regions.values():
+            if region.replica.machine.transactions.is_drained:
+                continue
+            record = self._host.system.machine.catalog.regions.regions.get(region.id)
+            for notice in _unanswered(region):
+                key = region.id, notice
+                self._since_ms[key] = earlier.get(key, now_ms)
+                reports = (now_ms - self._since_ms[key]) // self._report_ms
+                if reports >= STUCK_REPORTS:
+                    self.stuck.add(region.id)
+                if reports >= PATIENCE_REPORTS and region.replica.is_leader:
+                    self._send(region.id, notice)
+                if record and record.is_recovering and region.replica.is_leader:
+                    self._limit_wait(region.id, notice, earlier, now_ms)
+
+    def _limit_wait(
+        self, region: int, notice: Notice, earlier: Mapping[tuple[int, Notice], int], now_ms: int
+    ) -> None:
+        """Keep the recovery of one lost region from waiting forever for another lost region."""
+        reply = notice._replace(kind=_DEFAULT_REPLIES[notice.kind])
+        since_ms = self._since_ms[region, reply] = earlier.get((region, reply), now_ms)
+        if now_ms - since_ms >= STUCK_REPORTS * self._report_ms:
+            self.receive(region, reply)
+
+    def _send(self, source: int, notice: Notice) -> None:
+        system, target = self._regions[SYSTEM_REGION].replica, notice.region
+        catalog = system.machine.catalog.regions
+        record = catalog.regions.get(target)
+        if target == SYSTEM_REGION:
+            stores = [system.role.leader_id] if system.role.leader_id else []
+        elif record is not None and record.state is not RegionState.SEALED:
+            stores = [peer.store for peer in record.peers]
+        else:
+            if target <= catalog.last_region and notice.kind in _DEFAULT_REPLIES:
+                self.receive(source, notice._replace(kind=_DEFAULT_REPLIES[notice.kind]))
+            return
+        for store in stores:
+            if store == system.server_id:
+                self.receive(target, notice._replace(region=source))
+            elif len(self._outboxes[store]) < NOTICES_MAX:
+                self._outboxes[store].append((target, notice._replace(region=source)))
+
+    def _propose(self) -> None:
+        for target in list(self._inboxes):
+            region = self._regions.get(target)
+            if region is None:
+                del self._inboxes[target]
+            elif not region.writes.has_internal_operations:
+                notices = self._inboxes.pop(target)
+                region.propose_internal([encode(HandleNotice(*each)) for each in notices])
+
+
+def _unanswered(region: Region) -> Iterator[Notice]:
+    transactions = region.machine.transactions
+    for transaction, lock in transactions.locks.items():
+        yield Notice(NoticeKind.RESOLVE, transaction, lock.decider, lock.epoch)
+    for transaction, participants in transactions.decisions.items():
+        for participant in participants:
+            yield Notice(NoticeKind.COMMIT, transaction, participant)
