@@ -12,6 +12,7 @@ from ..commands import AUDITED, COMMANDS, OPCODE, decode
 from ..commands.command import Command
 from ..commands.spans import spans_of
 from ..commands.transaction import Transaction
+from ..commands.two_phase import Decide
 from ..commands.watch import Changes
 
 TEXT_BYTES_MAX, LIST_LENGTH_MAX = 128, 32
@@ -65,6 +66,8 @@ def describe_executed(command: Command, result: Any) -> Iterator[Action]:  # noq
         branch = command.then if succeeded else command.otherwise
         for nested, its_result in zip(branch, results, strict=True):
             yield from describe_executed(nested, its_result)
+    elif type(command) is Decide and result.result:
+        yield from describe_executed(command.part, result.result)
     elif type(command) in AUDITED and result is not False:
         yield _describe_audited(command)
 

@@ -13,9 +13,11 @@ from typing import Any, NamedTuple
 from ...kv.clerk.follow_up import is_complete
 from ...kv.clerk.outcomes import Failed, Ok, Outcome, Unknown
 from ...kv.clerk.shards import named_space
-from ...kv.commands import encode, is_write
+from ...kv.commands import encode
 from ...kv.commands.delete import DeleteRange
+from ...kv.commands.put import Append, Put, PutWithOptions
 from ...kv.commands.spans import spans_of
+from ...kv.commands.transaction import Transaction
 from ...messages.client import Operation, Result, WriteRequest
 from ...messages.errors import ErrorCode
 from ...messages.history import KeyRange, Record
@@ -58,24 +60,37 @@ class KeyHistory:
         self.time = 0
         self.sharding = sharding
         self.versions = {key: [Version(0, 0, None, is_event=False)] for key in sorted(keys)}
+        self._superseded: dict[bytes, int] = {}  # when a write that is not applied yet committed
 
     def keys_in(self, keys: KeyRange) -> list[bytes]:
         """Return the simulation's keys that lie in the range `keys`."""
         return [key for key in self.versions if keys[0] <= key and (not keys[1] or key < keys[1])]
 
     def add(
-        self, revision: int, records: Mapping[bytes, Record | None], *, is_event: bool = True
+        self,
+        revision: int,
+        records: Mapping[bytes, Record | None],
+        *,
+        is_event: bool = True,
+        time: int | None = None,
     ) -> None:
         """Record an atomic change to some keys, and check that each key's revision increases.
 
         A record of None means that the key is absent. `is_event` is False if watches do not see the
-        change.
+        change. `time` is the result of `supersede`, if that has announced the change.
         """
-        self.time += 1
+        self.time += time is None
         for key, record in records.items():
             last = self.versions[key][-1].revision
             assert revision > last, f"revisions: {key!r} went from {last} to {revision}"
-            self.versions[key].append(Version(self.time, revision, record, is_event))
+            self.versions[key].append(Version(time or self.time, revision, record, is_event))
+            self._superseded.pop(key, None)
+
+    def supersede(self, keys: Iterable[bytes]) -> int:
+        """Record the commit of a change that regions will apply later, and return its time."""
+        self.time += 1
+        self._superseded |= dict.fromkeys(keys, self.time)
+        return self.time
 
     def since(self, key: bytes, time: int) -> list[Version]:
         """Return the version of a key that was current at `time`, and all later ones."""
@@ -94,7 +109,8 @@ class KeyHistory:
         times = set(range(called, self.time + 1))
         for key, value in values.items():
             versions = self.since(key, called)
-            ends = [*(version.time for version in versions[1:]), self.time + 1]
+            ends = [version.time for version in versions[1:]]
+            ends.append(self._superseded.get(key, self.time + 1))
             times &= {
                 time
                 for (start, _, record, _), end in zip(versions, ends, strict=True)
@@ -155,6 +171,9 @@ class ShardCall:
     operation: Operation
     outcome: Outcome | None = None
     executions: list[Execution] = field(default_factory=list)
+    is_write: bool = False
+    has_failed_compare: bool = False  # in a part of a transaction across regions
+    is_two_phase: bool = False  # its results have the revisions of several regions
 
     def __str__(self) -> str:
         return f"{self.clerk} #{self.number} {self.command}"[:160]
@@ -207,16 +226,28 @@ class ShardCalls:
         must also be applied in order if their keys have the same shard key (the key prefix that
         determines the region).
         """
-        if execution.operation == NOOP:
-            return
-        call = self._by_sequence[session, sequence]
+        if execution.operation != NOOP:
+            self._add(self.find(session, sequence), execution)
+
+    def on_committed(self, call: ShardCall, execution: Execution) -> None:
+        """Like `on_executed`, for the commit of a transaction across regions."""
+        call.is_two_phase = True
+        self._add(call, execution)
+
+    def find(self, session: int, sequence: int) -> ShardCall:
+        """Return the call that a write belongs to."""
+        return self._by_sequence[session, sequence]
+
+    def _add(self, call: ShardCall, execution: Execution) -> None:
         assert not isinstance(call.outcome, Failed), f"outcome: executed, but it failed: {call}"
         keys = _range_of(execution.operation)
         for earlier in call.executions:
             overlap = intersection(keys, _range_of(earlier.operation))
             assert not overlap, f"exactly once: executed again: {call}"
         call.executions.append(execution)
-        for shard in map(self._history.sharding.shard_key, self._history.keys_in(keys)):
+        spans = (span.keys for span in spans_of(execution.operation) if span.space == SPACE)
+        touched = (key for span in spans for key in self._history.keys_in(span))
+        for shard in map(self._history.sharding.shard_key, touched):
             latest = self._latest.get((call.clerk, shard), 0)
             assert call.number >= latest, f"order: executed after call #{latest}: {call}"
             self._latest[call.clerk, shard] = call.number
@@ -236,10 +267,12 @@ class ShardCalls:
             assert not is_applied, f"outcome: failed, but it was executed: {call}"
         elif isinstance(outcome, Unknown):
             self._stats["outcomes lost with a region"] += outcome.code is ErrorCode.REGION_GONE
-        elif is_write(call.operation) and named_space(call.operation) == SPACE:
+        elif call.is_write and named_space(call.operation) == SPACE:
             self._check_result(call, outcome)
 
     def _check_result(self, call: ShardCall, outcome: Ok) -> None:
+        if outcome.value == (False, ()) and not call.executions and call.has_failed_compare:
+            return
         assert call.executions, f"outcome: succeeded, but was never executed: {call}"
         operation, (revision, _, value), model = call.executions[0]
         if type(call.command) is DeleteRange:
@@ -249,11 +282,22 @@ class ShardCalls:
             is_covered = [*starts, call.command.end] == [call.command.start, *ends]
             assert is_covered, f"outcome: succeeded, but only {parts} were executed: {call}"
             value = sum(each.result.value for each in call.executions)
+        elif call.is_two_phase:
+            value = _without_revisions(call.command, value)
+            outcome = outcome._replace(value=_without_revisions(call.command, outcome.value))
         elif value is None:
             value = revision
         elif not is_complete(operation, value):
             value = with_follow_up_reads(model, operation, value)
         assert outcome.value == value, f"result: expected {value}, got {outcome.value}: {call}"
+
+
+def _without_revisions(command: object, result: Any) -> Any:  # noqa: ANN401 - any result
+    if type(command) is Transaction:
+        succeeded, results = result
+        branch = command.then if succeeded else command.otherwise
+        return succeeded, [_without_revisions(*each) for each in zip(branch, results, strict=True)]
+    return None if isinstance(command, Put | PutWithOptions | Append) else result
 
 
 def _range_of(operation: Operation) -> KeyRange:

@@ -90,6 +90,7 @@ class Model:
         self.grants = Counter[int]()  # by lease ID, including rejected writes
         self.deadlines_added = 0  # in the current entry, including rejected writes
         self.write: _Write | None = None  # set while a write is executing
+        self.locked_keys: Callable[[], set[bytes]] = set  # their expiry is postponed
         self._all_renewed_ms = 0
 
     @property
@@ -176,6 +177,8 @@ class Model:
 
     def _expire_keys(self, limit: int) -> None:
         for entry in [each for each in self.expiries() if -self.clock_ms < each[0] < 0][:limit]:
+            if entry[-1] in self.locked_keys():
+                continue
             before, self.contents = self.contents, self.contents.copy()
             self._delete_listed(entry)
             self._commit(before)

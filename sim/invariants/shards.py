@@ -11,9 +11,10 @@ from functools import partial
 from typing import Any
 from zlib import crc32
 
-from ...kv.commands import decode
+from ...kv.commands import OPCODE, TWO_PHASE_OPCODES, decode
 from ...kv.commands.command import Sliced, complete
 from ...kv.commands.delete import DeleteRange
+from ...kv.commands.two_phase import HandleNotice
 from ...kv.region.replica import MachineFactory
 from ...kv.state.keyspace import Keyspaces
 from ...kv.state.machine import EntryBudget, Response, StateMachine
@@ -49,6 +50,7 @@ from .group import GroupInvariants, MachineOptions, SystemInvariants
 from .keys import SPACE, Execution, KeyHistory, ShardCalls
 from .model import Model, State
 from .region import executed_writes
+from .transactions import TransactionInvariants
 
 USER = b"user"
 """The simulated user whose access to the sharded space is revoked at random."""
@@ -106,6 +108,7 @@ class ShardInvariants(GroupInvariants):
         """Compare a newly loaded state machine with the other replicas and the reference model."""
         if self.model is None:
             self.model = self._first_model(machine.catalog.spaces[SPACE])
+            self.model.locked_keys = partial(self._system.transactions.locked_keys, self.record.id)
         self.states.check(node, machine, in_full=True)
         self.check_keys(node, machine)
 
@@ -139,6 +142,9 @@ class ShardInvariants(GroupInvariants):
         """Check a write against the reference model, when the first replica executes it."""
         assert self.model is not None
         assert not self.is_sealed, f"one owner: region {self.record.id} wrote after its seal"
+        if operation[OPCODE] in TWO_PHASE_OPCODES:
+            self._system.on_executed(session, sequence, operation, result, self.record.id)
+            return
         execution = Execution(self._own_part(operation), result, self.model)
         self._system.calls.on_executed(session, sequence, execution)
         expected = self.model.do(operation)
@@ -151,12 +157,29 @@ class ShardInvariants(GroupInvariants):
         model.end_entry()
         assert machine.revision == model.revision, f"state: wrong revision in {self.record}"
         self.is_sealed = machine.is_sealed
+        assert not (self.is_sealed and model.locked_keys()), f"locks: {self.record} was sealed"
+        self.publish()
+
+    def before_own_commands(self, operations: tuple[Operation, ...]) -> None:
+        """Apply the leader's commands to the model. They follow the entry's last expiries."""
+        assert self.model is not None
+        self.model.end_entry()
+        for command in map(decode, operations):
+            if isinstance(command, HandleNotice):
+                self._system.transactions.on_notice(self.record.id, command)
+        self.model.deadlines_added = 0
+
+    def publish(self, time: int | None = None) -> None:
+        """Add the model's latest changes to the history, as of now or of an earlier `time`."""
+        model = self.model
+        assert model is not None
         for revision in range(self._published + 1, model.revision + 1):
             before = model.history[revision - 1].states[SHARD_SPACE_ID]
             changes = {key: record for _, key, record in model.history[revision].changes}
             assert changes.keys() <= set(self._keys), f"one owner: {self.record} wrote {changes}"
             events = {key: record for key, record in changes.items() if record or key in before}
-            self._system.history.add(revision, events)
+            assert not changes.keys() & model.locked_keys(), f"locks: {changes} passed a lock"
+            self._system.history.add(revision, events, time=time)
         self._published = model.revision
 
     def _own_part(self, operation: Operation) -> Operation:
@@ -204,6 +227,7 @@ class CatalogInvariants(SystemInvariants):
         self.states = ReplicaStates()
         self.catalog = Catalog()
         self.shards: dict[int, ShardInvariants] = {}
+        self.transactions = TransactionInvariants(self.shards, history, self.calls, timeline.stats)
         self.is_auth_enabled = False
         self.denied_since: int | None = None
         self.dropped_at = 0
@@ -237,6 +261,19 @@ class CatalogInvariants(SystemInvariants):
 
     def group(self, region: int) -> GroupInvariants:
         return self if region == SYSTEM_REGION else self.shards[region]
+
+    def on_executed(
+        self,
+        session: int,
+        sequence: int,
+        operation: Operation,
+        result: Result,
+        region: int = SYSTEM_REGION,
+    ) -> None:
+        """Check a write if it belongs to a transaction across regions."""
+        if operation[OPCODE] in TWO_PHASE_OPCODES:
+            call = self.calls.find(session, sequence)
+            self.transactions.on_executed(region, call, operation, result)
 
     def on_peer_start(self, message: StartPeer) -> None:
         """Check that a replica starting with an empty log never voted or acknowledged entries.
@@ -360,6 +397,19 @@ class _ReportingMachine(StateMachine):
         self._invariants.states.check(self._node, self, in_full=self._is_first)
         return responses
 
+    def _execute(
+        self,
+        session: Session,
+        operations: tuple[Operation, ...],
+        request: SessionWrite,
+        budget: EntryBudget,
+    ) -> Sliced[None]:
+        first_sequence, revision = session.last_sequence + 1, self.revision
+        yield from super()._execute(session, operations, request, budget)
+        if self._is_first:
+            for write in executed_writes(session, first_sequence, operations, revision):
+                self._invariants.on_executed(session.id, *write)
+
     def _on_load(self) -> None:
         self._invariants.states.check(self._node, self, in_full=True)
 
@@ -391,15 +441,7 @@ class ShardMachine(_ReportingMachine):
     def _before_first(self, entry: Entry) -> None:
         self._invariants.before_entry(entry, self.supported_level)
 
-    def _execute(
-        self,
-        session: Session,
-        operations: tuple[Operation, ...],
-        request: SessionWrite,
-        budget: EntryBudget,
-    ) -> Sliced[None]:
-        first_sequence, revision = session.last_sequence + 1, self.revision
-        yield from super()._execute(session, operations, request, budget)
+    def _execute_for_leader(self, operations: tuple[Operation, ...]) -> Sliced[None]:
         if self._is_first:
-            for write in executed_writes(session, first_sequence, operations, revision):
-                self._invariants.on_executed(session.id, *write)
+            self._invariants.before_own_commands(operations)
+        return super()._execute_for_leader(operations)

@@ -5,13 +5,14 @@ from functools import partial
 from typing import Any, NamedTuple
 
 from ...kv.clerk import op
+from ...kv.clerk.coordinator import StepToken
 from ...kv.clerk.login import Credentials
 from ...kv.clerk.outcomes import NEVER, Ok, Outcome, Token
 from ...kv.clerk.reads import ReadCall
 from ...kv.clerk.router import Router
 from ...kv.clerk.shards import RoutedCall
 from ...kv.clerk.watch import WatchCall
-from ...kv.commands import is_write
+from ...kv.commands import OPCODE, PART_OPCODES, is_write
 from ...kv.commands.command import Command
 from ...kv.placement.placement import FRESH_REPORTS
 from ...messages.client import LINEARIZABLE, Operation, WriteRequest
@@ -22,6 +23,7 @@ from ..invariants.shards import USER, CatalogInvariants
 from ..nodes.client import ClientProcess
 from ..nodes.node import OPERATOR_SECRET, UNITS_PER_MS, Environment
 from ..swarm import units_until
+from ..transcript import TICK
 
 SEPARATOR = b"/"
 LOG, COUNTER = b"log", b"n"
@@ -59,7 +61,7 @@ class _TracingRouter(Router):
         region: int,
         idle_timeout_s: float,
     ) -> None:
-        owner = token
+        owner: Any = token.task if type(token) is StepToken else token
         while type(owner) is not _Token:
             owner = owner.token if type(owner) is RoutedCall else owner.call
         self.calls.on_routed(owner.call, operation)
@@ -70,6 +72,7 @@ class ShardClerk(ClientProcess):
     """A simulated client of the sharded space. The outcome of each of its calls is checked."""
 
     router_type = _TracingRouter
+    stall_chance = 0.0  # of stopping for a while, or crashing, between the phases of a transaction
 
     def __init__(
         self, env: Environment, invariants: CatalogInvariants, number: int, login: Credentials
@@ -83,6 +86,7 @@ class ShardClerk(ClientProcess):
         """Submit a write, and return the record that will hold its outcome."""
         token = self._begin(command, None)
         assert is_write(token.call.operation)
+        token.call.is_write = True
         self._router.write(token, token.call.operation, self._deadline())
         return token.call
 
@@ -95,6 +99,16 @@ class ShardClerk(ClientProcess):
         called = self._history.time
         request = op.get(key, None, consistency=consistency)
         return self._read(request, lambda value: self._history.check_read({key: value}, called))
+
+    def get_many(self, keys: list[bytes]) -> ShardCall:
+        """Read several keys, and check that they had these values at the same moment."""
+        called = self._history.time
+
+        def check(result: op.TxnResult) -> None:
+            self._history.check_read(dict(zip(keys, result.results, strict=True)), called)
+
+        gets = [op.get(key, None) for key in keys]
+        return self._read(op.txn(then=gets, consistency="linearizable"), check)
 
     def count(self, keys: KeyRange) -> ShardCall:
         """Count the keys in a range, and check the result."""
@@ -158,6 +172,15 @@ class ShardClerk(ClientProcess):
     def _record_request(self, request: object) -> None:
         if isinstance(request, WriteRequest):
             self._calls.on_write_request(request)
+            is_part = any(operation[OPCODE] in PART_OPCODES for operation in request.operations)
+            if is_part and self._timeline.random.random() < self.stall_chance:
+                self.pause()
+                self._timeline.after(self._timeline.random.randint(1, 30) * TICK, self._end_stall)
+
+    def _end_stall(self, _: object) -> None:
+        if self._timeline.random.random() < self.stall_chance:
+            self.restart(gracefully=False)
+        self.resume()
 
     def _complete(self, token: _Token, outcome: Outcome) -> None:
         call, called_at, on_outcome = token
@@ -198,17 +221,20 @@ class Workload:
         self._timeline = env.timeline
         self._random = env.timeline.random
         self._values = 0
+        self.transaction_chance = self._random.choice((0, 0, 0.2, 0.5))
         self._is_stopped = False
 
     def start(self) -> None:
         """Start making random calls."""
         for clerk in self.clerks:
+            clerk.stall_chance = self._random.choice((0, 0.05, 0.3))
             self._burst(clerk)
 
     def stop(self) -> None:
         """Stop making random calls, and resume the paused clients."""
         self._is_stopped = True
         for clerk in self.clerks:
+            clerk.stall_chance = 0
             clerk.resume()
 
     def draw_range(self) -> KeyRange:
@@ -230,20 +256,48 @@ class Workload:
             shard = favorite if random.random() < 0.7 else random.choice(self.shards)
             if random.random() < plan.reads:
                 self._read(clerk, shard)
+            elif random.random() < self.transaction_chance:
+                clerk.write(self._draw_transaction(shard, may_use_system=clerk.number > 1))
             else:
                 clerk.write(self._draw_write(shard))
         self._timeline.after(units_until(random, plan.burst_ticks), self._burst, clerk)
 
     def _read(self, clerk: ShardClerk, shard: bytes) -> None:
         random = self._random
-        kind = random.choice(("get", "get", "get", "lease", "scan", "scan", "count"))
-        if kind == "scan":
+        kind = random.choice(("get", "get", "get", "lease", "scan", "scan", "count", "many"))
+        if kind == "many":
+            clerk.get_many([each + random.choice((LOG, COUNTER)) for each in self.shards[:4]])
+        elif kind == "scan":
             clerk.scan(self.draw_range(), reverse=random.random() < 0.5)
         elif kind == "count":
             clerk.count(self.draw_range())
         else:
             key = shard + random.choice((LOG, COUNTER))
             clerk.get(key, "lease" if kind == "lease" else "linearizable")
+
+    def _draw_transaction(self, shard: bytes, *, may_use_system: bool) -> op.Request[Any]:
+        """Return a transaction over several shard keys, and sometimes the default space."""
+        random, other = self._random, partial(self._random.choice, self.shards)
+        self._values += 1
+        value, (start, end) = b"t%d " % self._values, self.draw_range()
+        extras: list[op.Request[Any]] = [
+            op.append(other() + LOG, value),
+            op.put(other() + LOG, value, ttl=random.uniform(0.01, TTL_S_MAX)),
+            op.put(other() + LOG, value, must_exist=True),
+            op.delete_range(start, end),
+            op.txn(
+                [op.exists(other() + LOG)], [op.get(other() + COUNTER)], [op.delete(shard + LOG)]
+            ),
+        ]
+        if may_use_system:
+            extras += 2 * [op.in_space("", op.increment("transactions"))]
+        compares = [op.exists(other() + LOG), op.version(start=start, end=end) > 1]
+        transfer = [op.increment(shard + COUNTER, -1), op.increment(other() + COUNTER)]
+        return op.txn(
+            random.sample(compares, random.choice((0, 0, 1, 2))),
+            [*transfer, random.choice(extras)],
+            random.sample(extras, random.randint(0, 1)),
+        )
 
     def _draw_write(self, shard: bytes) -> op.Request[Any]:
         random, log, counter = self._random, shard + LOG, shard + COUNTER

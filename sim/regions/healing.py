@@ -47,6 +47,7 @@ class RegionHealing:
         calls = self._invariants.calls
         self.wait("completion of all calls", lambda: not calls.pending)
         self.settle()
+        self.wait("end of all transactions", self._is_drained)
         self._use_all_keys()
         for watcher in watchers:
             watcher.finish()
@@ -115,6 +116,13 @@ class RegionHealing:
         for call in calls:
             is_ok = isinstance(call.outcome, Ok)
             assert is_ok, f"liveness: {call} ended as {call.outcome} without a fault"
+
+    def _is_drained(self) -> bool:
+        nodes = self._cluster.servers.values()
+        regions = (region for node in nodes for region in node.server.regions.values())
+        leaders = (region for region in regions if region.replica.is_leader)
+        is_unlocked = not self._invariants.transactions.prepared
+        return is_unlocked and all(region.machine.transactions.is_drained for region in leaders)
 
     def _has_ttls(self) -> bool:
         records = (versions[-1].record for versions in self._invariants.history.versions.values())

@@ -4,8 +4,10 @@ from collections import Counter
 from contextlib import nullcontext
 from random import Random
 
+from ...kv.commands.command import Key, Name
+from ...kv.commands.regions import SplitRegion
 from ...messages.regions import Sharding
-from ..invariants.keys import KeyHistory
+from ..invariants.keys import SPACE, KeyHistory
 from ..invariants.shards import CatalogInvariants
 from ..nodes.cluster import NodeCluster
 from ..nodes.limits import tiny_limits
@@ -79,8 +81,21 @@ class RegionSimulation:
             self.operator.create_space()
             self.timeline.run(TICK)
 
+    def _split_once(self) -> None:
+        """Give transactions two regions from the start, because faults delay most splits."""
+        admin = self._other_clerks[0]
+        shards, invariants = self.workload.shards, self.invariants
+        for _ in range(SETUP_TICKS_MAX):
+            if any(shard.is_sealed for shard in invariants.shards.values()):
+                break
+            if len(invariants.records) == 1 and not invariants.calls.pending:
+                admin.call(SplitRegion(Name(SPACE), Key(shards[len(shards) // 2])))
+            self.timeline.run(TICK)
+
     def _run(self) -> Counter[str]:
         self.set_up()
+        if self.workload.transaction_chance:
+            self._split_once()
         self.workload.start()
         self.nemesis.start()
         self.operator.start_requests()

@@ -9,6 +9,7 @@ from tests.mutants import (
     replication,
     slices,
     snapshots,
+    transactions,
     wire,
 )
 
@@ -21,5 +22,6 @@ MUTANTS = (
     *regions.MUTANTS,
     *slices.MUTANTS,
     *snapshots.MUTANTS,
+    *transactions.MUTANTS,
     *wire.MUTANTS,
 )

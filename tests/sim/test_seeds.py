@@ -23,6 +23,11 @@ NODE_SEEDS_MIN = 100
 """Enough seeds for each of the rare events to occur."""
 
 REGION_EVENTS = (
+    "commits across regions",
+    "commits with the system region",
+    "parts finished by ABORT",
+    "parts finished by COMMIT",
+    "reads queued for a lock",
     "controller: SplitRegion",
     "controller: MovePeer",
     "controller: DropRegion",

@@ -1,0 +1,156 @@
+"""Hard cases for transactions across regions. The simulation's invariants do most of the checking.
+
+tests/mutants/transactions.py names these tests.
+"""
+
+import pytest
+
+from kvorum.kv.clerk import op
+from kvorum.kv.clerk.outcomes import Failed, Ok
+from kvorum.kv.clerk.router import Router
+from kvorum.kv.commands.two_phase import Decide, Finish, Prepare
+from kvorum.kv.state import transactions
+from kvorum.messages.errors import ErrorCode
+from kvorum.messages.peer import SYSTEM_REGION
+from kvorum.sim.nodes.network import RegionFault
+from kvorum.sim.transcript import TICK
+from tests.sim.test_regions import Scenario
+
+DECIDER, PARTICIPANT = 2, 3
+TRANSFER = op.txn(then=[op.increment("a/n", -1), op.increment("c/n")])
+
+
+class TwoRegions(Scenario):
+    """A space that is split at b/, with a clerk that can be stopped in mid-transaction."""
+
+    def __init__(self, monkeypatch) -> None:
+        super().__init__(monkeypatch, timeouts_s=(5.0,), slice_steps=5_000)
+        self.split(b"b/")
+        self.succeed(self.user.count((b"", b"")), self.other.count((b"", b"")))
+        self._monkeypatch = monkeypatch
+        self._withheld: list[tuple] = []  # type: ignore[type-arg]
+
+    def stop_before(self, kind, request=TRANSFER):
+        """Start a transaction, and withhold its first command of this kind."""
+
+        def send_step(router, token, step):
+            if type(step.command) is kind:
+                self._withheld.append((router, token, step))
+            else:
+                original(router, token, step)
+
+        original = Router.send_step
+        with self._monkeypatch.context() as patch:
+            patch.setattr(Router, "send_step", send_step)
+            call = self.user.write(request)
+            self.healing.wait(f"a {kind.__name__}", lambda: self._withheld)
+        return call
+
+    def proceed(self):
+        for arguments in self._withheld:
+            Router.send_step(*arguments)
+        self.user.resume()
+
+    def wait_until_unlocked(self):
+        self.healing.wait("unlocking", lambda: not self.invariants.transactions.prepared)
+
+    def cut_off(self, region):
+        fault = RegionFault(region, None)
+        self.cluster.network.start_region_fault(fault)
+        return lambda: self.cluster.network.end_region_fault(fault)
+
+    def balances(self):
+        _, values = self.outcome(self.other.get_many([b"a/n", b"c/n"])).value
+        return values
+
+
+@pytest.fixture
+def scenario(monkeypatch):
+    return TwoRegions(monkeypatch)
+
+
+@pytest.mark.parametrize(("step", "values"), [(Decide, (None, None)), (Finish, (b"-1", b"1"))])
+def test_the_regions_finish_the_transaction_of_a_dead_clerk(scenario, step, values):
+    scenario.stop_before(step)
+    scenario.user.restart(gracefully=False)
+
+    assert scenario.outcome(scenario.other.get(b"c/n")).value == values[1]
+    assert scenario.balances() == values
+
+
+@pytest.mark.parametrize("aborts_max", [1, 256])
+def test_a_slow_clerk_starts_again_after_an_abort(scenario, monkeypatch, aborts_max):
+    monkeypatch.setattr(transactions, "ABORTS_MAX", aborts_max)
+    call = scenario.stop_before(Decide)
+    scenario.wait_until_unlocked()
+    scenario.proceed()
+
+    scenario.succeed(call)
+    assert scenario.balances() == (b"-1", b"1")
+
+
+@pytest.mark.parametrize("step", [Prepare, Decide, Finish])
+@pytest.mark.parametrize("key", [b"a0", b"c/"], ids=["decider", "participant"])
+def test_a_transaction_gets_its_results_after_a_split(scenario, monkeypatch, step, key):
+    monkeypatch.setattr("kvorum.kv.placement.courier.PATIENCE_REPORTS", 1_000)
+    monkeypatch.setattr("kvorum.kv.placement.courier.STUCK_REPORTS", 1_000)
+    call = scenario.stop_before(step)
+    scenario.split(key)
+    scenario.proceed()
+
+    assert scenario.outcome(call).value == (True, (-1, 1))
+
+
+def test_a_decision_is_kept_for_a_participant_that_is_down(scenario):
+    scenario.split(b"c/")
+    scenario.stop_before(Finish, op.put_many({"a/n": "1", "b/n": "1", "c/n": "1"}))
+    scenario.user.restart(gracefully=False)
+    heal = scenario.cut_off(max(scenario.invariants.records))
+    scenario.timeline.run(60 * TICK)
+    heal()
+
+    assert scenario.balances() == (b"1", b"1")
+
+
+def test_writes_and_expiry_wait_for_a_lock_but_other_keys_do_not(scenario):
+    scenario.succeed(scenario.other.write(op.put("c/n", "5", ttl=0.4)))
+    scenario.stop_before(Finish)
+    heal = scenario.cut_off(DECIDER)
+    scenario.succeed(scenario.other.write(op.put("c/log", "")))
+    write = scenario.other.write(op.put("c/n", "9"))
+    scenario.timeline.run(60 * TICK)
+    assert write.outcome is None
+    heal()
+
+    scenario.succeed(write)
+    assert scenario.balances() == (b"-1", b"9")
+
+
+def test_the_system_region_does_not_wait_for_a_participant(scenario):
+    count = op.in_space("", op.increment("count"))
+    scenario.stop_before(Finish, op.txn(then=[count, op.increment("c/n")]))
+    scenario.cut_off(PARTICIPANT)
+
+    assert scenario.outcome(scenario.other.write(count)).value == 2
+    assert not scenario.leader(SYSTEM_REGION).machine().transactions.locks
+
+
+def test_nothing_is_locked_for_a_decider_that_is_already_down(scenario):
+    scenario.cut_off(DECIDER)
+
+    assert scenario.outcome(scenario.user.write(TRANSFER)) == Failed(
+        ErrorCode.UNAVAILABLE, 0, DECIDER
+    )
+    assert not scenario.invariants.transactions.prepared
+
+
+def test_overlapping_readers_do_not_starve_a_writer(scenario):
+    reads, write = [], None
+    while write is None or write.outcome is None:
+        reads.append(scenario.other.get_many([b"a/n", b"c/n"]))
+        scenario.timeline.run(TICK // 10)
+        if write is None and len(scenario.invariants.transactions.prepared) > 3:
+            write = scenario.user.write(op.increment("c/n"))
+        assert len(reads) < 500
+
+    assert isinstance(write.outcome, Ok)
