@@ -3,11 +3,13 @@
 tests/mutants/transactions.py names these tests.
 """
 
+from collections.abc import Callable
+from functools import partial
+
 import pytest
 
 from kvorum.kv.clerk import op
 from kvorum.kv.clerk.outcomes import Failed, Ok
-from kvorum.kv.clerk.router import Router
 from kvorum.kv.commands.two_phase import Decide, Finish, Prepare
 from kvorum.kv.state import transactions
 from kvorum.messages.errors import ErrorCode
@@ -28,27 +30,28 @@ class TwoRegions(Scenario):
         self.split(b"b/")
         self.succeed(self.user.count((b"", b"")), self.other.count((b"", b"")))
         self._monkeypatch = monkeypatch
-        self._withheld: list[tuple] = []  # type: ignore[type-arg]
+        self._coordinator = self.user._router.shards.coordinator
+        self._withheld: list[Callable[[], None]] = []
 
     def stop_before(self, kind, request=TRANSFER):
         """Start a transaction, and withhold its first command of this kind."""
 
-        def send_step(router, token, step):
+        def send_step(token, step):
             if type(step.command) is kind:
-                self._withheld.append((router, token, step))
+                self._withheld.append(partial(original, token, step))
             else:
-                original(router, token, step)
+                original(token, step)
 
-        original = Router.send_step
+        original = self._coordinator._send
         with self._monkeypatch.context() as patch:
-            patch.setattr(Router, "send_step", send_step)
+            patch.setattr(self._coordinator, "_send", send_step)
             call = self.user.write(request)
             self.healing.wait(f"a {kind.__name__}", lambda: self._withheld)
         return call
 
     def proceed(self):
-        for arguments in self._withheld:
-            Router.send_step(*arguments)
+        for send in self._withheld:
+            send()
         self.user.resume()
 
     def wait_until_unlocked(self):
