@@ -117,7 +117,7 @@ def test_a_decision_is_kept_for_a_participant_that_is_down(scenario):
 
 def test_writes_and_expiry_wait_for_a_lock_but_other_keys_do_not(scenario):
     scenario.succeed(scenario.other.write(op.put("c/n", "5", ttl=0.4)))
-    scenario.stop_before(Finish)
+    scenario.stop_before(Decide)
     heal = scenario.cut_off(DECIDER)
     scenario.succeed(scenario.other.write(op.put("c/log", "")))
     write = scenario.other.write(op.put("c/n", "9"))
@@ -126,7 +126,7 @@ def test_writes_and_expiry_wait_for_a_lock_but_other_keys_do_not(scenario):
     heal()
 
     scenario.succeed(write)
-    assert scenario.balances() == (b"-1", b"9")
+    assert scenario.balances() == (None, b"9")
 
 
 def test_the_system_region_does_not_wait_for_a_participant(scenario):
