@@ -20,6 +20,7 @@ from ...cluster.private_node import has_data, private_node
 from ...config import BYTES_MAX, ConfigError, EtcdSettings, LimitSettings, join_endpoint
 from ...kv.commands.validate import LIST_LENGTH_MAX
 from ...messages.client import VALUE_BYTES_LIMIT
+from ...gateways.etcd.version import SERVER_VERSION
 from ...platforms import exit_with_parent
 from ..commands import VERSION, Command
 from ..output import ExitCode, report, warn
@@ -115,9 +116,7 @@ def _url(text: str) -> Url:
 def _print_version(ctx: click.Context, _: click.Parameter, is_given: bool) -> None:  # noqa: FBT001
     if is_given and not ctx.resilient_parsing:
         require_etcd_extra()
-        from ...gateways.etcd.services import maintenance  # noqa: PLC0415 - needs the extra
-
-        click.echo(f"etcd Version: {maintenance.VERSION}\nKvorum Version: {VERSION}")
+        click.echo(f"etcd Version: {SERVER_VERSION}\nKvorum Version: {VERSION}")
         ctx.exit()
 
 

@@ -351,6 +351,14 @@ class DeleteRangeResponse(_message.Message):
     prev_kvs: _containers.RepeatedCompositeFieldContainer[_mvccpb_pb2.KeyValue]
     def __init__(self, header: _Optional[_Union[ResponseHeader, _Mapping]] = ..., deleted: _Optional[int] = ..., prev_kvs: _Optional[_Iterable[_Union[_mvccpb_pb2.KeyValue, _Mapping]]] = ...) -> None: ...
 
+class DowngradeInfo(_message.Message):
+    __slots__ = ["enabled", "targetVersion"]
+    ENABLED_FIELD_NUMBER: _ClassVar[int]
+    TARGETVERSION_FIELD_NUMBER: _ClassVar[int]
+    enabled: bool
+    targetVersion: str
+    def __init__(self, enabled: bool = ..., targetVersion: _Optional[str] = ...) -> None: ...
+
 class DowngradeRequest(_message.Message):
     __slots__ = ["action", "version"]
     class DowngradeAction(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
@@ -717,23 +725,27 @@ class SnapshotRequest(_message.Message):
     def __init__(self) -> None: ...
 
 class SnapshotResponse(_message.Message):
-    __slots__ = ["blob", "header", "remaining_bytes"]
+    __slots__ = ["blob", "header", "remaining_bytes", "version"]
     BLOB_FIELD_NUMBER: _ClassVar[int]
     HEADER_FIELD_NUMBER: _ClassVar[int]
     REMAINING_BYTES_FIELD_NUMBER: _ClassVar[int]
+    VERSION_FIELD_NUMBER: _ClassVar[int]
     blob: bytes
     header: ResponseHeader
     remaining_bytes: int
-    def __init__(self, header: _Optional[_Union[ResponseHeader, _Mapping]] = ..., remaining_bytes: _Optional[int] = ..., blob: _Optional[bytes] = ...) -> None: ...
+    version: str
+    def __init__(self, header: _Optional[_Union[ResponseHeader, _Mapping]] = ..., remaining_bytes: _Optional[int] = ..., blob: _Optional[bytes] = ..., version: _Optional[str] = ...) -> None: ...
 
 class StatusRequest(_message.Message):
     __slots__ = []
     def __init__(self) -> None: ...
 
 class StatusResponse(_message.Message):
-    __slots__ = ["dbSize", "dbSizeInUse", "errors", "header", "isLearner", "leader", "raftAppliedIndex", "raftIndex", "raftTerm", "version"]
+    __slots__ = ["dbSize", "dbSizeInUse", "dbSizeQuota", "downgradeInfo", "errors", "header", "isLearner", "leader", "raftAppliedIndex", "raftIndex", "raftTerm", "storageVersion", "version"]
     DBSIZEINUSE_FIELD_NUMBER: _ClassVar[int]
+    DBSIZEQUOTA_FIELD_NUMBER: _ClassVar[int]
     DBSIZE_FIELD_NUMBER: _ClassVar[int]
+    DOWNGRADEINFO_FIELD_NUMBER: _ClassVar[int]
     ERRORS_FIELD_NUMBER: _ClassVar[int]
     HEADER_FIELD_NUMBER: _ClassVar[int]
     ISLEARNER_FIELD_NUMBER: _ClassVar[int]
@@ -741,9 +753,12 @@ class StatusResponse(_message.Message):
     RAFTAPPLIEDINDEX_FIELD_NUMBER: _ClassVar[int]
     RAFTINDEX_FIELD_NUMBER: _ClassVar[int]
     RAFTTERM_FIELD_NUMBER: _ClassVar[int]
+    STORAGEVERSION_FIELD_NUMBER: _ClassVar[int]
     VERSION_FIELD_NUMBER: _ClassVar[int]
     dbSize: int
     dbSizeInUse: int
+    dbSizeQuota: int
+    downgradeInfo: DowngradeInfo
     errors: _containers.RepeatedScalarFieldContainer[str]
     header: ResponseHeader
     isLearner: bool
@@ -751,8 +766,9 @@ class StatusResponse(_message.Message):
     raftAppliedIndex: int
     raftIndex: int
     raftTerm: int
+    storageVersion: str
     version: str
-    def __init__(self, header: _Optional[_Union[ResponseHeader, _Mapping]] = ..., version: _Optional[str] = ..., dbSize: _Optional[int] = ..., leader: _Optional[int] = ..., raftIndex: _Optional[int] = ..., raftTerm: _Optional[int] = ..., raftAppliedIndex: _Optional[int] = ..., errors: _Optional[_Iterable[str]] = ..., dbSizeInUse: _Optional[int] = ..., isLearner: bool = ...) -> None: ...
+    def __init__(self, header: _Optional[_Union[ResponseHeader, _Mapping]] = ..., version: _Optional[str] = ..., dbSize: _Optional[int] = ..., leader: _Optional[int] = ..., raftIndex: _Optional[int] = ..., raftTerm: _Optional[int] = ..., raftAppliedIndex: _Optional[int] = ..., errors: _Optional[_Iterable[str]] = ..., dbSizeInUse: _Optional[int] = ..., isLearner: bool = ..., storageVersion: _Optional[str] = ..., dbSizeQuota: _Optional[int] = ..., downgradeInfo: _Optional[_Union[DowngradeInfo, _Mapping]] = ...) -> None: ...
 
 class TxnRequest(_message.Message):
     __slots__ = ["compare", "failure", "success"]

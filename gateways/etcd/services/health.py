@@ -9,7 +9,7 @@ from prometheus_client.core import Metric
 from ....client import AsyncClerk, KvorumError
 from ..calls import CallFailed, Context, StatusCode
 from ..protobuf.healthpb_pb2 import HealthCheckRequest, HealthCheckResponse
-from .metrics import has_leader, member_metrics
+from .metrics import has_leader, member_metrics, version_metrics
 from .view import ClusterView
 
 COUNTERS_TIMEOUT_S = 1.0
@@ -54,11 +54,11 @@ class HealthService:
         """
         status = self._view.statuses().get(self._view.own or 0)
         if status is None:
-            return [has_leader(0 if self._view.own else self._view.leader)]
+            return [*version_metrics(), has_leader(0 if self._view.own else self._view.leader)]
         counters, endpoint = {}, self._view.nodes[status.node].client
         with suppress(KvorumError):
             counters = await self._operator.admin.counters(endpoint, timeout=COUNTERS_TIMEOUT_S)
-        return list(member_metrics(status, counters))
+        return [*version_metrics(), *member_metrics(status, counters)]
 
     def _status(self) -> HealthCheckResponse.ServingStatus:
         statuses, own = self._view.statuses(), self._view.own

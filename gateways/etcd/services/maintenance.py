@@ -17,12 +17,11 @@ from ..calls import Context
 from ..protobuf import etcdserverpb_pb2 as pb
 from ..snapshot import read_pages, save_snapshot
 from ..spool import spool_failure
+from ..version import CLUSTER_VERSION, SERVER_VERSION
 from .callers import Callers
 from .errors import BAD_TRANSFEREE, NO_LEADER, NOT_LEADER, TIMED_OUT, failed
+from .metrics import size_and_quota
 from .view import ClusterView
-
-VERSION = "3.5.21"
-"""The etcd version to report. Kubernetes requests watch progress only from etcd 3.5.13 on."""
 
 STATUS_TIMEOUT_S = 1.0
 
@@ -65,11 +64,14 @@ class MaintenanceService:
         status = self._view.statuses().get(member)
         if status is None:
             raise failed(NO_LEADER)
-        size, endpoint = 0, self._view.nodes[member].client
+        size, quota, endpoint = 0, 0, self._view.nodes[member].client
         with suppress(KvorumError):
-            counters = await clerk.admin.counters(endpoint, timeout=STATUS_TIMEOUT_S)
-            size = counters.get("disk_bytes", 0)
+            admin = self._callers.privileged_clerk.admin
+            counters = await admin.counters(endpoint, timeout=STATUS_TIMEOUT_S)
+            size, quota = size_and_quota(counters)
         errors = [status.reason] if status.reason else []
+        if not status.leader:
+            errors.append(NO_LEADER.message)
         if status.importing:
             errors.append(ErrorCode.IMPORTING.message)
         with suppress(KvorumError):
@@ -79,9 +81,12 @@ class MaintenanceService:
             await clerk.call(op.changes(consistency="stale", timeout=STATUS_TIMEOUT_S))
         return pb.StatusResponse(
             header=self._header(),
-            version=VERSION,
+            version=SERVER_VERSION,
+            storageVersion=CLUSTER_VERSION,
+            downgradeInfo=pb.DowngradeInfo(),
             dbSize=size,
             dbSizeInUse=size,
+            dbSizeQuota=quota,
             leader=status.leader,
             raftIndex=status.commit_index,
             raftTerm=status.term,
@@ -123,12 +128,14 @@ class MaintenanceService:
                     while chunk := await asyncio.to_thread(file.read, SNAPSHOT_CHUNK_BYTES):
                         digest.update(chunk)
                         remaining -= len(chunk)
-                        yield pb.SnapshotResponse(remaining_bytes=remaining, blob=chunk)
+                        yield pb.SnapshotResponse(
+                            remaining_bytes=remaining, blob=chunk, version=CLUSTER_VERSION
+                        )
             except KvorumError:
                 raise  # some are also instances of OSError
             except OSError as error:
                 raise spool_failure(error) from None
-            yield pb.SnapshotResponse(blob=digest.digest())
+            yield pb.SnapshotResponse(blob=digest.digest(), version=CLUSTER_VERSION)
 
     async def move_leader(self, request: pb.MoveLeaderRequest, _: Context) -> pb.MoveLeaderResponse:
         """Transfer leadership to another member. Only the leader's gateway accepts this call."""

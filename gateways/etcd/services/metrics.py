@@ -11,6 +11,7 @@ from prometheus_client.core import (
 
 from ....client import Status
 from ...metrics import Counters, Definition, add_durations, node_metrics
+from ..version import CLUSTER_VERSION, SERVER_VERSION
 
 DISK_HISTOGRAMS = (
     Definition("etcd_disk_wal_fsync_duration_seconds", "Time to write and sync the log.", "syncs"),
@@ -35,8 +36,20 @@ PEER_COUNTERS = (
 
 
 def has_leader(leader: int) -> Metric:
-    """Return the one metric that is exported even without a node. `leader` is an ID, or 0."""
+    """Return a metric that is exported even without a node. `leader` is an ID, or 0."""
     return GaugeMetricFamily("etcd_server_has_leader", "1 if a leader is known.", bool(leader))
+
+
+def version_metrics() -> Iterator[Metric]:
+    """Yield the version of etcd that the gateway reports."""
+    for kind, version in (
+        ("server", SERVER_VERSION),
+        ("cluster", CLUSTER_VERSION.removesuffix(".0")),
+    ):
+        label = f"{kind}_version"
+        family = GaugeMetricFamily(f"etcd_{label}", "The version of etcd's API.", labels=[label])
+        family.add_metric([version], 1)
+        yield family
 
 
 def member_metrics(status: Status, counters: Counters) -> Iterator[Metric]:
@@ -54,16 +67,22 @@ def member_metrics(status: Status, counters: Counters) -> Iterator[Metric]:
         yield from _peer_metrics(counters)
 
 
+def size_and_quota(counters: Counters) -> tuple[int, int]:
+    """Return the size of a node's data, and the size that it may reach, or 0 if that is unknown."""
+    size, free = counters["data_bytes"], counters.get("disk_free_bytes")
+    return size, counters["quota_bytes"] or (0 if free is None else size + free)
+
+
 def _storage_metrics(counters: Counters) -> Iterator[Metric]:
-    size, quota = counters["data_bytes"], counters["quota_bytes"]
+    size, quota = size_and_quota(counters)
     # A difference between the two would make an alert ask for Defragment, which does nothing.
     for name in ("etcd_mvcc_db_total_size_in_bytes", "etcd_mvcc_db_total_size_in_use_in_bytes"):
         yield GaugeMetricFamily(name, "Size of the data that counts toward the quota.", size)
-    if quota or "disk_free_bytes" in counters:
+    if quota:
         yield GaugeMetricFamily(
             "etcd_server_quota_backend_bytes",
             "The quota, or else the size at which the data would fill the disk.",
-            quota or size + counters["disk_free_bytes"],
+            quota,
         )
     for name, description, source, _ in DISK_HISTOGRAMS:
         histogram = HistogramMetricFamily(name, description)

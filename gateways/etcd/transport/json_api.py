@@ -24,6 +24,7 @@ from ..calls import (
     UnaryMethod,
 )
 from ..composite import Composite, Response, is_large, parsed
+from ..version import CLUSTER_VERSION, SERVER_VERSION
 from .call_metrics import CallMetrics
 from .probes import Probes
 
@@ -49,7 +50,11 @@ HTTP_STATUS = {
 METADATA_PREFIX = "grpc-metadata-"
 """The prefix of HTTP headers that carry gRPC metadata."""
 
-STATUS_PATH = "/v3/maintenance/status"
+VERSIONS = {
+    "etcdserver": SERVER_VERSION,
+    "etcdcluster": CLUSTER_VERSION,
+    "storage": CLUSTER_VERSION,
+}
 
 
 class MalformedRequestResponse(HttpResponse):
@@ -71,7 +76,7 @@ class JsonApi:
         if "origin" in request.headers:
             return _text(403, "browser requests (with an Origin header) are not allowed")
         if request.path == "/version":
-            return await self._version()
+            return _json(200, VERSIONS)
         if request.path == "/health":
             if reason := await self._probes.health_problem(request.query):
                 return _json(503, {"health": "false", "reason": reason})
@@ -92,16 +97,6 @@ class JsonApi:
             return MalformedRequestResponse(*_error_response(failure))
         except CallFailed as failure:
             return _error_response(failure)
-
-    async def _version(self) -> HttpResponse:
-        """Report the server version, which many clients request before their first call."""
-        try:
-            status = await self._call(STATUS_PATH, {})
-        except CallFailed as failure:
-            return _error_response(failure)
-        version = status["version"]
-        cluster = ".".join([*version.split(".")[:2], "0"])
-        return _json(200, {"etcdserver": version, "etcdcluster": cluster})
 
     async def _call(self, path: str, fields: dict[str, Any], **metadata: str) -> dict[str, Any]:
         method = self._methods[path]
