@@ -17,7 +17,7 @@ from .command import Command, Noop
 from .compact import Compact, RaiseRevision
 from .delete import Delete, DeleteRange
 from .get import Get, Lookup
-from .imports import BeginImport, FinishImport, HashImport, ImportKey, ImportLease
+from .imports import BeginImport, FinishImport, HashImport, ImportEvent, ImportKey, ImportLease
 from .increment import Increment
 from .leases import Grant, ListLeases, Renew, Revoke, TimeToLive
 from .members import MoveLeader, RemoveMember, SetLearner, SetMember, SetOutage
@@ -151,6 +151,7 @@ COMMANDS: dict[int, Spec] = {
     63: Spec(RecordRegionRestore, Kind.WRITE),
     64: Spec(RecordRecovery, Kind.WRITE, needs_admin=True),
     65: Spec(RecordDenial, Kind.READ, on_full_disk=True),
+    66: Spec(ImportEvent, Kind.WRITE, adds_data=True, needs_admin=True),
 }
 """All commands by opcode. Opcodes are part of the wire and log formats: never reuse one."""
 
@@ -212,6 +213,13 @@ def decode(operation: Operation) -> Command:
 def is_write(operation: Operation) -> bool:
     """Return whether the operation is a write, which must be replicated through the Raft log."""
     return COMMANDS[operation[OPCODE]].kind is Kind.WRITE
+
+
+def is_read_only(command: Command) -> bool:
+    """Return whether a command is a read, or a transaction that has only reads in all branches."""
+    if type(command) is Transaction:
+        return all(map(is_read_only, (*command.then, *command.otherwise)))
+    return COMMANDS[OPCODES[type(command)]].kind is Kind.READ
 
 
 def revision_of(read: Operation) -> int:

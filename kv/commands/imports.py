@@ -57,6 +57,19 @@ class ImportKey(NamedTuple):
         return txn.admin().importer().add_key(self.key, record)
 
 
+class ImportEvent(NamedTuple):
+    """Record that the imported revision wrote a key, or deleted it if it was not imported.
+
+    Events follow all keys, in order of `offset` from 0. Returns False if it was already imported.
+    """
+
+    key: Key
+    offset: int
+
+    def apply(self, txn: "WriteTxn") -> bool:
+        return txn.admin().importer().add_event(self.key, self.offset)
+
+
 class HashImport(NamedTuple):
     """Read all leases and keys back, and return their `ImportHash`."""
 
@@ -65,14 +78,19 @@ class HashImport(NamedTuple):
 
 
 class FinishImport(NamedTuple):
-    """Open the store to clients, and start the TTLs of all leases."""
+    """Open the store to clients, and start the TTLs of all leases.
+
+    A watch can start at the imported revision only if all of its events have been imported.
+    """
+
+    event_count: int = 0  # 0 if the events are unknown
 
     def apply(self, txn: "WriteTxn") -> bool:
-        txn.admin().importer().finish()
+        txn.admin().importer().finish(self.event_count)
         return True
 
 
-IMPORT_COMMANDS = BeginImport, ImportLease, ImportKey, HashImport, FinishImport
+IMPORT_COMMANDS = BeginImport, ImportLease, ImportKey, ImportEvent, HashImport, FinishImport
 
 
 class ImportHash:

@@ -4,7 +4,7 @@ from typing import TYPE_CHECKING
 
 from ...messages.access import USERS
 from ...messages.errors import ErrorCode
-from ...messages.history import KEY, KeyRange, Record
+from ...messages.history import KEY, KeyRange, Record, position_of, split_position
 from ...messages.meta import DEFAULT_SPACE, INDEX_DATABASE, INITIAL_REVISION, expiry_key
 from ..commands.command import Rejected, Sliced, complete
 from ..commands.compact import REVISION_MAX
@@ -43,7 +43,7 @@ class Importer:
         # read would not notice that its keyspace was replaced.
         if self._keyspace.last:
             machine.keyspaces.clear(DEFAULT_SPACE.database)
-        machine.raise_revision(revision)
+        machine.raise_revision(revision, keep_events=True)
         record = txn.backups._replace(import_fingerprint=fingerprint, is_importing=1)
         txn.update_catalog(txn.catalog._replace(backups=record))
 
@@ -65,6 +65,8 @@ class Importer:
             raise Rejected(ErrorCode.BAD_REQUEST)
         if keyspace.record(key, value=False):
             return False
+        if self._event_count():
+            raise Rejected(ErrorCode.BAD_REQUEST)
         txn.check_quota()
         if record.lease:
             if txn.lease(record.lease) is None:
@@ -75,12 +77,31 @@ class Importer:
         complete(self._machine.hashes.add_changes(keyspace, keyspace.last))
         return True
 
-    def finish(self) -> None:
+    def add_event(self, key: bytes, offset: int) -> bool:
+        txn, keyspace, count = self._txn, self._keyspace, self._event_count()
+        record = keyspace.record(key, value=False)
+        is_older = record is not None and record.mod_revision < txn.revision
+        if not txn.backups.is_importing or is_older or offset > count:
+            raise Rejected(ErrorCode.BAD_REQUEST)
+        if offset < count:
+            return False
+        txn.check_quota()
+        keyspace.restore_event(key, position_of(txn.revision, offset))
+        complete(self._machine.hashes.add_changes(keyspace, keyspace.last))
+        return True
+
+    def finish(self, event_count: int) -> None:
         txn = self._txn
         if not txn.backups.is_importing:
             raise Rejected(ErrorCode.BAD_REQUEST)
+        has_all_events = 0 < event_count == self._event_count() or txn.revision == INITIAL_REVISION
+        self._machine.raise_revision(txn.revision, keep_events=has_all_events)
         self._machine.leases.renew_all(txn.now_ms)
         txn.update_catalog(txn.catalog._replace(backups=txn.backups._replace(is_importing=0)))
+
+    def _event_count(self) -> int:
+        revision, offset = split_position(self._keyspace.last or position_of(0, 0))
+        return offset + 1 if revision else 0
 
 
 def hash_import(machine: "StateMachine") -> Sliced[bytes]:

@@ -116,6 +116,9 @@ class Keyspace(Protocol):
     def restore(self, key: bytes, record: Record) -> int:
         """Store a key with the given revisions. The keyspace must have had no ordinary write."""
 
+    def restore_event(self, key: bytes, position: Position) -> None:
+        """Add an event that reports a restored key's state, or its deletion if it is missing."""
+
     def changes_in(self, revision: int) -> int:
         """Return the number of changes that the transaction in progress has made at `revision`."""
 

@@ -544,11 +544,11 @@ class StateMachine:
         self.compacted = max(self.compacted, revision)
         self._history_start = max(self._history_start, revision - keep_events)
 
-    def raise_revision(self, revision: int) -> None:
+    def raise_revision(self, revision: int, *, keep_events: bool = False) -> None:
         """Advance the store's revision to at least `revision`, and compact all history."""
         self.revision = max(self.revision, revision)
-        self.compact(self.revision, keep_events=False)
-        self._deleted_below = self.revision
+        self.compact(self.revision, keep_events=keep_events)
+        self._deleted_below = self._history_start
 
     def seal(self) -> None:
         """Make the region read-only after the current log entry, for a split or a drop."""

@@ -235,6 +235,19 @@ class Keyspace:
         expiry: int = head[EXPIRY] if head else 0
         return expiry
 
+    def restore_event(self, key: bytes, position: Position) -> None:
+        """Add an event that reports a restored key's state, or its deletion if it is missing.
+
+        The event has no previous value. No key can be restored after this.
+        """
+        if head := self._head(key, LATEST):
+            row, previous = self._row(head), head[POSITION]
+            depth = (head[DEPTH] + 1) % self._layout.checkpoint_interval
+        else:
+            revision, _ = split_position(position)
+            row, previous, depth = (key, 0, revision, 0, b"", 0), b"", 1
+        self.memtable.add((*row, position, depth, previous, 0, False), len(key) + len(row[VALUE]))
+
     def skip_to(self, revision: int) -> None:
         """Advance the keyspace's current revision to `revision`, without changing any key.
 
@@ -348,7 +361,7 @@ class Keyspace:
         position.
         """
         first = self._first_since(head, before)
-        return None if first[DELTA] > 0 else self._version(first[PREVIOUS])
+        return None if first[DELTA] > 0 or not first[PREVIOUS] else self._version(first[PREVIOUS])
 
     def _first_since(self, head: Version, position: Position) -> Version:
         """Return a key's first version that was written at or after `position` in the history.
@@ -577,7 +590,9 @@ class Keyspace:
         count, size = _within_chunk_bytes(events)
         replaced: list[Version | None] = []
         for version in events[:count] if previous else ():
-            replaced.append(old := self._rewind(version, position_of(version[MOD_REVISION], 0)))
+            old = self._rewind(version, position_of(version[MOD_REVISION], 0))
+            is_restored = old and old[MOD_REVISION] == version[MOD_REVISION]  # see `restore_event`
+            replaced.append(None if is_restored else old)
             size += value_length(old) if old else 0
             if size >= 2 * CHUNK_BYTES:
                 count = len(replaced)

@@ -251,13 +251,15 @@ def test_an_incomplete_import_serves_nothing_and_can_be_repeated(
         revision = new.operator.put("app/0", "next")
         assert revision == source.contents[0] + 1
         assert first_response(new.gateway, token, revision).events[0].kv.value == b"next"
-        assert first_response(new.gateway, token, revision - 1).compact_revision == revision
+        deletion = first_response(new.gateway, token, revision - 1).events[0]
+        assert (deletion.type, deletion.kv.key) == (deletion.DELETE, b"app/3")
+        assert first_response(new.gateway, token, revision - 2).compact_revision == revision - 1
 
 
 def first_response(endpoint, token, revision):
     with closing(EtcdConnection(endpoint)) as connection:
         watch = connection.begin("Watch/Watch", token)
-        create = pb.WatchCreateRequest(key=b"app/0", start_revision=revision)
+        create = pb.WatchCreateRequest(key=b"app/", range_end=b"app0", start_revision=revision)
         watch.send(pb.WatchRequest(create_request=create))
         assert watch.until(lambda: len(watch.messages) > 1)
         return watch.messages[1]
@@ -295,6 +297,12 @@ def test_a_damaged_snapshot_is_rejected():
         assert [each.value for each in snapshot.read_keys()] == [b"value"]
 
 
+def test_the_events_of_a_compacted_revision_are_unknown_because_deletions_may_be_missing():
+    item = Item(b"k", b"", version=1, create_revision=9, mod_revision=9)
+    with opened(snapshot_of(item)) as snapshot:
+        assert (snapshot.revision, snapshot.event_count, *snapshot.read_events()) == (9, 0)
+
+
 def test_bumped_revisions_pending_compactions_and_negative_leases_are_understood():
     leases = Lease(id=1, ttl=10), Lease(id=-1, ttl=20)
     buckets = {
@@ -310,7 +318,7 @@ def test_bumped_revisions_pending_compactions_and_negative_leases_are_understood
 
 
 def test_a_snapshot_yields_only_leases_that_could_be_granted():
-    write_snapshot(file := BytesIO(), 2, [], {1: 9 * 10**9})  # etcd's longest TTL
+    write_snapshot(file := BytesIO(), 2, [], {1: op.TTL_S_MAX + 1})
     with opened(file.getvalue(), needs_hash=False) as snapshot:
         assert snapshot.leases == [(1, 1_000 * op.TTL_S_MAX)]
     write_snapshot(file := BytesIO(), 2, [], {0: 10})

@@ -75,7 +75,10 @@ class Import:
         stored: bytes = clerk.call(Request(HashImport(), None, LINEARIZABLE))
         if stored != self._hash or not self._records.items() <= self._stored_records().items():
             raise MigrationError("the imported data differs from the source")
-        clerk.call(Request(FinishImport()))
+        # A deleted key may exceed the limit. The last revision is then compacted.
+        if all(len(event.key) <= self._key_bytes_max for event in snapshot.read_events()):
+            self._write("importing events", snapshot.read_events(), snapshot.event_count)
+        clerk.call(Request(FinishImport(snapshot.event_count)))
 
     def _write(self, step: str, commands: Iterable[Command], total: int) -> None:
         done = 0
@@ -93,6 +96,7 @@ class Import:
         ]
         if not nodes:
             raise MigrationError("no node reported its limits; see `kvorum status`")
+        self._key_bytes_max = min(node["key_bytes_max"] for node in nodes)
         for lease in snapshot.leases:
             expected.add(lease)
         longest_key, longest_value, live_bytes, stored_bytes = b"", (0, b""), 0, 0
@@ -101,7 +105,8 @@ class Import:
             longest_key = max(longest_key, row.key, key=len)
             longest_value = max(longest_value, (len(row.value), row.key))
             live_bytes += len(row.key) + len(row.value)
-            stored_bytes += 2 * len(row.key) + len(row.value) + KEY_OVERHEAD_BYTES
+            copies = 2 if snapshot.event_count and row.mod_revision == snapshot.revision else 1
+            stored_bytes += copies * (2 * len(row.key) + len(row.value) + KEY_OVERHEAD_BYTES)
             self._on_progress("checking the limits", done, snapshot.key_count)
         value_bytes, its_key = longest_value
         for node in nodes:

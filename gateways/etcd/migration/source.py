@@ -13,7 +13,7 @@ from google.protobuf.message import DecodeError
 
 from ....client import op
 from ....kv.commands.command import Key, Value
-from ....kv.commands.imports import ImportKey, ImportLease
+from ....kv.commands.imports import ImportEvent, ImportKey, ImportLease
 from ....messages.history import Record
 from ....messages.meta import INITIAL_REVISION
 from ..bbolt import StoreReader
@@ -87,6 +87,7 @@ class Snapshot:
     Attributes:
         revision: The store's revision.
         key_count: The number of current keys.
+        event_count: The number of events of `revision`, or 0 if they cannot be reproduced.
         leases: All leases, in order of ID.
         renumbered: The new ID of each lease with a negative ID, which Kvorum does not support.
     """
@@ -107,6 +108,9 @@ class Snapshot:
         ]
         self.revision: int = max([self._index_keys(on_progress), *compactions])
         self.key_count: int = index.execute("SELECT count(*) FROM keys").fetchone()[0]
+        events, keys = index.execute("SELECT count(*), count(DISTINCT key) FROM events").fetchone()
+        # A compaction may have removed deletions, and Kvorum has one event per key and revision.
+        self.event_count: int = events if events == keys and self.revision not in compactions else 0
         leases = (pb.Lease.FromString(row.value) for row in store.rows(b"lease"))
         self._ttls = {lease.id: min(max(lease.ttl, TTL_S_MIN), op.TTL_S_MAX) for lease in leases}
         if 0 in self._ttls:
@@ -127,6 +131,12 @@ class Snapshot:
             revisions = kv.create_revision, kv.mod_revision, kv.version
             yield ImportKey(Key(kv.key), *revisions, Value(kv.value), self._lease_id(kv.lease))
 
+    def read_events(self) -> Iterator[ImportEvent]:
+        """Yield the events of the last revision in order, if they can be reproduced."""
+        query = "SELECT key FROM events ORDER BY rowid LIMIT ?"
+        for offset, (key,) in enumerate(self._index.execute(query, (self.event_count,))):
+            yield ImportEvent(key, offset)
+
     def _lease_id(self, lease: int) -> int:
         # As in etcd, a key whose lease is missing never expires.
         return self.renumbered.get(lease, lease) if lease in self._ttls else 0
@@ -135,8 +145,14 @@ class Snapshot:
         """Fill the index, and return the revision of the last change."""
         execute, revision, done = self._index.execute, INITIAL_REVISION, 0
         execute("CREATE TABLE keys (key BLOB PRIMARY KEY, start, size) WITHOUT ROWID")
+        execute("CREATE TABLE events (key BLOB)")
         for row in self._store.rows(b"key"):
+            previous = revision
             (revision,), kv = NUMBER.unpack_from(row.key), KeyValue.FromString(row.value)
+            if revision != previous:
+                execute("DELETE FROM events")
+            if kv.key:
+                execute("INSERT INTO events VALUES (?)", (kv.key,))
             record = Record(kv.create_revision, kv.mod_revision, kv.version, b"")
             if len(row.key) > REVISION_BYTES:
                 execute("DELETE FROM keys WHERE key = ?", (kv.key,))

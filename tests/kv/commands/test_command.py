@@ -97,7 +97,7 @@ GOLDEN = [
         (53, b"k", 2, 3, 4, b"v", 5),
     ),
     (op.Request(imports.HashImport()), (54,)),
-    (op.Request(imports.FinishImport()), (55,)),
+    (op.Request(imports.FinishImport(2)), (55, 2)),
     (op.Request(audit.RecordExport(7)), (62, 7)),
     (op.Request(audit.RecordRegionRestore(Name(b"s"), 7)), (63, b"s", 7)),
     (op.Request(audit.RecordRecovery(7)), (64, 7)),
@@ -105,6 +105,7 @@ GOLDEN = [
         op.Request(audit.RecordDenial(Value(b"u"), Name(b"s"), Name(b"a"), 7), consistency=0),
         (65, b"u", b"s", b"a", 7),
     ),
+    (op.Request(imports.ImportEvent(Key(b"k"), 1)), (66, b"k", 1)),
 ]
 """An example of every command. Logs on disk and clients in other languages rely on this format."""
 

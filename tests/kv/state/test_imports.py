@@ -8,7 +8,14 @@ import pytest
 from kvorum.kv.clerk import op
 from kvorum.kv.commands import encode
 from kvorum.kv.commands.command import Command, Key, Rejected, Value
-from kvorum.kv.commands.imports import BeginImport, FinishImport, HashImport, ImportKey, ImportLease
+from kvorum.kv.commands.imports import (
+    BeginImport,
+    FinishImport,
+    HashImport,
+    ImportEvent,
+    ImportKey,
+    ImportLease,
+)
 from kvorum.kv.state.machine import StateMachine
 from kvorum.messages.access import AUTH_ENABLED, USERS
 from kvorum.messages.errors import ErrorCode
@@ -24,6 +31,7 @@ from tests.storage.fakes import IDENTITY
 BEGIN, LEASE = BeginImport(fingerprint=1, revision=100), ImportLease(5, 2_000)
 KEYS = [ImportKey(Key(b"%d" % n), 2 + n, 100 - n, 3, Value(b"v" * 9 * n), 0) for n in range(8)]
 LEASED = ImportKey(Key(b"leased"), 50, 50, 1, Value(b"v"), LEASE.lease)
+EVENTS = [ImportEvent(Key(b"deleted"), 0), ImportEvent(KEYS[0].key, 1)]
 
 
 def codes(machine, *commands: Command):
@@ -65,6 +73,38 @@ def test_a_repeated_import_gives_the_same_state_whenever_a_replica_restarts():
     assert rows_of(compacted.keyspaces[0]) == [*KEYS[:7], (b"7", 9, 101, 4, b"new", 0)]
 
 
+@pytest.mark.parametrize("restarts", [False, True])
+def test_a_watch_gets_the_events_of_the_imported_revision(restarts):
+    attempts = [BEGIN, *KEYS, EVENTS[0], BEGIN, *KEYS, *EVENTS, FinishImport(2)]
+    commands = [*attempts, put(b"a", b"0"), put(b"b", b"deleted")]
+    later = (b"0", 2, 101, 4, b"a", 0), (b"deleted", 102, 102, 1, b"b", 0)
+
+    machine = run(commands, restarts=restarts)
+
+    _, rows, previous, _ = read(machine, encode(op.changes(after=99, previous=True).command))
+    assert rows == ((b"deleted", 0, 100, 0, b"", 0), KEYS[0], *later)
+    assert previous == (None, None, KEYS[0], None)
+    assert read(machine, encode(op.count(revision=100).command)) == (100, len(KEYS))
+    for request in (op.changes(after=98), op.get("0", revision=99)):
+        with pytest.raises(Rejected, match="COMPACTED"):
+            read(machine, encode(request.command))
+    compacted = run([*commands, op.compact(102).command], restarts=restarts)
+    assert rows_of(compacted.keyspaces[0]) == sorted([*later, *KEYS[1:]])
+
+
+@pytest.mark.parametrize(("stored", "expected"), [(0, 0), (1, 0), (1, 2)])
+def test_the_imported_revision_is_compacted_without_all_its_events(stored, expected):
+    machine = run([BEGIN, *KEYS, *EVENTS[:stored], FinishImport(expected)], restarts=True)
+    with pytest.raises(Rejected, match="COMPACTED"):
+        read(machine, encode(op.changes(after=99).command))
+
+
+def test_events_follow_the_keys_in_order():
+    machine = run([BEGIN, *KEYS[:2], EVENTS[0]], restarts=False)
+    after_a_gap, of_an_old_key = EVENTS[1]._replace(offset=2), ImportEvent(KEYS[1].key, 1)
+    assert codes(machine, KEYS[2], after_a_gap, of_an_old_key) == {ErrorCode.BAD_REQUEST}
+
+
 def test_the_state_hash_covers_imported_keys():
     one, other = (run([BEGIN, LEASE, LEASED._replace(version=n)], restarts=False) for n in (1, 2))
     assert one.hashes.value != other.hashes.value
@@ -103,7 +143,7 @@ def test_leases_start_when_the_import_finishes(machine):
 def test_a_cluster_in_use_takes_no_import(machine, write):
     execute(machine, write.command)
     assert codes(machine, BEGIN) == {ErrorCode.NOT_EMPTY}
-    assert codes(machine, LEASE, KEYS[0], FinishImport()) == {ErrorCode.BAD_REQUEST}
+    assert codes(machine, LEASE, KEYS[0], EVENTS[0], FinishImport()) == {ErrorCode.BAD_REQUEST}
 
 
 def test_impossible_keys_are_rejected(machine):
