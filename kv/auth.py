@@ -31,7 +31,6 @@ from .commands.command import Command, Rejected
 from .commands.delete import DeleteRange
 from .commands.increment import Increment
 from .commands.move import MoveFirst
-from .commands.put import PutWithOptions
 from .commands.scan import Count, Scan
 from .commands.transaction import Transaction
 from .commands.ttl import Expire
@@ -96,9 +95,7 @@ class Guard:
         if not spec.single_key:
             return not spec.needs_admin
         space, key = fields.space or b"", fields.key
-        also_reads = isinstance(command, Increment | Expire) or (
-            type(command) is PutWithOptions and command.options
-        )
+        also_reads = isinstance(command, Increment | Expire)
         return self.allows_key(action, space, key) and (
             not also_reads or self.allows_key(READ, space, key)
         )

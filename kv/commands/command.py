@@ -145,6 +145,9 @@ class Keys(KeyReader, Protocol):
     def value_bytes_max(self) -> int:
         """The size limit for values in this keyspace; the same on every replica."""
 
+    def record_to_replace(self, key: bytes) -> Record | None:
+        """Like `record`, but needs only write permission. The user must not see the result."""
+
     def size(self, key: bytes) -> int:
         """Return the length of the key's value, or 0 if the key does not exist.
 

@@ -33,8 +33,10 @@ class PutWithOptions(NamedTuple):
     def apply(self, txn: Txn) -> None:
         key, value, lease, ttl_ms, options, space = self
         keys = txn.keys(space)
-        record = keys.record(key) if options else None
+        record = keys.record_to_replace(key) if options else None
         if record is None and options & (KEEP_VALUE | MUST_EXIST):
+            if lease and not ttl_ms and txn.lease_times(lease) is None:  # etcd reports this first
+                raise Rejected(ErrorCode.LEASE_NOT_FOUND)
             raise Rejected(ErrorCode.KEY_NOT_FOUND)
         expiry = expiry_after(txn, ttl_ms) or lease
         if record is not None and options & KEEP_VALUE:

@@ -161,8 +161,8 @@ class Renewals:
         self._last_needed = 0
 
     def _may_renew(self, user: bytes | None, leases: tuple[int, ...]) -> bool:
-        states = filter(None, map(self._replica.machine.leases.get, leases))
-        return all(state.owner in (None, user) for state in states)
+        view = self._replica.machine.read_view(user)
+        return all(view.may_renew(lease, user) for lease in set(leases))
 
     def _renew(self, leases: tuple[int, ...], expired_ms: int) -> tuple[int, ...]:
         """Accept lease renewals, which the leader will include in its next log entries.

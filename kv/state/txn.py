@@ -51,6 +51,9 @@ if TYPE_CHECKING:
 UNDO_STEPS = 1_000
 """Undoing one batch of changes costs as much as visiting this many keys."""
 
+RENEWAL_KEYS_MAX = 100
+"""A renewal cannot pause, so it checks permissions for only about this many of a lease's keys."""
+
 LAG_REVISIONS_MAX = 10**8
 """A watch that is further ahead of a region than this comes from another cluster or space.
 
@@ -150,6 +153,19 @@ class ReadView:
         attachments = list(map(index.attachment_in, keys))
         self.check_attachments(READ, attachments)
         return attachments
+
+    def may_renew(self, lease: int, user: bytes | None) -> bool:
+        """Return whether `user` owns a lease, is an administrator, or may write its keys."""
+        state = self.lease(lease)
+        if state is None or self.guard is None or state.owner == user:
+            return True
+        keys = complete(self.index_keys(index.attachments(lease), RENEWAL_KEYS_MAX + 1))
+        self.steps += len(keys)
+        try:
+            self.check_attachments(WRITE, list(map(index.attachment_in, keys)))
+        except Rejected:
+            return False
+        return state.owner is None or 0 < len(keys) <= RENEWAL_KEYS_MAX
 
     def may_revoke(self, lease: int, user: bytes) -> bool:
         """Quickly check whether `user` may revoke a lease.
@@ -454,6 +470,12 @@ class SpaceWriter(SpaceReader):
     def value_bytes_max(self) -> int:
         return min(self._space.value_bytes_max, self._txn.machine.settings.value_bytes_max)
 
+    def record_to_replace(self, key: bytes) -> Record | None:
+        self._check_writable(key)
+        if record := self._keyspace.record(key):
+            self._txn.steps += len(record.value) // STEP_BYTES
+        return record
+
     def size(self, key: bytes) -> int:
         self._check_writable(key)
         return self._keyspace.size(key)
@@ -531,7 +553,7 @@ class LeaseWriter:
     """Grants, renews and revokes leases within a transaction.
 
     Any user may grant a lease, and becomes its owner. A lease that was granted without a login has
-    no owner, and anyone may renew it.
+    no owner, so only the permissions for its keys protect it.
 
     Attributes:
         changes: A dict from lease ID to its new state, or to None if it was revoked.
@@ -570,7 +592,7 @@ class LeaseWriter:
         state = self._txn.lease(lease)
         if state is None:
             return 0
-        if state.owner is not None and not self._controls(state):
+        if not self._txn.may_renew(lease, self._txn.user):
             raise Rejected(ErrorCode.PERMISSION_DENIED)
         self.changes[lease] = Lease(state.ttl_ms, self._txn.now_ms, state.owner)
         return state.ttl_ms

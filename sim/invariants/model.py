@@ -427,6 +427,9 @@ class ModelKeys:
         record = self.record(key)
         return record.value if record else None
 
+    def record_to_replace(self, key: bytes) -> Record | None:
+        return self.record(key)
+
     def size(self, key: bytes) -> int:
         return len(self._state[key].value) if key in self._state else 0
 

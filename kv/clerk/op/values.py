@@ -36,7 +36,7 @@ CONSISTENCY_LEVELS = {
     "stale": STALE,
 }
 
-TTL_S_MAX = 10**9
+TTL_S_MAX = 9 * 10**9
 """The longest allowed TTL in seconds, about thirty years."""
 
 

@@ -195,6 +195,19 @@ def test_a_denied_revocation_restores_the_keys_that_it_had_deleted(cluster):
     assert len(values_of(cluster.machine.keyspaces[0])) == 2
 
 
+@pytest.mark.parametrize(
+    ("last_key", "count", "code"),
+    [("a/z", 100, ErrorCode.OK), ("a/z", 101, DENIED), ("c/z", 2, DENIED)],
+)
+def test_a_user_who_may_write_the_keys_of_a_small_lease_can_renew_it(
+    cluster, last_key, count, code
+):
+    keys = [*(f"a/l{number}" for number in range(count - 1)), last_key]
+    cluster.run(OPERATOR, op.grant(60, lease=5), *(op.put(key, "", lease=5) for key in keys))
+
+    assert cluster.run(b"both", op.keep_alive(5)) == [code]
+
+
 def test_anyone_can_renew_a_lease_that_was_granted_without_a_login(cluster):
     cluster.run(OPERATOR, op.in_space(USERS, op.delete(AUTH_ENABLED)))
     cluster.run(None, op.grant(60, lease=5))
