@@ -84,7 +84,7 @@ class Backup:
             BackupError: An excluded space does not exist, or no node reports its status.
         """
         reads: list[Request[Any]] = [op.page(limit=1, keys_only=True), LIST_SPACES, op.clock()]
-        page, spaces, self._clock_ms = clerk.txn(then=reads).results
+        page, spaces, self._clock_ms = clerk.call(op.txn(then=reads)).results
         if unknown := set(without).difference(name for name, *_ in spaces):
             names = ", ".join(name.decode(errors="replace") for name in sorted(unknown))
             raise BackupError(f"no such space: {names}")
@@ -222,7 +222,7 @@ def _region_clock_ms(space: Clerk, key: bytes) -> int:
     Each region has its own clock, and a key's TTL deadline is relative to that clock.
     """
     reads: list[Request[Any]] = [op.page(key, key + b"\0", keys_only=True), op.clock()]
-    _, clock_ms = space.txn(then=reads).results
+    _, clock_ms = space.call(op.txn(then=reads)).results
     return int(clock_ms)
 
 

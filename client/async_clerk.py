@@ -18,13 +18,14 @@ from ..kv.clerk.login import Credentials
 from ..kv.clerk.op import UNSET, Codec, Consistency, Duration, Item, Request, Text, V
 from ..kv.clerk.txn import TxnBuffer
 from ..kv.clerk.watch import WatchLoop
+from ..kv.commands import is_read_only
 from ..kv.commands.command import Name
 from ..kv.commands.get import Get
 from ..kv.commands.leases import PAGE_LEASES
 from ..kv.commands.put import Put
 from ..kv.commands.scan import SortOrder
 from ..kv.commands.transaction import Compare
-from ..messages.client import VALUE_BYTES_LIMIT
+from ..messages.client import LINEARIZABLE, VALUE_BYTES_LIMIT
 from ..messages.codec import INTEGER_MAX
 from . import hints
 from .async_admin import POLL_S, AsyncAdmin
@@ -77,7 +78,7 @@ class AsyncClerk(AsyncLinked, hints.ClerkHints, Generic[V]):
 
     Keys are `bytes` or `str`, must not be empty, and come back as `bytes`. Values pass through the
     codec, and reading one that it cannot decode raises `DecodeError`. A `ttl` is a number of
-    seconds or a timedelta, and raises `ValueError` unless it is positive and at most 10**9 seconds.
+    seconds or a timedelta, and raises `ValueError` unless it is positive and at most 9e9 seconds.
     A write that adds data raises `QuotaExceeded` during a NOSPACE alarm, or if its space would
     exceed its quota.
 
@@ -787,6 +788,8 @@ class AsyncClerk(AsyncLinked, hints.ClerkHints, Generic[V]):
         Build the compares and requests with the `op` module. If a request fails, for example with
         `NotANumber`, its exception is raised and nothing is written.
 
+        A transaction without writes in either branch is a linearizable read, and bypasses the log.
+
         Example:
             >>> result = await db.txn(
             ...     when=[op.version("lock") == 0],
@@ -802,7 +805,11 @@ class AsyncClerk(AsyncLinked, hints.ClerkHints, Generic[V]):
             TooLarge: A list has more than 1,024 entries, or the request exceeds its size limit
                 (2 MiB by default).
         """
-        return await self._call(op.txn(when, then, otherwise, timeout=timeout))
+        request = op.txn(when, then, otherwise, timeout=timeout)
+        if is_read_only(request.command):
+            with suppress(Compacted):  # writes can overtake a long read, but not a log entry
+                return await self._call(request._replace(consistency=LINEARIZABLE))
+        return await self._call(request)
 
     def transaction(self, *, timeout: float | None = None) -> AsyncTransaction[V]:
         """Begin an optimistic transaction, for use in an `async with` block.
