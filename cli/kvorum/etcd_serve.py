@@ -18,9 +18,9 @@ from ...actors.net.addresses import bind
 from ...client.target import operator_target
 from ...cluster.private_node import has_data, private_node
 from ...config import BYTES_MAX, ConfigError, EtcdSettings, LimitSettings, join_endpoint
+from ...gateways.etcd.version import SERVER_VERSION
 from ...kv.commands.validate import LIST_LENGTH_MAX
 from ...messages.client import VALUE_BYTES_LIMIT
-from ...gateways.etcd.version import SERVER_VERSION
 from ...platforms import exit_with_parent
 from ..commands import VERSION, Command
 from ..output import ExitCode, report, warn

@@ -62,6 +62,8 @@ class Context(NamedTuple):
     peer: str
     common_name: str = ""
     """The common name in the client's verified TLS certificate, or empty if there is none."""
+    is_probe: bool = False
+    """Whether the gateway makes the call itself, for a health check."""
 
 
 Unary = Callable[[Message, Context], Coroutine[Any, Any, "Response"]]

@@ -29,10 +29,13 @@ EMPTY_BUCKETS = (
 NUMBER = struct.Struct(">Q")
 
 
-async def save_snapshot(clerk: AsyncClerk, file: BinaryIO, directory: Path | None) -> int:
+async def save_snapshot(
+    clerk: AsyncClerk, file: BinaryIO, directory: Path | None, version: str = ""
+) -> int:
     """Write a cluster's current state, without the final hash, and return its revision.
 
-    The keys are sorted in temporary files in `directory`.
+    The keys are sorted in temporary files in `directory`. With a storage `version`, an older etcd
+    may refuse the data.
     """
     revision, now_ms = await clerk.call(op.with_revision(op.clock()))
     ids = await clerk.leases()
@@ -46,7 +49,7 @@ async def save_snapshot(clerk: AsyncClerk, file: BinaryIO, directory: Path | Non
             if item.lease:
                 leases.setdefault(item.lease, 1)  # it has expired since that revision
     keys = _ttls_to_leases(items, leases, now_ms)
-    await asyncio.to_thread(write_snapshot, file, revision, keys, leases)
+    await asyncio.to_thread(write_snapshot, file, revision, keys, leases, version)
     with suppress(DiskFull):  # a snapshot may be the way to a larger disk
         await clerk.call(Request(RecordExport(revision)))
     return revision
@@ -80,7 +83,11 @@ def _ttls_to_leases(items: Iterable[Item], leases: dict[int, int], now_ms: int) 
 
 
 def write_snapshot(
-    file: BinaryIO, revision: int, items: Iterable[Item], leases: Mapping[int, int]
+    file: BinaryIO,
+    revision: int,
+    items: Iterable[Item],
+    leases: Mapping[int, int],
+    version: str = "",
 ) -> None:
     """Write an etcd snapshot file that contains `items` at `revision`.
 
@@ -88,6 +95,8 @@ def write_snapshot(
     is read only after `items` is exhausted, so `items` may be a generator that adds leases to it.
     """
     meta = {b"consistent_index": NUMBER.pack(1), b"finishedCompactRev": _revision_key(revision, 0)}
+    if version:
+        meta[b"storageVersion"] = version.encode()
     buckets = {
         **dict.fromkeys(EMPTY_BUCKETS, ()),
         b"key": _key_rows(items),

@@ -3,5 +3,7 @@
 SERVER_VERSION = "3.7.5"
 """The release in tests/etcd/reference/go.mod, with which the differential tests compare."""
 
-CLUSTER_VERSION = "3.7.0"
+MINOR_VERSION = SERVER_VERSION.rpartition(".")[0]
+
+CLUSTER_VERSION = f"{MINOR_VERSION}.0"
 """etcd reports the versions of a cluster and of its storage without the patch level."""

@@ -11,7 +11,7 @@ from ....messages.client import KEY_BYTES_LIMIT
 from ....messages.codec import INTEGER_MAX
 from ..composite import Part, encode_items
 from ..protobuf.etcdserverpb_pb2 import RangeRequest
-from ..services.errors import EMPTY_KEY, INVALID_SORT, failed
+from ..services.errors import EMPTY_KEY, INVALID_SORT, STREAM_FILTERED, STREAM_SORTED, failed
 from ..services.view import LONG_READ_TIMEOUT_S
 from ..spool import Spool
 from .sorting import ExternalSort
@@ -102,12 +102,13 @@ def first_read(
     return _page(request, span, min(keys_max, _keys_needed(request)), consistency)
 
 
-def is_in_stored_order(request: RangeRequest) -> bool:
-    """Return whether a range request wants ascending key order and has no revision filters.
-
-    Its keys can then be returned as they are stored.
-    """
-    return not (_needs_sort(request) or _is_descending(request) or _has_filters(request))
+def validate_stream(request: RangeRequest) -> None:
+    """Raise CallFailed if a request is invalid, or has options that RangeStream lacks."""
+    validate(request)
+    if _is_descending(request) or (request.sort_order and _needs_sort(request)):
+        raise failed(STREAM_SORTED)
+    if _has_filters(request):
+        raise failed(STREAM_FILTERED)
 
 
 class RangeReader:

@@ -3,7 +3,7 @@
 from collections.abc import Iterator
 from typing import Any
 
-from ....client import AsyncClerk, Item, KvorumError, TxnResult
+from ....client import AsyncClerk, Consistency, Item, KvorumError, TxnResult
 from ..calls import CallFailed
 from ..composite import (
     VARINTS,
@@ -107,9 +107,18 @@ class PageReader:
         reader: Reads the remaining pages.
         clerk: The client of the user who ran the transaction.
         has_written: Whether the transaction has changed anything.
+        consistency: The consistency of the reads.
     """
 
-    def __init__(self, reader: RangeReader, clerk: AsyncClerk, *, has_written: bool) -> None:
+    def __init__(
+        self,
+        reader: RangeReader,
+        clerk: AsyncClerk,
+        *,
+        has_written: bool,
+        consistency: Consistency = "linearizable",
+    ) -> None:
+        self._consistency: Consistency = consistency
         self._reader, self._clerk, self._has_written = reader, clerk, has_written
         self._has_spooled = False
 
@@ -137,7 +146,12 @@ class PageReader:
     async def _read(self, request: pb.RangeRequest, first: FirstResult, tag: bytes) -> RangeResult:
         try:
             result = await self._reader.finish(
-                self._clerk, request, first, tag, is_continuation=self._has_spooled
+                self._clerk,
+                request,
+                first,
+                tag,
+                self._consistency,
+                is_continuation=self._has_spooled,
             )
         except (KvorumError, CallFailed):
             if self._has_written:  # any other error would tell the client that nothing changed

@@ -1,11 +1,24 @@
 """etcd's KV service: reads, writes, transactions and compaction."""
 
 import asyncio
-from collections.abc import AsyncGenerator, AsyncIterator
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable
 from contextlib import suppress
+from typing import TypeVar
 
-from ....client import Compacted, Consistency, FutureRevision, KvorumError, Page, WithRevision, op
-from ..calls import CallFailed, Context, StatusCode
+from ....client import (
+    Compacted,
+    Consistency,
+    FutureRevision,
+    KvorumError,
+    Page,
+    Request,
+    TxnResult,
+    WithRevision,
+    op,
+)
+from ....kv.commands import is_read_only
+from ....messages.client import LINEARIZABLE, STALE
+from ..calls import Context
 from ..composite import Composite, Part, Response, encode_items
 from ..protobuf import etcdserverpb_pb2 as pb
 from ..services.callers import Callers
@@ -23,7 +36,9 @@ from .responses import (
     has_written,
     range_response,
 )
-from .txn import translate, translate_delete, translate_put, validate_put
+from .txn import Txn, translate, translate_delete, translate_put, validate_put
+
+T = TypeVar("T")
 
 CATCH_UP_S = 1.0
 """How long a serializable read waits for a node to apply this gateway's latest write.
@@ -66,16 +81,13 @@ class KeyValueService:
         """Stream a range in pages. Only the last response has the header, `more` and `count`."""
         self._view.check_leader(context)
         async for request in requests:
-            ranges.validate(request)
-            if not ranges.is_in_stored_order(request):
-                message = "RangeStream does not support sort orders or revision filters; use Range"
-                raise CallFailed(StatusCode.UNIMPLEMENTED, message)
+            ranges.validate_stream(request)
             revision, first = await self._first_read(request)
             if isinstance(first, Page) and first.rest is not None:
                 clerk, consistency = self._callers.clerk, _consistency(request)
                 scan = RangeScan(self._reader, clerk, request, first, consistency)
                 async for items in scan:
-                    parts: list[Part] = [encode_items(KVS_TAG, items)]
+                    parts: list[Part] = [encode_items(KVS_TAG, items, keys_only=request.keys_only)]
                     yield _stream_response(Composite(pb.RangeResponse, b"", "kvs", parts))
                 last = RangeResult([], scan.total, scan.more)
             else:
@@ -113,10 +125,13 @@ class KeyValueService:
         """Evaluate the compares and atomically run one of the two branches."""
         self._check_size(request)
         txn = translate(request, self._txn_ops_max)
-        clerk = self._callers.clerk
-        revision, result = await clerk.submit(op.with_revision(txn.request))
-        pages = PageReader(self._reader, clerk, has_written=has_written(txn, result))
-        await pages.complete_txn(txn, result)
+        if is_read_only(txn.request.command):
+            revision, result = await self._read_txn(txn)
+        else:
+            clerk = self._callers.clerk
+            revision, result = await clerk.submit(op.with_revision(txn.request))
+            pages = PageReader(self._reader, clerk, has_written=has_written(txn, result))
+            await pages.complete_txn(txn, result)
         return TxnResponseBuilder(txn, revision, result).build(self._view.encoded_header(revision))
 
     async def compact(self, request: pb.CompactionRequest, _: Context) -> pb.CompactionResponse:
@@ -126,15 +141,38 @@ class KeyValueService:
         result = await self._callers.clerk.call(op.with_revision(op.compact(request.revision)))
         return pb.CompactionResponse(header=self._view.header(result.revision))
 
-    async def _first_read(self, request: pb.RangeRequest) -> WithRevision[FirstResult]:
-        clerk, timeout_s = self._callers.clerk, self._view.long_read_timeout_s
-        read = ranges.first_read(request, _consistency(request), count_timeout_s=timeout_s)
-        result = await clerk.submit(op.with_revision(read))
-        if request.serializable and result.revision < self._callers.revision:
+    async def _read_txn(self, txn: Txn) -> WithRevision[TxnResult]:
+        """Run a transaction without writes as a read, and fetch all pages of its ranges."""
+        consistency: Consistency = "stale" if txn.is_serializable() else "linearizable"
+        read = txn.request._replace(consistency=STALE if consistency == "stale" else LINEARIZABLE)
+        for _attempt in range(READ_ATTEMPTS):
+            clerk = self._callers.clerk
+            pages = PageReader(self._reader, clerk, has_written=False, consistency=consistency)
+            try:
+                revision, result = await self._read(read)
+                await pages.complete_txn(txn, result)
+            except (Compacted, FutureRevision):
+                if any(each.request.revision > 0 for each in txn.leaves()):
+                    raise
+            else:
+                return WithRevision(revision, result)
+        raise failed(TIMED_OUT)
+
+    def _first_read(self, request: pb.RangeRequest) -> Awaitable[WithRevision[FirstResult]]:
+        timeout_s = self._view.long_read_timeout_s
+        return self._read(
+            ranges.first_read(request, _consistency(request), count_timeout_s=timeout_s)
+        )
+
+    async def _read(self, read: Request[T]) -> WithRevision[T]:
+        clerk, request = self._callers.clerk, op.with_revision(read)
+        seen = self._callers.revision if read.consistency == STALE else 0
+        result = await clerk.submit(request)
+        if result.revision < seen and self._view.leader:
             # An etcd member serves its own acknowledged writes, even in serializable reads.
             with suppress(KvorumError, TimeoutError):
                 async with asyncio.timeout(CATCH_UP_S):
-                    result = await clerk.call(op.with_revision(ranges.first_read(request)))
+                    result = await clerk.call(request._replace(consistency=LINEARIZABLE))
         return result
 
     def _check_size(self, request: pb.PutRequest | pb.DeleteRangeRequest | pb.TxnRequest) -> None:

@@ -1,6 +1,6 @@
 """Validates etcd transactions and translates them to Kvorum's."""
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from operator import eq, gt, lt, ne
 from typing import Any, Literal, NamedTuple
 
@@ -38,6 +38,8 @@ _RELATIONS = {
     pb.Compare.GREATER: gt,
 }
 
+_CHECK_ORDER = "range", "delete_range", "txn", "put"
+
 
 class Txn(NamedTuple):
     """A validated etcd transaction.
@@ -51,6 +53,21 @@ class Txn(NamedTuple):
     request: Request[TxnResult]
     success: list["Operation"]
     failure: list["Operation"]
+
+    def leaves(self) -> Iterator["Operation"]:
+        """Yield the ranges, puts and deletes of both branches, including nested ones."""
+        for operation in self.success + self.failure:
+            if operation.kind == "txn":
+                yield from operation.request.leaves()
+            else:
+                yield operation
+
+    def is_serializable(self) -> bool:
+        """Return whether the transaction has serializable ranges, and no other operations."""
+        operations = self.success + self.failure
+        return bool(operations) and all(
+            each.kind == "range" and each.request.serializable for each in operations
+        )
 
 
 class Operation(Struct):
@@ -189,13 +206,14 @@ class _WriteSet(NamedTuple):
 def _write_set(operations: list[Operation]) -> _WriteSet:
     """Return the keys and ranges that one branch of a transaction may write.
 
-    Raises CallFailed if a put overlaps another write in the branch, which etcd forbids.
+    Raises CallFailed if a put overlaps another write in the branch, which etcd forbids. Like
+    etcd, this permits a delete without an upper bound, and a nested delete after a nested put.
     """
     puts: set[bytes] = set()
     deletes: list[tuple[bytes, bytes]] = []
-    for operation in operations:
+    for operation in sorted(operations, key=lambda each: _CHECK_ORDER.index(each.kind)):
         new = _operation_write_set(operation)
-        if new.puts & puts or _overlaps(new.puts, deletes) or _overlaps(puts, new.deletes):
+        if new.puts & puts or _overlaps(new.puts, deletes):
             raise failed(errors.DUPLICATE_KEY)
         puts |= new.puts
         deletes += new.deletes
@@ -216,4 +234,4 @@ def _operation_write_set(operation: Operation) -> _WriteSet:
 
 
 def _overlaps(keys: set[bytes], deletes: list[tuple[bytes, bytes]]) -> bool:
-    return any(start <= key and (not end or key < end) for start, end in deletes for key in keys)
+    return any(start <= key < end for start, end in deletes for key in keys)

@@ -1,10 +1,11 @@
 """The Auth service, which exposes Kvorum's users and roles."""
 
 from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 
-from ....client import AsyncAdmin, Permission, PermissionDenied
-from ....messages.access import ADMIN, READ, WRITE
+from ....client import AsyncAdmin, NoSuchSpace, Permission, PermissionDenied, op
+from ....messages.access import ADMIN, READ, USERS, WRITE
+from ....messages.meta import INITIAL_REVISION
 from ..calls import Context
 from ..kv.ranges import NO_END, bounds
 from ..protobuf import etcdserverpb_pb2 as pb
@@ -12,6 +13,7 @@ from ..protobuf.authpb_pb2 import Permission as EtcdPermission
 from . import errors
 from .callers import Callers
 from .errors import EtcdError, failed
+from .passwords import set_hashed_password
 from .view import ClusterView
 
 ROOT = "root"
@@ -43,7 +45,7 @@ class AuthService:
         if not await self._is_enabled():
             raise failed(errors.AUTH_NOT_ENABLED)
         if not request.name:
-            raise failed(errors.USER_EMPTY)
+            raise failed(errors.AUTH_FAILED)
         token = await self._callers.authenticate(request.name, request.password)
         return pb.AuthenticateResponse(header=self._header(), token=token)
 
@@ -61,9 +63,12 @@ class AuthService:
         return pb.AuthDisableResponse(header=self._header())
 
     async def status(self, _: pb.AuthStatusRequest, __: Context) -> pb.AuthStatusResponse:
-        """Return whether authentication is enabled."""
-        enabled = await self._admin.is_auth_enabled()
-        return pb.AuthStatusResponse(header=self._header(), enabled=enabled, authRevision=1)
+        """Tell anyone whether authentication is enabled, and the revision of users and roles."""
+        enabled, revision = await self._is_enabled(), INITIAL_REVISION
+        with suppress(NoSuchSpace, PermissionDenied):
+            users = self._callers.privileged_clerk.space(USERS)
+            revision = (await users.call(op.changes())).revision
+        return pb.AuthStatusResponse(header=self._header(), enabled=enabled, authRevision=revision)
 
     async def add_user(self, request: pb.AuthUserAddRequest, _: Context) -> pb.AuthUserAddResponse:
         """Add a user.
@@ -73,7 +78,8 @@ class AuthService:
         if not request.name:
             raise failed(errors.USER_EMPTY)
         async with _translating_errors(errors.USER_EXISTS):
-            await self._admin.add_user(request.name, request.password)
+            password = "" if request.options.no_password else request.password
+            await self._admin.add_user(request.name, password)
         return pb.AuthUserAddResponse(header=self._header())
 
     async def delete_user(
@@ -90,7 +96,10 @@ class AuthService:
     ) -> pb.AuthUserChangePasswordResponse:
         """Change a user's password, which invalidates the user's tokens."""
         async with _translating_errors(errors.USER_NOT_FOUND):
-            await self._admin.set_password(request.name, request.password)
+            if request.password:
+                await self._admin.set_password(request.name, request.password)
+            else:
+                await set_hashed_password(self._callers.clerk, request.name, request.hashedPassword)
         return pb.AuthUserChangePasswordResponse(header=self._header())
 
     async def users(self, _: pb.AuthUserListRequest, __: Context) -> pb.AuthUserListResponse:
@@ -157,6 +166,8 @@ class AuthService:
         granted = (await admin.roles()).get(request.role)
         if granted is None:
             raise failed(errors.ROLE_NOT_FOUND)
+        if request.role == ROOT:
+            granted = ROOT_PERMISSIONS
         visible = (_to_etcd(each) for each in granted if each.space in (None, DEFAULT_SPACE))
         permissions = sorted(visible, key=lambda permission: (permission.key, permission.range_end))
         return pb.AuthRoleGetResponse(header=self._header(), perm=permissions)
@@ -165,7 +176,11 @@ class AuthService:
         self, request: pb.AuthRoleGrantPermissionRequest, _: Context
     ) -> pb.AuthRoleGrantPermissionResponse:
         """Grant a role access to a range, replacing its permission for exactly that range."""
+        if not request.HasField("perm"):
+            raise failed(errors.PERMISSION_NOT_GIVEN)
         added = from_etcd(request.perm)
+        if not request.perm.key or added.start == added.end:
+            raise failed(errors.INVALID_MANAGEMENT)
         await self._check_role(request.name)
         await self._admin.update_role(
             request.name,
@@ -218,7 +233,7 @@ class AuthService:
 
     async def _protect_root(self, *, is_root: bool) -> None:
         """Refuse to remove the root user or role while authentication is enabled."""
-        if is_root and await self._is_enabled():
+        if is_root and await self._admin.is_auth_enabled():
             raise failed(errors.INVALID_MANAGEMENT)
 
 

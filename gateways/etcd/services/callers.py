@@ -11,13 +11,23 @@ from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from contextvars import ContextVar
 from time import time
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
-from ....client import AsyncClerk, Credentials, ErrorCode, KvorumError, PermissionDenied, Request
+from ....client import (
+    AsyncClerk,
+    Credentials,
+    ErrorCode,
+    KvorumError,
+    NoSuchSpace,
+    PermissionDenied,
+    Request,
+    op,
+)
 from ....config import split_endpoint
 from ....kv.clerk.login import Forwarding
 from ....kv.commands.audit import RecordDenial
 from ....kv.commands.command import Name, Value
+from ....messages.access import AUTH_ENABLED, USERS
 from ....messages.client import STALE
 from ....messages.client_codec import TEXT_BYTES_MAX
 from ..calls import Context
@@ -30,6 +40,8 @@ USERS_MAX = 100
 
 WATCHES_PER_CLERK_MAX = 16_000
 """The most watches that share one Kvorum client. It is just below a node's limit per connection."""
+
+CHECK_TIMEOUT_S = 1.0
 
 INVALID_LOGIN = "(invalid token).00"
 """The login used for a call with a forged or expired token. The nodes always reject it.
@@ -91,7 +103,8 @@ class Callers:
         metadata = context.metadata
         token = metadata.get(b"token") or metadata.get(b"authorization")
         if token:
-            _login.set(self._tokens.use(token.decode("latin-1"), time()) or INVALID_LOGIN)
+            text = token.decode("latin-1").removeprefix("Bearer ")
+            _login.set(self._tokens.use(text, time()) or INVALID_LOGIN)
         elif context.common_name and self._operator_secret:
             _login.set(f"{context.common_name}.{self._operator_secret.hex()}")
         elif _login.get():
@@ -196,6 +209,23 @@ class Callers:
         await self.clerk.spaces()  # a request that needs a valid login but no permission
         return _login.get().rpartition(".")[0]
 
+    async def require_user(self) -> None:
+        """Raise PermissionDenied if a node rejects the caller's login, or the lack of one.
+
+        This passes if no node can serve reads, so that an operator can still get their status.
+        """
+        try:
+            await self._check(op.changes(timeout=CHECK_TIMEOUT_S))
+        except PermissionDenied:
+            raise
+        except KvorumError:
+            return
+
+    async def require_admin(self) -> None:
+        """Raise PermissionDenied unless the caller is an administrator or needs no login."""
+        with suppress(NoSuchSpace):
+            await self._check(op.in_space(USERS, op.contains(AUTH_ENABLED)))
+
     async def authenticate(self, name: str, password: str) -> str:
         """Verify a password and return a token.
 
@@ -210,6 +240,16 @@ class Callers:
         """Close the Kvorum clients of all users."""
         for clerk in self._clerks():
             clerk.close()
+
+    async def _check(self, read: Request[Any]) -> None:
+        """Check that the caller may make a read. This needs no quorum."""
+        try:
+            await self.clerk.call(read._replace(consistency=STALE))
+        except PermissionDenied as denied:
+            try:  # a lagging node may not know a new user or role
+                await self.clerk.call(read._replace(timeout=CHECK_TIMEOUT_S))
+            except KvorumError:
+                raise denied from None
 
     def _clerks(self) -> list[AsyncClerk]:
         watch_clerks = [clerk for counts in self._watch_clerks.values() for clerk in counts]

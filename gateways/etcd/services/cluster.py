@@ -81,10 +81,13 @@ class ClusterService:
         """List the members, with the URLs of their gateways as client URLs."""
         if request.linearizable:
             await self._callers.clerk.call(op.changes())
+        else:
+            await self._callers.require_user()
         return MemberListResponse(header=self._header(), members=self._members())
 
     async def add(self, request: MemberAddRequest, _: Context) -> MemberAddResponse:
         """Add a member by its peer URL and allocate its ID. It has no name until it starts."""
+        await self._callers.require_admin()
         peer = self._peer_address(request.peerURLs)
         node = self._view.free_id()
         await self._callers.clerk.admin.set_member(
@@ -98,6 +101,7 @@ class ClusterService:
 
     async def remove(self, request: MemberRemoveRequest, _: Context) -> MemberRemoveResponse:
         """Remove a member, provided that a majority of the remaining voters is healthy."""
+        await self._callers.require_admin()
         self._member(request.ID)
         await self._callers.clerk.admin.remove_member(request.ID)
         if not await self._view.until(lambda: request.ID not in self._ids(), CHANGE_TIMEOUT_S):
@@ -106,6 +110,7 @@ class ClusterService:
 
     async def update(self, request: MemberUpdateRequest, _: Context) -> MemberUpdateResponse:
         """Change a member's peer address."""
+        await self._callers.require_admin()
         member = self._member(request.ID)
         peer = self._peer_address(request.peerURLs, member.node)
         await self._callers.clerk.admin.set_member(
@@ -119,6 +124,7 @@ class ClusterService:
 
     async def promote(self, request: MemberPromoteRequest, _: Context) -> MemberPromoteResponse:
         """Promote a learner that has caught up to a voter."""
+        await self._callers.require_admin()
         await self._view.refresh()
         member, statuses = self._member(request.ID), self._view.statuses()
         if member.kind != "learner":
@@ -137,7 +143,7 @@ class ClusterService:
         return MemberPromoteResponse(header=self._header(), members=self._members())
 
     def _header(self) -> ResponseHeader:
-        return self._view.header(self._callers.revision)
+        return self._view.header(0)  # as in etcd
 
     def _peer_address(self, urls: Sequence[str], node: int = 0) -> str:
         """Validate the peer URLs in a member request, and return the peer's `host:port`.

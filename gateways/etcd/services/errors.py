@@ -3,6 +3,7 @@
 from typing import NamedTuple
 
 from ....client import (
+    BatchFailed,
     ClerkClosed,
     Compacted,
     DiskFull,
@@ -39,6 +40,12 @@ TOO_MANY_OPS = _error(StatusCode.INVALID_ARGUMENT, "too many operations in txn r
 DUPLICATE_KEY = _error(StatusCode.INVALID_ARGUMENT, "duplicate key given in txn request")
 INVALID_SORT = _error(StatusCode.INVALID_ARGUMENT, "invalid sort option")
 REQUEST_TOO_LARGE = _error(StatusCode.INVALID_ARGUMENT, "request is too large")
+STREAM_SORTED = EtcdError(
+    StatusCode.UNIMPLEMENTED, "RangeStream does not support custom sort orders"
+)
+STREAM_FILTERED = EtcdError(
+    StatusCode.UNIMPLEMENTED, "RangeStream does not support revision filters"
+)
 
 COMPACTED = _error(StatusCode.OUT_OF_RANGE, "mvcc: required revision has been compacted")
 FUTURE_REVISION = _error(StatusCode.OUT_OF_RANGE, "mvcc: required revision is a future revision")
@@ -66,10 +73,13 @@ LEARNER_NOT_READY = _error(
 NOT_LEADER = _error(StatusCode.FAILED_PRECONDITION, "not leader")
 BAD_TRANSFEREE = _error(StatusCode.FAILED_PRECONDITION, "bad leader transferee")
 NO_LEADER = _error(StatusCode.UNAVAILABLE, "no leader")
-NOT_CAPABLE = _error(StatusCode.UNAVAILABLE, "not capable")
+NOT_CAPABLE = _error(StatusCode.FAILED_PRECONDITION, "not capable")
 STOPPED = _error(StatusCode.UNAVAILABLE, "server stopped")
 IMPORTING = _error(StatusCode.UNAVAILABLE, ErrorCode.IMPORTING.message)
 TIMED_OUT = _error(StatusCode.UNAVAILABLE, "request timed out")
+
+BAD_VERSION_FORMAT = _error(StatusCode.INVALID_ARGUMENT, "wrong downgrade target version format")
+BAD_DOWNGRADE_TARGET = _error(StatusCode.INVALID_ARGUMENT, "invalid downgrade target version")
 
 USER_EMPTY = _error(StatusCode.INVALID_ARGUMENT, "user name is empty")
 USER_EXISTS = _error(StatusCode.FAILED_PRECONDITION, "user name already exists")
@@ -79,6 +89,7 @@ ROLE_NOT_GRANTED = _error(StatusCode.FAILED_PRECONDITION, "role is not granted t
 PERMISSION_NOT_GRANTED = _error(
     StatusCode.FAILED_PRECONDITION, "permission is not granted to the role"
 )
+PERMISSION_NOT_GIVEN = _error(StatusCode.INVALID_ARGUMENT, "permission not given")
 ROOT_ROLE_NOT_FOUND = _error(StatusCode.FAILED_PRECONDITION, "root user does not have root role")
 INVALID_MANAGEMENT = _error(StatusCode.INVALID_ARGUMENT, "invalid auth management")
 AUTH_FAILED = _error(
@@ -142,4 +153,6 @@ def to_etcd_error(error: KvorumError) -> CallFailed:
     Errors without an etcd equivalent, such as `OutcomeUnknown`, become timeouts. This is safe,
     because etcd clients neither retry a write that timed out nor assume that it failed.
     """
+    if isinstance(error, BatchFailed):  # the gateway batches only reads
+        error = next(each for each in error.results if isinstance(each, KvorumError))
     return failed(_BY_CODE.get(error.code) or _BY_ERROR.get(type(error), TIMED_OUT))

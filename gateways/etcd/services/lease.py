@@ -191,7 +191,25 @@ class LeaseService:
         )
 
     async def leases(self, _: pb.LeaseLeasesRequest, __: Context) -> pb.LeaseLeasesResponse:
-        """List the IDs of all leases."""
-        leases = [pb.LeaseStatus(ID=lease) for lease in await self._callers.clerk.leases()]
+        """List all leases in order of expiry. The user must be allowed to read their keys."""
+        clerk = self._callers.clerk
+        ids = await clerk.leases()
+        try:
+            await self._callers.require_admin()
+        except PermissionDenied:
+            await clerk.batch(op.time_to_live(lease, keys=True) for lease in ids)
+        deadlines_ms: dict[int, int] = {}
+        for start in range(0, len(ids), LEASES_PER_REQUEST_MAX):
+            deadlines_ms |= await _deadlines_ms(clerk, ids[start : start + LEASES_PER_REQUEST_MAX])
+        leases = [
+            pb.LeaseStatus(ID=each) for each in sorted(deadlines_ms, key=deadlines_ms.__getitem__)
+        ]
         header = self._view.header(self._callers.revision)
         return pb.LeaseLeasesResponse(header=header, leases=leases)
+
+
+async def _deadlines_ms(clerk: AsyncClerk, leases: list[int]) -> dict[int, int]:
+    reads = [op.time_to_live(lease, keys=False) for lease in leases]
+    now_ms, *infos = (await clerk.txn(then=[op.clock(), *reads])).results
+    pairs = zip(leases, infos, strict=True)
+    return {lease: now_ms + round(1_000 * info.remaining) for lease, info in pairs if info}

@@ -2,6 +2,7 @@
 
 import asyncio
 import os
+import re
 from collections.abc import AsyncGenerator, AsyncIterator
 from contextlib import suppress
 from hashlib import sha256
@@ -17,9 +18,17 @@ from ..calls import Context
 from ..protobuf import etcdserverpb_pb2 as pb
 from ..snapshot import read_pages, save_snapshot
 from ..spool import spool_failure
-from ..version import CLUSTER_VERSION, SERVER_VERSION
+from ..version import CLUSTER_VERSION, MINOR_VERSION, SERVER_VERSION
 from .callers import Callers
-from .errors import BAD_TRANSFEREE, NO_LEADER, NOT_LEADER, TIMED_OUT, failed
+from .errors import (
+    BAD_DOWNGRADE_TARGET,
+    BAD_TRANSFEREE,
+    BAD_VERSION_FORMAT,
+    NO_LEADER,
+    NOT_LEADER,
+    TIMED_OUT,
+    failed,
+)
 from .metrics import size_and_quota
 from .view import ClusterView
 
@@ -31,7 +40,7 @@ SNAPSHOT_CHUNK_BYTES = 524_288
 
 
 class MaintenanceService:
-    """Implements Alarm, Status, Defragment, Hash, HashKV, Snapshot and MoveLeader.
+    """Implements Alarm, Status, Defragment, Hash, HashKV, Snapshot, MoveLeader and Downgrade.
 
     Snapshots are assembled in temporary files in `directory`.
     """
@@ -41,12 +50,15 @@ class MaintenanceService:
         self._callers = callers
         self._view = view
 
-    async def alarm(self, request: pb.AlarmRequest, _: Context) -> pb.AlarmResponse:
+    async def alarm(self, request: pb.AlarmRequest, context: Context) -> pb.AlarmResponse:
         """List, raise or disarm alarms."""
         if request.action == pb.AlarmRequest.GET:
+            if not context.is_probe:
+                await self._callers.require_user()
+            read = op.alarms(consistency="stale" if context.is_probe else "linearizable")
             alarms = [
                 _alarm_member(each)
-                for each in await self._callers.privileged_clerk.admin.alarms()
+                for each in await self._callers.privileged_clerk.call(read)
                 if request.alarm in (pb.NONE, each.kind)
             ]
         else:
@@ -58,9 +70,11 @@ class MaintenanceService:
             alarms = [alarm] if active or has_changed else []
         return pb.AlarmResponse(header=self._header(), alarms=alarms)
 
-    async def status(self, _: pb.StatusRequest, __: Context) -> pb.StatusResponse:
+    async def status(self, _: pb.StatusRequest, context: Context) -> pb.StatusResponse:
         """Return this member's status, even if it cannot serve reads."""
-        clerk, member = self._callers.clerk, self._view.member_id
+        if not context.is_probe:
+            await self._callers.require_user()  # also updates the revision for the header
+        member = self._view.member_id
         status = self._view.statuses().get(member)
         if status is None:
             raise failed(NO_LEADER)
@@ -77,8 +91,6 @@ class MaintenanceService:
         with suppress(KvorumError):
             read = op.alarms(consistency="stale", timeout=STATUS_TIMEOUT_S)
             errors += map(_describe, await self._callers.privileged_clerk.call(read))
-        with suppress(KvorumError):  # updates the revision for the header
-            await clerk.call(op.changes(consistency="stale", timeout=STATUS_TIMEOUT_S))
         return pb.StatusResponse(
             header=self._header(),
             version=SERVER_VERSION,
@@ -97,17 +109,20 @@ class MaintenanceService:
 
     async def defragment(self, _: pb.DefragmentRequest, __: Context) -> pb.DefragmentResponse:
         """Do nothing, because LMDB reuses free pages."""
-        return pb.DefragmentResponse(header=self._header())
+        await self._callers.require_admin()
+        return pb.DefragmentResponse()
 
     async def hash(self, _: pb.HashRequest, __: Context) -> pb.HashResponse:
         """Return a checksum of all current keys."""
+        await self._callers.require_admin()
         revision, checksum = await self._checksum(0)
         return pb.HashResponse(header=self._view.header(revision), hash=checksum)
 
     async def hash_kv(self, request: pb.HashKVRequest, _: Context) -> pb.HashKVResponse:
         """Return a checksum of all keys at a revision."""
+        await self._callers.require_admin()
         revision, checksum = await self._checksum(max(0, request.revision))
-        compacted = 0
+        compacted = -1
         try:
             await self._callers.clerk.call(op.changes(b"\0", b"\0\0", after=0))
         except Compacted as error:
@@ -120,10 +135,11 @@ class MaintenanceService:
         self, requests: AsyncIterator[pb.SnapshotRequest], _: Context
     ) -> AsyncGenerator[pb.SnapshotResponse, None]:
         """Stream a file from which `etcdutl snapshot restore` creates an etcd cluster."""
+        await self._callers.require_admin()
         async for _request in requests:
             try:
                 with TemporaryFile(dir=self._directory) as file:
-                    await save_snapshot(self._callers.clerk, file, self._directory)
+                    await save_snapshot(self._callers.clerk, file, self._directory, CLUSTER_VERSION)
                     remaining, digest = os.fstat(file.fileno()).st_size, sha256()
                     while chunk := await asyncio.to_thread(file.read, SNAPSHOT_CHUNK_BYTES):
                         digest.update(chunk)
@@ -139,6 +155,7 @@ class MaintenanceService:
 
     async def move_leader(self, request: pb.MoveLeaderRequest, _: Context) -> pb.MoveLeaderResponse:
         """Transfer leadership to another member. Only the leader's gateway accepts this call."""
+        await self._callers.require_admin()
         view, target = self._view, request.targetID
         if view.leader != view.member_id:
             raise failed(NOT_LEADER)
@@ -147,14 +164,22 @@ class MaintenanceService:
         await self._callers.clerk.admin.transfer_leadership(target)
         if not await view.until(lambda: view.leader == target, MOVE_LEADER_TIMEOUT_S):
             raise failed(TIMED_OUT)
-        return pb.MoveLeaderResponse(header=self._header())
+        return pb.MoveLeaderResponse()
+
+    async def downgrade(self, request: pb.DowngradeRequest, _: Context) -> pb.DowngradeResponse:
+        """Reject every target version, because no version of etcd can run on Kvorum's data."""
+        await self._callers.require_admin()
+        if request.action == pb.DowngradeRequest.CANCEL:
+            return pb.DowngradeResponse(header=self._header(), version=MINOR_VERSION)
+        is_version = re.fullmatch(r"\d+\.\d+(\.\d+)?", request.version)
+        raise failed(BAD_DOWNGRADE_TARGET if is_version else BAD_VERSION_FORMAT)
 
     def _header(self) -> pb.ResponseHeader:
         return self._view.header(self._callers.revision)
 
     async def _checksum(self, revision: int) -> tuple[int, int]:
         """Compute a checksum of all keys at a revision. Return `(revision read, checksum)`."""
-        checksum = 0
+        checksum = 1  # JSON would omit a hash of 0
         async for page in read_pages(self._callers.clerk, revision):
             revision = page.revision
             for key, value, *metadata in page.items:
@@ -167,5 +192,5 @@ def _alarm_member(alarm: Alarm) -> pb.AlarmMember:
 
 
 def _describe(alarm: Alarm) -> str:
-    """Format an alarm exactly as etcd does, for example "memberID:1 alarm:NOSPACE "."""
-    return MessageToString(_alarm_member(alarm)).replace(": ", ":").replace("\n", " ")
+    """Format an alarm as etcd does, for example "memberID:1 alarm:NOSPACE"."""
+    return MessageToString(_alarm_member(alarm), as_one_line=True).replace(": ", ":")

@@ -11,7 +11,7 @@ from prometheus_client.core import (
 
 from ....client import Status
 from ...metrics import Counters, Definition, add_durations, node_metrics
-from ..version import CLUSTER_VERSION, SERVER_VERSION
+from ..version import MINOR_VERSION, SERVER_VERSION
 
 DISK_HISTOGRAMS = (
     Definition("etcd_disk_wal_fsync_duration_seconds", "Time to write and sync the log.", "syncs"),
@@ -42,10 +42,7 @@ def has_leader(leader: int) -> Metric:
 
 def version_metrics() -> Iterator[Metric]:
     """Yield the version of etcd that the gateway reports."""
-    for kind, version in (
-        ("server", SERVER_VERSION),
-        ("cluster", CLUSTER_VERSION.removesuffix(".0")),
-    ):
+    for kind, version in (("server", SERVER_VERSION), ("cluster", MINOR_VERSION)):
         label = f"{kind}_version"
         family = GaugeMetricFamily(f"etcd_{label}", "The version of etcd's API.", labels=[label])
         family.add_metric([version], 1)
@@ -69,7 +66,8 @@ def member_metrics(status: Status, counters: Counters) -> Iterator[Metric]:
 
 def size_and_quota(counters: Counters) -> tuple[int, int]:
     """Return the size of a node's data, and the size that it may reach, or 0 if that is unknown."""
-    size, free = counters["data_bytes"], counters.get("disk_free_bytes")
+    size = max(1, counters["data_bytes"])  # tools divide by it
+    free = counters.get("disk_free_bytes")
     return size, counters["quota_bytes"] or (0 if free is None else size + free)
 
 

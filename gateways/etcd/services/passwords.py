@@ -5,13 +5,14 @@ revokes a password removes it. Only a gateway ever sees the password, so only it
 """
 
 import re
+from base64 import b64decode
 from contextlib import suppress
 
 import bcrypt
 
-from ....client import AsyncClerk, op
+from ....client import AsyncClerk, NoSuchSpace, op
 from ....messages import access
-from .errors import IMPORTING, failed
+from .errors import IMPORTING, INVALID_MANAGEMENT, USER_NOT_FOUND, failed
 
 BCRYPT_PASSWORD_BYTES = 72
 """etcd ignores the rest of a longer password."""
@@ -21,6 +22,23 @@ _BCRYPT = re.compile(rb"\$2[abxy]\$\d\d\$[./A-Za-z0-9]{53}")
 
 def is_bcrypt(digest: bytes) -> bool:
     return _BCRYPT.fullmatch(digest) is not None
+
+
+async def set_hashed_password(admin: AsyncClerk, name: str, encoded: str) -> None:
+    """Replace a user's password with a bcrypt hash in base64. An empty one matches no password."""
+    digest = b""
+    with suppress(ValueError):
+        digest = b64decode(encoded)
+    if encoded and not is_bcrypt(digest):
+        raise failed(INVALID_MANAGEMENT)
+    users, key = admin.space(access.USERS), access.USER_PREFIX + name.encode()
+    with suppress(NoSuchSpace):
+        while item := await users.lookup(key):
+            user = access.decode_user(item.value)._replace(digests=(digest,) if digest else ())
+            write = op.put(key, access.encode_user(user))
+            if (await users.txn([op.mod_revision(key) == item.mod_revision], [write])).succeeded:
+                return
+    raise failed(USER_NOT_FOUND)
 
 
 async def convert_password(operator: AsyncClerk, name: str, password: str) -> bool:

@@ -157,6 +157,7 @@ def _cluster_handlers(cluster: ClusterService, maintenance: MaintenanceService) 
         "Maintenance/HashKV": ("maintenance/hashkv", maintenance.hash_kv),
         "Maintenance/Snapshot": ("maintenance/snapshot", maintenance.snapshot),
         "Maintenance/MoveLeader": ("maintenance/transfer-leadership", maintenance.move_leader),
+        "Maintenance/Downgrade": ("maintenance/downgrade", maintenance.downgrade),
     }
 
 

@@ -16,7 +16,7 @@ from ..protobuf.etcdserverpb_pb2 import WatchCreateRequest, WatchRequest, WatchR
 from ..spool import Spool
 from ..wakeup import Wakeup
 from .callers import Callers
-from .errors import PERMISSION_DENIED, TIMED_OUT, TOO_MANY_REQUESTS, failed, to_etcd_error
+from .errors import COMPACTED, TIMED_OUT, TOO_MANY_REQUESTS, failed, to_etcd_error
 from .view import ClusterView
 from .watcher import Watcher, watched_range
 
@@ -70,7 +70,7 @@ class WatchService:
         self.watch_count = 0
         self.unsent_bytes = 0
         self._revision = 0
-        self._read_at = {False: -math.inf, True: -math.inf}  # by `allow_stale`
+        self._read_at: dict[tuple[bool, bool], float] = {}
 
     async def watch(
         self, requests: AsyncIterator[WatchRequest], context: Context
@@ -115,10 +115,11 @@ class WatchService:
         older than a revision that this gateway has already returned to the caller.
         """
         loop = asyncio.get_running_loop()
-        if loop.time() - self._read_at[allow_stale] > REVISION_CACHE_S:
+        kind = allow_stale, bool(self.callers.login)  # the read also rejects anonymous callers
+        if loop.time() - self._read_at.get(kind, -math.inf) > REVISION_CACHE_S:
             revision = await self.read_revision(allow_stale=allow_stale)
             self._revision = max(self._revision, revision)
-            self._read_at[allow_stale] = loop.time()  # or a slow read would expire on arrival
+            self._read_at[kind] = loop.time()  # or a slow read would expire on arrival
         return max(self._revision, self.callers.revision)  # another user may have read it
 
     async def read_revision(
@@ -239,7 +240,7 @@ class WatchStream:
             self._cancel(watcher.id, compact_revision=error.limit)
         elif isinstance(error, PermissionDenied):
             self.callers.report_denial(self._call, error.code or ErrorCode.PERMISSION_DENIED)
-            self._cancel(watcher.id, reason=str(error))
+            self._cancel(watcher.id, reason=_denial_reason(error))
         elif isinstance(error, QuotaExceeded):
             self._cancel(watcher.id, reason=OVER_QUOTA)
         else:  # clients resume the watches of a failed stream, but never a cancelled watch
@@ -285,9 +286,18 @@ class WatchStream:
 
     async def _create(self, request: WatchCreateRequest) -> None:
         # With a start revision, the current one only goes into the header and cannot skip events.
-        revision = await self._service.recent_revision(allow_stale=request.start_revision > 0)
+        allow_stale, revision = request.start_revision > 0, self.callers.revision
+        try:
+            revision = await self._service.recent_revision(allow_stale=allow_stale)
+            if self.callers.login:
+                start, end = watched_range(request)
+                await self._service.read_revision(start, end, revision, allow_stale=allow_stale)
+            reason = self._reason_to_reject(request)
+        except PermissionDenied as error:
+            await self.callers.report_denial(self._call, error.code or ErrorCode.PERMISSION_DENIED)
+            reason = _denial_reason(error)
         response = WatchResponse(header=self.view.header(revision), created=True)
-        if reason := await self._reason_to_reject(request, revision):
+        if reason:
             response.watch_id, response.canceled = ALL_WATCHES, True
             response.cancel_reason = reason
             self._send(response)
@@ -299,22 +309,16 @@ class WatchStream:
         self._watchers[watch_id] = Watcher(self, watch_id, request, revision)
         self._service.watch_count += 1
 
-    async def _reason_to_reject(self, request: WatchCreateRequest, revision: int) -> str:
-        end, callers = request.range_end, self.callers
+    def _reason_to_reject(self, request: WatchCreateRequest) -> str:
+        if request.start_revision < 0:
+            return COMPACTED.message
+        end = request.range_end
         if end not in (b"", ranges.NO_END) and end <= (request.key or ranges.NO_END):
             return EMPTY_RANGE
         if request.watch_id and request.watch_id in self._watchers:
             return DUPLICATE_ID
         if self._service.watch_count >= WATCHES_MAX:
             return TOO_MANY_WATCHES
-        if callers.login:
-            try:
-                await self._service.read_revision(
-                    *watched_range(request), revision, allow_stale=request.start_revision > 0
-                )
-            except PermissionDenied:
-                await callers.report_denial(self._call, ErrorCode.PERMISSION_DENIED)
-                return PERMISSION_DENIED.message
         return ""
 
     def _allocate_id(self) -> int:
@@ -347,14 +351,14 @@ class WatchStream:
 
         The response is held back until every watch on the stream has sent its events up to that
         revision. If later events were sent meanwhile and no single revision suits all watches, each
-        watch gets a response of its own.
+        watch gets a response of its own. A watch that starts in the future gets none.
         """
         revision = await self._catch_up(list(self._watchers.values()))
         # A client resumes after the last revision that it was sent, so that must never decrease.
-        watchers = self._watchers.values()
+        watchers = [each for each in self._watchers.values() if each.started_after <= revision]
         reports = {each.id: max(revision, each.sent_revision) for each in watchers}
         latest = max(reports.values(), default=revision)
-        if all(each.after >= latest for each in watchers):
+        if len(watchers) == len(self._watchers) and all(each.after >= latest for each in watchers):
             reports = {ALL_WATCHES: latest}
         for watch_id, reported in reports.items():
             self._send_progress(watch_id, reported)
@@ -370,3 +374,10 @@ class WatchStream:
             if self._lagging:
                 await self._has_caught_up.wait()
             return revision
+
+
+def _denial_reason(error: PermissionDenied) -> str:
+    """Format an error as gRPC for Go does. The Go client matches this text to log in again."""
+    failure = to_etcd_error(error)
+    code = failure.code.name.title().replace("_", "")
+    return f"rpc error: code = {code} desc = {failure.message}"

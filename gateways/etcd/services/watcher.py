@@ -67,7 +67,7 @@ class Watcher:
         self.id = watch_id
         self.wants_progress = request.progress_notify
         start = request.start_revision
-        self.started_after = self.after = max(0, start - 1) if start else revision
+        self.started_after = self.after = start - 1 if start else revision
         self.sent_revision = 0
         self._owner = owner
         self._changes_after = partial(

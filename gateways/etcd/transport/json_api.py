@@ -31,14 +31,14 @@ from .probes import Probes
 JSON = "application/json"
 
 HTTP_STATUS = {
-    StatusCode.CANCELLED: 408,
+    StatusCode.CANCELLED: 499,
     StatusCode.INVALID_ARGUMENT: 400,
     StatusCode.DEADLINE_EXCEEDED: 504,
     StatusCode.NOT_FOUND: 404,
     StatusCode.ALREADY_EXISTS: 409,
     StatusCode.PERMISSION_DENIED: 403,
     StatusCode.RESOURCE_EXHAUSTED: 429,
-    StatusCode.FAILED_PRECONDITION: 412,
+    StatusCode.FAILED_PRECONDITION: 400,
     StatusCode.ABORTED: 409,
     StatusCode.OUT_OF_RANGE: 400,
     StatusCode.UNIMPLEMENTED: 501,
@@ -80,14 +80,20 @@ class JsonApi:
         if request.path == "/health":
             if reason := await self._probes.health_problem(request.query):
                 return _json(503, {"health": "false", "reason": reason})
-            return _json(200, {"health": "true"})
+            return _json(200, {"health": "true", "reason": ""})
         if outcome := await self._probes.run(request.path, request.query):
             return _text(*outcome)
-        method = self._methods.get(_canonical_path(request.path))
+        return await self._handle_call(request)
+
+    async def _handle_call(self, request: HttpRequest) -> HttpResponse:
+        path = _canonical_path(request.path)
+        if not path.startswith("/v3/"):
+            return _text(404, "404 page not found")
+        method = self._methods.get(path)
         if method is None:
-            return _text(404, "Not Found")
+            return _error_response(CallFailed(StatusCode.NOT_FOUND, "Not Found"))
         if request.method != "POST":
-            return _text(405, "Method Not Allowed")
+            return _error_response(CallFailed(StatusCode.UNIMPLEMENTED, "Method Not Allowed"))
         try:
             count = None if isinstance(method, StreamMethod) else 1
             messages = list(islice(_messages(request.body, method.request), count))
@@ -102,7 +108,7 @@ class JsonApi:
         method = self._methods[path]
         assert isinstance(method, UnaryMethod)
         request = ParseDict(fields, method.request())
-        return _as_json(await method.handler(request, _context(metadata)))
+        return _as_json(await method.handler(request, _context(metadata)._replace(is_probe=True)))
 
 
 def _canonical_path(path: str) -> str:
@@ -114,7 +120,12 @@ async def _dispatch(
     method: Method, requests: list[Message], context: Context, metrics: CallMetrics
 ) -> HttpResponse:
     if isinstance(method, StreamMethod):
-        return HttpResponse(200, JSON, _stream_responses(method, requests, context, metrics))
+        lines = _stream_responses(method, requests or [method.request()], context, metrics)
+        try:
+            first = await anext(lines, b"")
+        except CallFailed as failure:
+            return HttpResponse(_http_status(failure), JSON, _error_line(failure))
+        return HttpResponse(200, JSON, _stream_body(first, lines))
     request = requests[0] if requests else method.request()
     with metrics.counting(method):
         response = await method.handler(request, context)
@@ -127,20 +138,32 @@ async def _stream_responses(
     method: StreamMethod, requests: list[Message], context: Context, metrics: CallMetrics
 ) -> AsyncGenerator[bytes, None]:
     """Yield a stream's responses as newline-delimited JSON."""
+    with metrics.counting(method):
+        async with aclosing(method.handler(_async_iter(requests), context)) as responses:
+            async for response in responses:
+                if is_large(response):
+                    async for piece in _large_line(response, b'{"result":', b"}"):
+                        yield piece
+                else:
+                    yield _line({"result": _as_json(response)})
+                del response  # an idle stream must not keep its spooled data alive
+
+
+async def _stream_body(
+    first: bytes, rest: AsyncGenerator[bytes, None]
+) -> AsyncGenerator[bytes, None]:
     try:
-        with metrics.counting(method):
-            async with aclosing(method.handler(_async_iter(requests), context)) as responses:
-                async for response in responses:
-                    if is_large(response):
-                        async for piece in _large_line(response, b'{"result":', b"}"):
-                            yield piece
-                    else:
-                        yield _line({"result": _as_json(response)})
-                    del response  # an idle stream must not keep its spooled data alive
+        async with aclosing(rest):
+            yield first
+            async for piece in rest:
+                yield piece
     except CallFailed as failure:
-        status = _http_status(failure)
-        error = {"grpc_code": failure.code, "http_code": status, "message": failure.message}
-        yield _line({"error": error})
+        yield _error_line(failure)
+
+
+def _error_line(failure: CallFailed) -> bytes:
+    before_3_6 = {"grpc_code": failure.code, "http_code": _http_status(failure)}
+    return _line({"error": {"code": failure.code, "message": failure.message, **before_3_6}})
 
 
 async def _large_line(
@@ -209,7 +232,11 @@ def _as_json(response: Response) -> dict[str, Any]:
 
 def _error_response(failure: CallFailed) -> HttpResponse:
     message = failure.message
-    payload = {"error": message, "message": message, "code": failure.code}
+    payload = {
+        "error": message,
+        "message": message,
+        "code": failure.code,
+    }  # etcd 3.6 dropped "error"
     return _json(_http_status(failure), payload)
 
 

@@ -31,9 +31,11 @@ class Probes:
         """Return why `/health` fails, or an empty string if it passes.
 
         As in etcd, it fails while an alarm is active, unless `?exclude=NAME` names that alarm.
+        With `?serializable=true`, it needs no leader.
         """
-        if problem := await self._problem("linearizable_read"):
-            return problem
+        is_local = query.get("serializable") == "true"
+        if problem := await self._problem("serializable_read" if is_local else "linearizable_read"):
+            return "RAFT NO LEADER" if problem.endswith("no leader") else f"RANGE ERROR:{problem}"
         try:
             response = await self._call("/v3/maintenance/alarm", {})
         except CallFailed as failure:
@@ -76,7 +78,7 @@ class Probes:
                     return "alarm activated: CORRUPT" if response.get("alarms") else ""
                 case "non_learner":
                     response = await self._call("/v3/maintenance/status", {})
-                    return "the member is a learner" if response.get("isLearner") else ""
+                    return "not supported for learner" if response.get("isLearner") else ""
         except CallFailed as failure:
             return _reason(failure)
         return ""

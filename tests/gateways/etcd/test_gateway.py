@@ -120,6 +120,20 @@ def test_the_size_limit_for_transactions_is_a_setting(cluster: Cluster):
         assert "too many operations" in txn(port, 3)["error"]
 
 
+def test_serializable_transactions_and_health_checks_need_no_quorum():
+    port, read = free_port(), {"request_range": {"key": "YQ==", "serializable": True}}
+    with Cluster(nodes=2) as cluster, standalone(",".join(cluster.endpoints), port):
+        assert "header" in call(port, "/v3/kv/put", key="YQ==", value="Yg==")
+        leader = call(port, "/v3/maintenance/status")["leader"]
+        cluster.kill("node2" if leader == "1" else "node1")
+        until(lambda: call(port, "/v3/maintenance/status").get("code"), what="the leader resigns")
+
+        (response,) = call(port, "/v3/kv/txn", success=[read])["responses"]
+        assert response["response_range"]["kvs"][0]["value"] == "Yg=="
+        assert call(port, "/health?serializable=true")["health"] == "true"
+        assert call(port, "/health")["reason"] == "RAFT NO LEADER"
+
+
 def test_a_standalone_gateway_advertises_its_own_url(cluster: Cluster):
     port = free_port()
     with standalone(cluster.endpoints[0], port) as process:

@@ -22,6 +22,7 @@ from kvorum.gateways.etcd.transport.json_api import JsonApi
 from kvorum.gateways.etcd.wakeup import Wakeup
 from kvorum.gateways.http import HttpRequest
 from kvorum.messages.client import STALE
+from tests.gateways.etcd import test_txn
 from tests.gateways.etcd.in_process import Gateway, run
 from tests.gateways.etcd.test_snapshot import read_buckets
 from tests.gateways.etcd.transport.test_json_api import fetch
@@ -276,10 +277,10 @@ def test_status_and_health_report_active_alarms():
             request = HttpRequest("GET", "/health", query, {}, b"")
             return await fetch(request, JsonApi(gateway.api.methods))
 
-        assert await health() == (200, '{"health":"true"}\n')
+        assert await health() == (200, '{"health":"true","reason":""}\n')
         await gateway.clerk.admin.set_alarm(pb.NOSPACE, 7, active=True)
 
-        assert (await gateway.call(pb.StatusRequest())).errors == ["memberID:7 alarm:NOSPACE "]
+        assert (await gateway.call(pb.StatusRequest())).errors == ["memberID:7 alarm:NOSPACE"]
         assert await health() == (503, '{"health":"false","reason":"ALARM NOSPACE"}\n')
         assert (await health(exclude="CORRUPT"))[0] == 503
         assert (await health(exclude="CORRUPT,NOSPACE"))[0] == 200
@@ -316,5 +317,26 @@ def test_snapshot_turns_ttls_into_leases():
         keys = [KeyValue.FromString(row) for _, row in buckets[b"key"]]
         assert {kv.key: kv.lease for kv in keys} == {b"leased": 1, b"plain": 0, b"ttl": 2}
         assert 40 < dict(buckets[b"lease"])[(2).to_bytes(8)][-1] <= 100
+
+    run(scenario)
+
+
+def test_transactions_without_writes_bypass_the_log():
+    async def scenario(gateway):
+        async def raft_index():
+            (status,) = (await gateway.clerk.admin.statuses()).values()
+            return status.commit_index
+
+        value = bytes(400_000)  # too large for a transaction's own result
+        await gateway.clerk.put("k", value)
+        nested = test_txn.txn(test_txn.get(b"a", b"z"), when=[(b"k", test_txn.EXISTS)])
+        before = await raft_index()
+
+        (inner,) = (await gateway.call(test_txn.request(nested))).responses
+        native = await gateway.clerk.txn([op.exists("k")], [op.get("k")])
+
+        assert await raft_index() == before
+        assert inner.response_txn.responses[0].response_range.kvs[0].value == value
+        assert native.results == [value]
 
     run(scenario)

@@ -155,7 +155,7 @@ def test_key_may_be_written_twice_only_in_alternative_branches():
     for outer in (
         request(put(b"a"), put(b"a")),
         request(put(b"a"), delete(b"a")),
-        request(delete(b"a", b"\0"), put(b"b")),
+        request(put(b"b"), delete(b"a", b"c")),
         request(either, put(b"a")),
         request(either, put(b"b")),
         request(get(b"a"), failure=[txn(put(b"a")), txn(put(b"a"))]),

@@ -86,7 +86,14 @@ async def fetch(request: HttpRequest, api: JsonApi = API) -> tuple[int, str]:
             200,
             [
                 {"result": {"identifier_value": "t", "string_value": "YQ=="}},
-                {"error": {"grpc_code": 5, "http_code": 404, "message": "key not found"}},
+                {
+                    "error": {
+                        "code": 5,
+                        "grpc_code": 5,
+                        "http_code": 404,
+                        "message": "key not found",
+                    }
+                },
             ],
             id="a stream",
         ),
@@ -111,7 +118,8 @@ def test_calls_return_one_json_object_per_response(
         pytest.param("POST", "/v3/kv/put", {}, b'{"string_value": 1}', 400, id="a wrong type"),
         pytest.param("POST", "/v3/kv/put", {}, b"[" * 100_000, 400, id="deeply nested"),
         pytest.param("POST", "/v3/kv/put", {}, b"\xff", 400, id="not UTF-8"),
-        pytest.param("GET", "/v3/kv/put", {}, b"", 405, id="GET"),
+        pytest.param("POST", "/v3/watch", {}, b"{}", 404, id="a stream that fails at once"),
+        pytest.param("GET", "/v3/kv/put", {}, b"", 501, id="GET"),
         pytest.param("POST", "/v3/kv/pat", {}, b"", 404, id="unknown"),
         pytest.param(
             "POST", "/v3/kv/put", {"origin": "http://x"}, b"{}", 403, id="browser request"
@@ -140,10 +148,10 @@ def test_large_response_is_converted_piece_by_piece():
         yield response
 
     api = JsonApi(
-        [UnaryMethod("", "/one", Payload, unary), StreamMethod("", "/many", Payload, stream)]
+        [UnaryMethod("", "/v3/one", Payload, unary), StreamMethod("", "/v3/many", Payload, stream)]
     )
     expected = MessageToDict(parsed(response), preserving_proto_field_name=True)
-    for path, line in (("/one", expected), ("/many", {"result": expected})):
+    for path, line in (("/v3/one", expected), ("/v3/many", {"result": expected})):
         _, text = asyncio.run(fetch(HttpRequest("POST", path, {}, {}, b""), api))
         assert (json.loads(text), text.count("\n")) == (line, 1)
 
@@ -160,9 +168,9 @@ def test_large_response_is_converted_piece_by_piece():
             503,
             "[-]linearizable_read failed: etcdserver: no leader",
         ),
-        ("/readyz/non_learner", {}, 503, "[-]non_learner failed: the member is a learner"),
+        ("/readyz/non_learner", {}, 503, "[-]non_learner failed: not supported for learner"),
         ("/readyz", {"exclude": "data_corruption,linearizable_read,non_learner"}, 200, "ok"),
-        ("/livez/non_learner", {}, 404, "Not Found"),
+        ("/livez/non_learner", {}, 404, "404 page not found"),
     ],
 )
 def test_a_live_member_can_be_unready(path: str, query: dict[str, str], status: int, text: str):
