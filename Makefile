@@ -30,7 +30,7 @@ help:
 	@echo 'make check     Run lint, docs, test and coverage, then the slow tests (what CI runs)'
 	@echo 'make wheel     Build a compiled wheel into build/wheel; needs a C compiler'
 	@echo 'make check-compiled  Run the torture and the cluster tests on that wheel'
-	@echo 'make etcd-reference  Build etcd 3.7 and etcdutl into build/reference; needs Go'
+	@echo 'make etcd-reference  Build etcd 3.7 and its tools into build/reference; needs Go'
 	@echo 'make clean     Remove .venv and the caches'
 
 env: $(TOOLS)
@@ -87,6 +87,7 @@ check-compiled: env $(if $(WHEEL),,wheel)
 
 etcd-reference:
 	go build -C tests/etcd/reference -o '$(CURDIR)/build/reference/etcd' go.etcd.io/etcd/server/v3
+	go build -C tests/etcd/reference -o '$(CURDIR)/build/reference/etcdctl' go.etcd.io/etcd/etcdctl/v3
 	go build -C tests/etcd/reference -o '$(CURDIR)/build/reference/etcdutl' go.etcd.io/etcd/etcdutl/v3
 
 clean:

@@ -5,6 +5,8 @@ from collections.abc import Iterator
 from contextlib import closing, contextmanager
 from pathlib import Path
 
+import pytest
+
 from kvorum.gateways.etcd.protobuf import etcdserverpb_pb2 as pb
 from tests import ROOT
 from tests.cluster.harness.cluster import until
@@ -12,7 +14,11 @@ from tests.etcd.differential.client import EtcdConnection
 from tests.ports import reserve_base_port
 
 REFERENCE = ROOT / "build" / "reference"
-"""Where `make etcd-reference` puts etcd 3.7 and etcdutl."""
+"""Where `make etcd-reference` puts etcd 3.7, etcdctl and etcdutl."""
+
+HAS_REFERENCE = (REFERENCE / "etcd").exists()
+
+needs_reference = pytest.mark.skipif(not HAS_REFERENCE, reason="run `make etcd-reference` first")
 
 
 @contextmanager

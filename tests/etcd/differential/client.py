@@ -65,12 +65,17 @@ class EtcdConnection:
         self._calls: dict[int, Call] = {}
 
     def unary(self, name: str, request: Message, token: str = "") -> Any:  # noqa: ANN401
-        """Call a method such as "KV/Range", and return its response or a Failure."""
+        """Call a method such as "KV/Range", and return its response or a Failure.
+
+        The responses of a streaming method are merged into one.
+        """
         call = self.begin(name, token)
         self._http2.send_data(call._stream, framed(request), end_stream=True)
         self._flush()
         call.until(lambda: call.status)
         assert call.status, f"{name} got no response"
+        for later in call.messages[1:]:
+            call.messages[0].MergeFrom(later)
         return call.status if call.status.code else call.messages[0]
 
     def begin(self, name: str, token: str = "") -> Call:
@@ -142,15 +147,27 @@ REVISIONS = {
     "max_mod_revision",
     "min_create_revision",
     "max_create_revision",
+    "hash_revision",
     "rev",
 }
 """Fields that hold revisions."""
 
-UNORDERED = {"leases", "keys"}
-"""etcd 3.4 lists these in a random order."""
+IGNORED = {"cluster_id", "member_id", "raft_term", "remaining_bytes", "TTL"}
+"""Fields that are left out. A lease's `grantedTTL` is still compared."""
 
-IGNORED = {"cluster_id", "member_id", "raft_term", "TTL"}
-"""Fields that may differ between two clusters. A lease's `grantedTTL` is still compared."""
+MASKED = {
+    *(
+        "dbSize",
+        "dbSizeInUse",
+        "dbSizeQuota",
+        "leader",
+        "raftIndex",
+        "raftTerm",
+        "raftAppliedIndex",
+    ),
+    *("authRevision", "blob", "hash", "members", "token"),
+}
+"""Fields whose values differ between two clusters. Only their presence is compared."""
 
 
 def shifted(message: AnyMessage, base: int) -> AnyMessage:
@@ -172,7 +189,9 @@ def normalize(response: Message | Failure, base: int) -> Failure | dict[str, Any
     for field, value in response.ListFields():
         if field.name in IGNORED:
             continue
-        if field.name in REVISIONS:
+        if field.name in MASKED:
+            fields[field.name] = "set"
+        elif field.name in REVISIONS:
             fields[field.name] = value - base
         elif field.message_type is None:
             fields[field.name] = list(value) if field.is_repeated else value
@@ -180,8 +199,10 @@ def normalize(response: Message | Failure, base: int) -> Failure | dict[str, Any
             fields[field.name] = [normalize(each, base) for each in value]
         else:
             fields[field.name] = normalize(value, base)
-    for name in UNORDERED & fields.keys():
-        fields[name].sort(key=str)
+    fields.get("keys", []).sort()  # etcd lists the keys of a lease in a random order
+    for kv in fields.get("kvs", []):
+        if "value" not in kv:  # with `keys_only`, etcd omits the lease
+            kv.pop("lease", None)
     return fields
 
 

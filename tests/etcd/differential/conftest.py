@@ -1,6 +1,5 @@
 """Starts a real etcd to compare the gateway with."""
 
-import os
 import shutil
 from collections.abc import Iterator
 from typing import NamedTuple
@@ -8,9 +7,10 @@ from typing import NamedTuple
 import pytest
 
 from tests.etcd.differential.client import EtcdConnection
-from tests.etcd.servers import running_etcd
+from tests.etcd.servers import HAS_REFERENCE, REFERENCE, running_etcd
 
-ETCD = os.environ.get("ETCD", "etcd")
+ETCD = str(REFERENCE / "etcd") if HAS_REFERENCE else "etcd"
+"""Without etcd 3.7, the installed etcd serves for the calls that have not changed since 3.4."""
 
 
 @pytest.fixture(scope="module")

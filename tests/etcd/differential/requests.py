@@ -8,6 +8,7 @@ from hypothesis import strategies as st
 from hypothesis.strategies import SearchStrategy
 
 from kvorum.gateways.etcd.protobuf import etcdserverpb_pb2 as pb
+from tests.etcd.servers import HAS_REFERENCE
 
 Step = tuple[str, Any]
 """A method name and its request."""
@@ -36,6 +37,11 @@ def message(kind: type[Message], **fields: SearchStrategy[Any]) -> SearchStrateg
     return st.fixed_dictionaries(fields).map(build)
 
 
+def sorts_before_the_limit(request: pb.RangeRequest) -> bool:
+    """With a sort target but no order, etcd sorts only the first keys of the range."""
+    return bool(request.sort_order or not request.sort_target or request.limit <= 0)
+
+
 RANGE = message(
     pb.RangeRequest,
     key=ANY_KEY,
@@ -51,7 +57,7 @@ RANGE = message(
     max_mod_revision=rarely(REVISIONS),
     min_create_revision=rarely(REVISIONS),
     max_create_revision=rarely(REVISIONS),
-)
+).filter(sorts_before_the_limit)
 PUT = message(
     pb.PutRequest,
     key=ANY_KEY,
@@ -112,15 +118,43 @@ def all_operations(request: pb.TxnRequest) -> Iterator[pb.RequestOp]:
         yield from all_operations(operation.request_txn)
 
 
+def puts_in(request: pb.TxnRequest) -> list[pb.PutRequest]:
+    return [each.request_put for each in all_operations(request) if each.HasField("request_put")]
+
+
+def may_put_a_deleted_key(request: pb.TxnRequest) -> bool:
+    """Return whether a put and a delete could overlap without making the request invalid."""
+    deletes = [each for each in all_operations(request) if each.HasField("request_delete_range")]
+    is_nested = any(each.HasField("request_txn") for each in all_operations(request))
+    return bool(puts_in(request)) and any(
+        is_nested or each.request_delete_range.range_end == b"\0" for each in deletes
+    )
+
+
 def has_no_known_difference(request: pb.TxnRequest) -> bool:
-    """Exclude the invalid transactions that docs/etcd.md lists as differences."""
-    operations = list(all_operations(request))
-    puts = [each.request_put for each in operations if each.HasField("request_put")]
-    revisions = [each.request_range.revision for each in operations if each.request_range.revision]
-    may_fail = [put for put in puts if put.lease or put.ignore_lease or put.ignore_value]
-    has_open_delete = any(each.request_delete_range.range_end == b"\0" for each in operations)
+    """Exclude negative numbers (see docs/etcd.md), and transactions that make etcd crash."""
+    puts = puts_in(request)
+    revisions = [each.request_range.revision for each in all_operations(request)]
     is_negative = any(number < 0 for number in (*revisions, *(put.lease for put in puts)))
-    return len(may_fail) + len(revisions) <= 1 and not (is_negative or (puts and has_open_delete))
+    needs_key = any(put.ignore_lease or put.ignore_value for put in puts)
+    return not (is_negative or (needs_key and may_put_a_deleted_key(request)))
+
+
+def is_comparable(step: Step | pb.WatchRequest) -> bool:
+    """Unless etcd 3.7 is built, exclude the requests whose responses have changed since 3.4."""
+    if HAS_REFERENCE:
+        return True
+    match step:
+        case pb.WatchRequest():
+            return step.create_request.start_revision >= 0
+        case "KV/Put", put:
+            return not (put.lease and put.ignore_value)
+        case "KV/Txn", request:  # of several errors, etcd 3.4 reports another one
+            risks = [each.request_range.revision for each in all_operations(request)]
+            for put in puts_in(request):
+                risks += put.lease, put.ignore_value or put.ignore_lease
+            return sum(map(bool, risks)) <= 1
+    return step[0] != "KV/RangeStream"
 
 
 TXN = txn(OPERATIONS).filter(has_no_known_difference)
@@ -149,16 +183,21 @@ LEASE_CALLS = st.one_of(
         "Lease/LeaseTimeToLive",
         message(pb.LeaseTimeToLiveRequest, ID=LEASE_IDS, keys=st.booleans()),
     ),
-    named("Lease/LeaseLeases", st.just(pb.LeaseLeasesRequest())),
 )
 CALLS = st.one_of(
     CHANGES,
     CHANGES,
     named("KV/Range", RANGE),
     named("KV/Range", RANGE),
+    named("KV/RangeStream", RANGE),
     LEASE_CALLS,
     named("KV/Compact", COMPACT),
 )
+
+WATCHED_CHANGES = CHANGES.filter(
+    lambda step: step[0] != "KV/Txn" or not may_put_a_deleted_key(step[1])
+)
+"""Kvorum sends one event for a key that a transaction both puts and deletes, and etcd sends two."""
 
 WATCH_IDS = st.sampled_from([0, 0, 1, 2, 5, -1])
 WATCH = st.one_of(

@@ -36,16 +36,15 @@ def transcript(connection: EtcdConnection, steps: list[Step]) -> list[Any]:
 
 
 def assert_same(kvorum: list[str], etcd: list[str]) -> None:
-    """Fail at the first differing response, showing the steps before it."""
-    for index, (ours, theirs) in enumerate(zip(kvorum, etcd, strict=True)):
-        if ours == theirs:
-            continue
-        pairs = enumerate(zip_longest(ours, theirs))
-        offset = next(position for position, (left, right) in pairs if left != right)
-        window = slice(max(0, offset - CONTEXT), offset + CONTEXT)
-        assert ours[window] == theirs[window], "\n".join(
-            line[:CONTEXT] for line in etcd[: index + 1]
-        )
+    """Fail if any responses differ, and show those."""
+    differences = []
+    for ours, theirs in zip(kvorum, etcd, strict=True):
+        if ours != theirs:
+            pairs = enumerate(zip_longest(ours, theirs))
+            offset = next(position for position, (left, right) in pairs if left != right)
+            window = slice(max(0, offset - CONTEXT), offset + CONTEXT)
+            differences.append(f"Kvorum: {ours[window]}\netcd:   {theirs[window]}")
+    assert not differences, "\n\n".join(differences)
 
 
 class WatchRecorder:

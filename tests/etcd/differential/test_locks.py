@@ -44,6 +44,7 @@ def transcript(connection: EtcdConnection) -> list[str]:
         responses.append(f"{name} {request} -> {response}")
     observing = connection.begin("Election/Observe")
     observing.send(election.LeaderRequest(name=b"next"))
+    connection.finish(observing)
     first = _campaign(connection, 7)
     assert first.until(lambda: first.status and observing.messages)
     for _ in range(PROCLAIMED):  # concurrently; the observer must see each one

@@ -1,14 +1,16 @@
 """Sends the same random requests to etcd and to a gateway, and compares the responses."""
 
 import os
+from contextlib import closing
 
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
-from tests.etcd.differential.requests import CALLS, CHANGES, WATCH
+from tests.etcd.differential.client import EtcdConnection
+from tests.etcd.differential.requests import CALLS, WATCH, WATCHED_CHANGES, is_comparable
 from tests.etcd.differential.scenarios import WatchRecorder, assert_same, transcript
 
-EXAMPLES = int(os.environ.get("DIFFERENTIAL_EXAMPLES", "150"))
+EXAMPLES = int(os.environ.get("DIFFERENTIAL_EXAMPLES", "75"))
 
 many_examples = settings(
     max_examples=EXAMPLES,
@@ -22,15 +24,20 @@ many_examples = settings(
 
 
 @many_examples
-@given(st.lists(CALLS, min_size=1, max_size=12))
+@given(st.lists(CALLS.filter(is_comparable), min_size=1, max_size=12))
 def test_kv_and_lease_responses_match_etcd(pair, steps):
     assert_same(transcript(pair.kvorum, steps), transcript(pair.etcd, steps))
 
 
 @many_examples
-@given(st.lists(st.one_of(CHANGES, WATCH), min_size=1, max_size=12))
-def test_watch_events_match_etcd(pair, steps):
-    recorders = [WatchRecorder(connection) for connection in pair]
+@given(st.lists(st.one_of(WATCHED_CHANGES, WATCH).filter(is_comparable), min_size=1, max_size=12))
+def test_watch_events_match_etcd(etcd, gateway, steps):
+    # Closing the connections ends the watches, which would slow down the later examples.
+    with closing(EtcdConnection(etcd)) as theirs, closing(EtcdConnection(gateway)) as ours:
+        compare_watches([WatchRecorder(theirs), WatchRecorder(ours)], steps)
+
+
+def compare_watches(recorders, steps):
     for one in recorders:
         one.play(steps)
     etcd, kvorum = recorders

@@ -1,12 +1,17 @@
 """Cases that random scenarios rarely reach: large ranges, long keys and compaction boundaries."""
 
+import json
+from contextlib import closing
+from http.client import HTTPConnection
 from typing import Any
 
 import pytest
 
 from kvorum.gateways.etcd.protobuf import etcdserverpb_pb2 as pb
+from tests.etcd.differential.client import normalize
 from tests.etcd.differential.requests import Step
 from tests.etcd.differential.scenarios import WatchRecorder, assert_same, transcript
+from tests.etcd.servers import needs_reference
 from tests.gateways.etcd.test_txn import IS_MISSING, delete, get, put, request
 
 LONG_KEY = b"k" * 600
@@ -75,6 +80,22 @@ SCENARIOS = {
         read(b"00003\0", b"050", limit=2, revision=102),
         txn(delete(b"0", b"z")),
     ],
+    "large values in transactions without writes": [
+        LARGE_VALUES,
+        *put_hundreds(2),
+        txn(get(b"a", b"z"), pb.RequestOp(request_txn=request(get(b"b"), get(b"0", b"z")))),
+        txn(get(b"0", b"z", serializable=True), get(b"d", revision=1, serializable=True)),
+    ],
+    "puts inside a delete that etcd permits": [
+        SMALL_VALUES,
+        txn(delete(b"\0", b"\0", prev_kv=True), put(b"b", prev_kv=True), get(b"a", b"z")),
+        txn(put(b"d"), delete(b"c", b"\0", prev_kv=True)),
+        txn(*(pb.RequestOp(request_txn=request(each)) for each in (put(b"a"), delete(b"a")))),
+    ],
+    "the longest TTL": [
+        *(("Lease/LeaseGrant", pb.LeaseGrantRequest(ID=4, TTL=9 * 10**9 + n)) for n in (1, 0)),
+        ("Lease/LeaseRevoke", pb.LeaseRevokeRequest(ID=4)),
+    ],
     "a key that is too long to exist": [
         read(LONG_KEY, b""),
         ("KV/Txn", request(get(LONG_KEY), delete(LONG_KEY), when=[(LONG_KEY, IS_MISSING)])),
@@ -94,7 +115,7 @@ def test_responses_match_etcd(pair, name):
     assert_same(transcript(pair.kvorum, SCENARIOS[name]), transcript(pair.etcd, SCENARIOS[name]))
 
 
-@pytest.mark.parametrize("start", [-1, 1, 2])
+@pytest.mark.parametrize("start", [1, 2])
 def test_watch_can_start_at_the_compaction_revision_but_not_before(pair, start):
     create = pb.WatchCreateRequest(key=b"a", start_revision=start)
     etcd, kvorum = recorders = [WatchRecorder(connection) for connection in pair]
@@ -105,6 +126,84 @@ def test_watch_can_start_at_the_compaction_revision_but_not_before(pair, start):
     assert etcd.call.until(lambda: len(etcd.call.messages) == 2)
     assert kvorum.call.until(lambda: len(kvorum.call.messages) == 2)
     assert kvorum.histories() == etcd.histories()
+
+
+def alarm(action: pb.AlarmRequest.AlarmAction) -> Step:
+    return "Maintenance/Alarm", pb.AlarmRequest(action=action, memberID=1, alarm=pb.NOSPACE)
+
+
+SINCE_3_4: list[Step] = [
+    *put_hundreds(11),
+    *(("KV/RangeStream", read(limit=limit)[1]) for limit in (0, 1_050, 1_100)),
+    ("KV/Put", pb.PutRequest(key=b"missing", lease=9, ignore_value=True)),
+    txn(get(b"a", revision=99), put(b"a", lease=9)),
+    compact(2),
+    *(("Maintenance/HashKV", pb.HashKVRequest(revision=each)) for each in (0, 1, 3, 99)),
+    ("Maintenance/Status", pb.StatusRequest()),
+    ("Maintenance/Snapshot", pb.SnapshotRequest()),
+    ("Maintenance/Defragment", pb.DefragmentRequest()),
+    *(("Maintenance/Downgrade", pb.DowngradeRequest(version=each)) for each in ("x", "3.4")),
+    ("Maintenance/Downgrade", pb.DowngradeRequest(action=pb.DowngradeRequest.CANCEL)),
+    ("Cluster/MemberList", pb.MemberListRequest(linearizable=True)),
+    ("Cluster/MemberRemove", pb.MemberRemoveRequest(ID=99)),
+    ("Cluster/MemberPromote", pb.MemberPromoteRequest(ID=99)),
+    ("Lease/LeaseRevoke", pb.LeaseRevokeRequest(ID=7)),
+    ("Lease/LeaseGrant", pb.LeaseGrantRequest(ID=7, TTL=900)),
+    ("Lease/LeaseLeases", pb.LeaseLeasesRequest()),
+    alarm(pb.AlarmRequest.ACTIVATE),
+    alarm(pb.AlarmRequest.GET),
+    *map(txn, (put(b"a"), get(b"a"), delete(b"0", b"z"))),
+    alarm(pb.AlarmRequest.DEACTIVATE),
+]
+
+
+@needs_reference
+def test_responses_that_changed_since_3_4_match_etcd(pair):
+    assert_same(transcript(pair.kvorum, SINCE_3_4), transcript(pair.etcd, SINCE_3_4))
+
+
+@needs_reference
+def test_rejected_watches_and_progress_match_etcd(pair):
+    options: list[Any] = [{"start_revision": -1}, {"range_end": b"a"}, *[{"watch_id": 3}] * 2]
+    creates = [pb.WatchCreateRequest(key=b"a", **each) for each in options]
+
+    def responses(one: WatchRecorder):
+        one.play([*(pb.WatchRequest(create_request=each) for each in creates), txn(put(b"b"))])
+        one.call.send(pb.WatchRequest(progress_request=pb.WatchProgressRequest()))
+        assert one.call.until(lambda: len(one.call.messages) > len(creates))
+        return [normalize(each, one.base) for each in one.call.messages]
+
+    assert responses(WatchRecorder(pair.kvorum)) == responses(WatchRecorder(pair.etcd))
+
+
+def fetch(endpoint: str, path: str, body: str | None) -> tuple[int, object]:
+    with closing(HTTPConnection(endpoint, timeout=20)) as connection:
+        connection.request("GET" if body is None else "POST", path, body)
+        response = connection.getresponse()
+        text = response.read().decode()
+    if not text.startswith("{"):
+        return response.status, sorted(text.splitlines())  # etcd's checks run in a random order
+    fields = json.loads(text)
+    fields.pop("error", None)  # Kvorum keeps it for older clients
+    return response.status, fields
+
+
+@needs_reference
+@pytest.mark.parametrize(
+    ("path", "body"),
+    [
+        *((path, None) for path in ("/version", "/health", "/health?serializable=true", "/livez")),
+        *((path, None) for path in ("/readyz?verbose", "/readyz/other", "/v3/kv/put")),
+        ("/v3/kv/other", "{}"),
+        ("/v3/kv/put", "{}"),
+        ("/v3/kv/range", '{"key": "YQ==", "revision": 99999}'),
+        ("/v3/lease/revoke", '{"ID": 99}'),
+        ("/v3/auth/enable", "{}"),
+        ("/v3/election/leader", '{"name": "bm8="}'),
+    ],
+)
+def test_http_responses_match_etcd(etcd, gateway, path, body):
+    assert fetch(gateway, path, body) == fetch(etcd, path, body)
 
 
 def test_keep_alive_reports_the_ttl_of_a_regranted_lease(pair):

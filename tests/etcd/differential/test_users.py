@@ -1,13 +1,17 @@
 """Compares the Auth service with etcd's in one long scenario, because hashing passwords is slow."""
 
+from base64 import b64encode
 from typing import Any
 
+import bcrypt
 from google.protobuf.message import Message
 
 from kvorum.gateways.etcd.protobuf import etcdserverpb_pb2 as pb
 from kvorum.gateways.etcd.protobuf.authpb_pb2 import Permission, UserAddOptions
+from kvorum.gateways.etcd.services.table import SERVICES
 from tests.etcd.differential.client import EtcdConnection, normalize
 from tests.etcd.differential.scenarios import assert_same, reset
+from tests.etcd.servers import HAS_REFERENCE
 
 READ, WRITE, BOTH = Permission.READ, Permission.WRITE, Permission.READWRITE
 
@@ -96,7 +100,6 @@ SCENARIO: list[tuple[str, Message]] = [
     ("", pb.PutRequest(key=b"a")),
     ("", pb.AuthUserListRequest()),
     ("", pb.AuthDisableRequest()),
-    ("", pb.MemberListRequest()),
     ("", log_in("root", "p")),
     ("", log_in("ann", "wrong")),
     ("", log_in("eve", "p")),
@@ -110,6 +113,7 @@ SCENARIO: list[tuple[str, Message]] = [
     ("ann", get(b"w", b"\0")),
     ("ann", pb.PutRequest(key=b"c")),
     ("ann", pb.PutRequest(key=b"c", prev_kv=True)),
+    ("ann", pb.PutRequest(key=b"c", ignore_value=True, ignore_lease=True)),
     ("ann", pb.PutRequest(key=b"z")),
     ("ann", pb.DeleteRangeRequest(key=b"b", range_end=b"d")),
     ("ann", pb.DeleteRangeRequest(key=b"b", range_end=b"d", prev_kv=True)),
@@ -149,24 +153,72 @@ SCENARIO: list[tuple[str, Message]] = [
     ("", pb.RangeRequest(key=b"a", keys_only=True, count_only=True)),
 ]
 
-NAMES = {
-    "AuthEnable": "Auth/AuthEnable",
-    "AuthDisable": "Auth/AuthDisable",
-    "Authenticate": "Auth/Authenticate",
-    "Range": "KV/Range",
-    "Put": "KV/Put",
-    "DeleteRange": "KV/DeleteRange",
-    "Txn": "KV/Txn",
-    "Compaction": "KV/Compact",
-    "MemberList": "Cluster/MemberList",
+
+def watch(key: bytes) -> Message:
+    return pb.WatchRequest(create_request=pb.WatchCreateRequest(key=key))
+
+
+def nested_read(key: bytes, other: bytes) -> Message:
+    """Build a transaction without writes that reads `other` in a nested failure branch."""
+    nested = pb.TxnRequest(failure=[pb.RequestOp(request_range=pb.RangeRequest(key=other))])
+    return txn(key, pb.RequestOp(request_txn=nested))
+
+
+GUARDED: list[Message] = [
+    *(pb.AuthStatusRequest(), pb.StatusRequest(), pb.MemberListRequest(), pb.AlarmRequest()),
+    *(pb.DefragmentRequest(), pb.HashRequest(), pb.HashKVRequest(), pb.SnapshotRequest()),
+    *(pb.DowngradeRequest(), pb.MoveLeaderRequest(), pb.MemberRemoveRequest(ID=99)),
+    *(pb.CompactionRequest(revision=999), pb.AuthUserDeleteRequest(name="root")),
+    *(pb.LeaseLeasesRequest(), pb.LeaseTimeToLiveRequest(ID=7), pb.LeaseGrantRequest(ID=7)),
+    *(pb.LeaseTimeToLiveRequest(ID=lease, keys=True) for lease in (5, 6)),
+    *(pb.LeaseKeepAliveRequest(ID=lease) for lease in (5, 6, 7, 8)),
+    *(watch(b"a"), watch(b"z"), nested_read(b"a", b"a"), nested_read(b"a", b"z")),
+]
+
+HASHED = b64encode(bcrypt.hashpw(b"hashed", bcrypt.gensalt(4))).decode()
+
+SINCE_3_4: list[tuple[str, Message]] = [
+    ("", pb.AuthStatusRequest()),
+    ("", add_user("ann", "p")),
+    ("", pb.AuthUserGrantRoleRequest(user="ann", role="two")),
+    ("", pb.AuthRoleGrantPermissionRequest(name="two")),
+    ("", grant("two", READ, b"b", b"a")),
+    ("", grant("two", READ, b"")),
+    ("", grant("two", BOTH, b"a")),
+    ("", pb.AuthRoleGetRequest(role="root")),
+    ("root", get(b"a")),  # authentication has been disabled since this token was issued
+    ("bad", get(b"a")),
+    ("", pb.AuthEnableRequest()),
+    ("", log_in("", "p")),
+    ("", log_in("root", "p")),
+    ("root", pb.AuthUserChangePasswordRequest(name="ann", hashedPassword=HASHED)),
+    *(("", log_in("ann", password)) for password in ("", "hashed")),
+    *(("root", pb.LeaseGrantRequest(ID=lease, TTL=100 * lease)) for lease in (5, 6)),
+    ("root", pb.PutRequest(key=b"a", lease=5)),
+    ("ann", pb.LeaseLeasesRequest()),
+    ("root", pb.PutRequest(key=b"y", lease=6)),
+    ("root", pb.PutRequest(key=b"z", lease=7)),
+    *((user, request) for user in ("", "ann", "root") for request in GUARDED),
+    ("bad", watch(b"a")),
+    ("bad", pb.StatusRequest()),
+]
+
+METHODS = {
+    method.input_type.name: f"{name}/{method.name}"
+    for name, service in SERVICES.items()
+    for method in service.methods
+    if method.name != "RangeStream"
 }
 
 
-def method_name(request: Message) -> str:
-    kind = type(request).__name__.removesuffix("Request")
-    if kind.startswith("Lease"):
-        return f"Lease/{kind}"
-    return NAMES.get(kind) or f"Auth/{kind.removeprefix('Auth')}"
+def call(connection: EtcdConnection, request: Message, token: str) -> Any:  # noqa: ANN401
+    name = METHODS[type(request).__name__]
+    if name != "Watch/Watch":
+        return connection.unary(name, request, token)
+    stream = connection.begin(name, token)
+    stream.send(request)
+    assert stream.until(lambda: stream.messages or stream.status)
+    return stream.status or stream.messages[0]
 
 
 def transcript(connection: EtcdConnection) -> list[str]:
@@ -174,19 +226,16 @@ def transcript(connection: EtcdConnection) -> list[str]:
     base = reset(connection)
     tokens = {"bad": "nobody.1"}
     responses = []
-    for user, request in SCENARIO:
-        response = connection.unary(method_name(request), request, tokens.get(user, ""))
+    for user, request in SCENARIO + (SINCE_3_4 if HAS_REFERENCE else []):
+        response = call(connection, request, tokens.get(user, ""))
         if isinstance(response, pb.AuthenticateResponse):
-            tokens[request.name] = response.token  # type: ignore[attr-defined]
-            response.token = "any"
-        fields: Any = normalize(response, base)
-        if isinstance(fields, dict) and method_name(request).startswith(("Auth", "Cluster")):
-            fields = {name: value for name, value in fields.items() if name not in IGNORED}
-        responses.append(f"{user}: {method_name(request)} {request} -> {fields}")
+            scheme = "Bearer " if HAS_REFERENCE else ""
+            tokens[request.name] = scheme + response.token  # type: ignore[attr-defined]
+        name, fields = type(request).__name__, normalize(response, base)
+        if isinstance(fields, dict) and (name.startswith("Auth") or "canceled" in fields):
+            del fields["header"]  # without a login, the gateway cannot read the revision
+        responses.append(f"{user}: {name} {request} -> {fields}")
     return responses
-
-
-IGNORED = {"header", "members"}
 
 
 def test_auth_responses_match_etcd(pair):
