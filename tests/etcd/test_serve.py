@@ -110,7 +110,7 @@ def test_the_script_works_under_the_name_etcd():
 
 
 def test_the_fixture_is_an_empty_server(kvorum_etcd):
-    assert call(kvorum_etcd.port, "/health") == {"health": "true"}
+    assert call(kvorum_etcd.port, "/health") == {"health": "true", "reason": ""}
     assert "kvs" not in call(kvorum_etcd.port, "/v3/kv/range", key="AA==", range_end="AA==")
     (member,) = call(kvorum_etcd.port, "/v3/cluster/member/list")["members"]
     assert (member["name"], member["clientURLs"]) == ("default", [kvorum_etcd.url])
@@ -155,7 +155,7 @@ def test_no_port_is_a_way_around_client_certificates(tmp_path):
     with serving(*flags, "--client-cert-auth") as (process, _):
         assert succeeds(f"{root} put a b")
         assert not succeeds(f"{anonymous} get a")
-        assert call(metrics, "/health") == {"health": "true"}
+        assert call(metrics, "/health") == {"health": "true", "reason": ""}
         assert not succeeds(f"--endpoints=127.0.0.1:{metrics} get a")
         with pytest.raises(json.JSONDecodeError):  # "Not Found"
             call(metrics, "/v3/kv/range", key="YQ==")
