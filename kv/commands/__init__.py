@@ -151,7 +151,7 @@ COMMANDS: dict[int, Spec] = {
     63: Spec(RecordRegionRestore, Kind.WRITE),
     64: Spec(RecordRecovery, Kind.WRITE, needs_admin=True),
     65: Spec(RecordDenial, Kind.READ, on_full_disk=True),
-    66: Spec(ImportEvent, Kind.WRITE, adds_data=True, needs_admin=True),
+    56: Spec(ImportEvent, Kind.WRITE, adds_data=True, needs_admin=True),
 }
 """All commands by opcode. Opcodes are part of the wire and log formats: never reuse one."""
 
