@@ -37,7 +37,7 @@ CONSISTENCY_LEVELS = {
 }
 
 TTL_S_MAX = 9 * 10**9
-"""The longest allowed TTL in seconds, about thirty years."""
+"""The longest allowed TTL in seconds, as in etcd."""
 
 
 class Unset(Enum):

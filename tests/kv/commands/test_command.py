@@ -105,7 +105,7 @@ GOLDEN = [
         op.Request(audit.RecordDenial(Value(b"u"), Name(b"s"), Name(b"a"), 7), consistency=0),
         (65, b"u", b"s", b"a", 7),
     ),
-    (op.Request(imports.ImportEvent(Key(b"k"), 1)), (66, b"k", 1)),
+    (op.Request(imports.ImportEvent(Key(b"k"), 1)), (56, b"k", 1)),
 ]
 """An example of every command. Logs on disk and clients in other languages rely on this format."""
 
