@@ -1,6 +1,7 @@
 """Creates a backup of a running cluster."""
 
 import time
+from collections import deque
 from collections.abc import Callable, Collection, Iterable, Iterator
 from datetime import UTC, datetime
 from typing import Any, BinaryIO
@@ -8,6 +9,7 @@ from typing import Any, BinaryIO
 from ..client import (
     Clerk,
     Compacted,
+    Conflict,
     FutureRevision,
     Item,
     NoSuchSpace,
@@ -19,6 +21,7 @@ from ..client import (
 )
 from ..messages.access import USERS
 from ..messages.codec import INTEGER_MAX
+from .cut import RegionCut, cut_of, retaining
 from .file import (
     DEFAULT_SPACE,
     BackupBlock,
@@ -39,6 +42,9 @@ Each block is restored in one transaction, during which other clients wait.
 
 CATCH_UP_S, CATCH_UP_POLL_S = 10.0, 0.05
 """How long to wait for a follower to reach the backup's revision, and the polling interval."""
+
+CUT_S = 10.0
+"""The timeout for noting the regions' revisions, which may wait for a dead client's locks."""
 
 THROTTLE_RATIO = 6
 """The ratio of sleep time to read time for each page of keys, while clients are writing.
@@ -62,8 +68,8 @@ OnProgress = Callable[[int], object]
 class Backup:
     """A snapshot of all keys at one revision. It is read from followers, to spare the leader.
 
-    Sharded keyspaces are the exception, because each of their regions has its own revisions. Each
-    region is read from its leader, as of the moment when the backup starts reading that region.
+    Each region of a sharded space has its own revision, and is read from its leader. Together, the
+    revisions include all or nothing of every transaction.
 
     Attributes:
         header: Which cluster is backed up, and when.
@@ -81,26 +87,24 @@ class Backup:
             fast: Do not throttle the backup while clients are writing.
 
         Raises:
-            BackupError: An excluded space does not exist, or no node reports its status.
+            BackupError: An excluded space does not exist, a region is unavailable, or no node
+                reports its status.
         """
-        reads: list[Request[Any]] = [op.page(limit=1, keys_only=True), LIST_SPACES, op.clock()]
-        page, spaces, self._clock_ms = clerk.call(op.txn(then=reads)).results
+        self._unread: dict[bytes, deque[RegionCut]] = {}  # by sharded space
+        revision, spaces = self._take_cut(clerk, without)
         if unknown := set(without).difference(name for name, *_ in spaces):
             names = ", ".join(name.decode(errors="replace") for name in sorted(unknown))
             raise BackupError(f"no such space: {names}")
         self._sharded = {
-            name: ShardingSummary(*sharding) for name, _, _, _, *sharding in spaces if sharding
+            name: ShardingSummary(*sharding)
+            for name, _, _, _, *sharding in spaces
+            if name in self._unread
         }
-        excluded = set(without)
-        if self._sharded:
-            catalog = clerk.call(op.regions(after=INTEGER_MAX))
-            excluded |= {space.name for space in catalog.spaces if space.is_dropping}
-        self._sharded = {name: each for name, each in self._sharded.items() if name not in excluded}
         self._spaces = [DEFAULT_SPACE]
         self._spaces += [
             SpaceSummary(name, history, value_bytes_max)
-            for name, _, history, value_bytes_max, *_ in spaces
-            if name not in excluded
+            for name, _, history, value_bytes_max, *sharding in spaces
+            if (name in self._sharded if sharding else name not in without)
         ]
         self._users_revision = 0  # the users space has its own revisions
         self.lacks_users = False
@@ -115,11 +119,37 @@ class Backup:
             raise BackupError("no node reported its status in time: try again")
         node = next(iter(nodes.values()))
         created_at = datetime.now(UTC).isoformat(timespec="milliseconds")
-        self.header = BackupHeader(node.cluster_id, node.cluster, page.revision, created_at)
+        self.header = BackupHeader(node.cluster_id, node.cluster, revision, created_at)
         followers = [address for address, status in nodes.items() if status.role == "follower"]
         self._target = clerk.target._replace(endpoints=followers or list(nodes))
         self._throttle_budget_s = 0.0 if fast else THROTTLE_S_MAX
         self._leased = 0
+
+    def _take_cut(self, clerk: Clerk, without: Collection[bytes]) -> tuple[int, Any]:
+        """Note every region's revision and clock. Return the cluster's revision and its spaces."""
+        reads: list[Request[Any]] = [op.page(limit=1, keys_only=True), LIST_SPACES, op.clock()]
+        reads = [op.in_space("", read) for read in reads]
+        names: list[bytes] = []
+        while True:
+            requests = [*reads, op.regions(after=INTEGER_MAX), *map(cut_of, names)]
+            try:
+                result = clerk.txn(then=requests, timeout=CUT_S if names else None)
+            except NoSuchSpace:  # it has just been dropped
+                names = []
+                continue
+            except (Unavailable, Conflict) as error:
+                if not names:
+                    raise
+                raise BackupError(_no_cut_message(clerk, names, error)) from error
+            page, spaces, self._clock_ms, catalog, *cuts = result.results
+            excluded = {*without, *(each.name for each in catalog.spaces if each.is_dropping)}
+            sharded = [
+                name for name, _, _, _, *sharding in spaces if sharding and name not in excluded
+            ]
+            if sharded == names:
+                self._unread = dict(zip(names, cuts, strict=True))
+                return page.revision, spaces
+            names = sharded
 
     def count(self) -> int:
         """Estimate the number of keys in the backup.
@@ -137,7 +167,7 @@ class Backup:
             BackupError: The snapshot's revision was compacted before the backup finished.
         """
         writer = BackupWriter(output, self.header)
-        with Clerk(self._target) as clerk:
+        with Clerk(self._target) as clerk, retaining(clerk, self._unread):
             for name, history, value_bytes_max, *_ in self._spaces:
                 if name:
                     writer.add(BackupBlock(name, (history, value_bytes_max), ()))
@@ -158,11 +188,8 @@ class Backup:
         pages = op.Paginator(revision=self._revision_of(space), consistency="stale")
         while (request := pages.next()) is not None:
             started, revision = time.monotonic(), clerk.revision
-            for item in pages.take(self._read_page(clerk, space, request)):
-                if item.lease:
-                    self._leased += 1
-                else:
-                    yield _entry(item, self._clock_ms)
+            items = pages.take(self._read_page(clerk, space, request))
+            yield from self._without_leased(items, self._clock_ms)
             if clerk.revision > revision:
                 self._throttle(started)
 
@@ -172,26 +199,35 @@ class Backup:
         The saved layout is the region boundaries and the highest revision of any region. Each
         region is read at a single revision, even if it splits during the backup.
         """
-        space, pages = clerk.space(name), op.Paginator()
-        starts: list[bytes] = []
-        clock_ms = latest = highest = 0
-        while (request := pages.next()) is not None:
-            started, previous, command = time.monotonic(), latest, request.command
+        regions = self._unread[name]
+        self._sharded[name] = self._sharded[name]._replace(
+            boundaries=tuple(region.start for region in regions)[1:],
+            revision=max(region.revision for region in regions),
+        )
+        while regions:
             try:
-                latest, page = space.call(op.with_revision(request))
+                yield from self._region_entries(clerk.space(name), regions[0])
             except Compacted as error:
                 raise BackupError(_compacted_region_message(name)) from error
             except Unavailable as error:
                 raise BackupError(_unavailable_region_message(name, error)) from error
-            if not getattr(command, "revision", 0):  # the first page of a region
-                starts.append(page.scope[0] if isinstance(page, op.ScopedPage) else b"")
-                highest, previous = max(highest, page.revision), latest
-                clock_ms = _region_clock_ms(space, page.items[0].key) if page.items else 0
-            yield from (_entry(item, clock_ms) for item in pages.take(page))
+            regions.popleft()
+
+    def _region_entries(self, space: Clerk, region: RegionCut) -> Iterator[Entry]:
+        pages = op.Paginator(start=region.start, end=region.end, revision=region.revision)
+        pages.pin()
+        latest = region.revision
+        while (request := pages.next()) is not None:
+            started, previous = time.monotonic(), latest
+            latest, page = space.call(op.with_revision(request))
+            yield from self._without_leased(pages.take(page), region.clock_ms)
             if latest > previous:
                 self._throttle(started)
-        found = self._sharded[name]._replace(boundaries=tuple(starts[1:]), revision=highest)
-        self._sharded[name] = found
+
+    def _without_leased(self, items: list[Item], clock_ms: int) -> list[Entry]:
+        entries = [_entry(item, clock_ms) for item in items if not item.lease]
+        self._leased += len(items) - len(entries)
+        return entries
 
     def _throttle(self, started: float) -> None:
         delay = min(self._throttle_budget_s, THROTTLE_RATIO * (time.monotonic() - started))
@@ -216,16 +252,6 @@ def _entry(item: Item, clock_ms: int) -> Entry:
     return item.key, item.value, item.deadline_ms and max(1, item.deadline_ms - clock_ms)
 
 
-def _region_clock_ms(space: Clerk, key: bytes) -> int:
-    """Read the replicated clock of the region that holds `key`.
-
-    Each region has its own clock, and a key's TTL deadline is relative to that clock.
-    """
-    reads: list[Request[Any]] = [op.page(key, key + b"\0", keys_only=True), op.clock()]
-    _, clock_ms = space.call(op.txn(then=reads)).results
-    return int(clock_ms)
-
-
 def _split_into_blocks(entries: Iterable[Entry]) -> Iterator[tuple[Entry, ...]]:
     block: list[Entry] = []
     size = 0
@@ -244,9 +270,18 @@ def _split_into_blocks(entries: Iterable[Entry]) -> Iterator[tuple[Entry, ...]]:
 def _compacted_region_message(space: bytes) -> str:
     name = space.decode(errors="replace")
     return (
-        f"a region of space {name} discarded its history while it was being read: use --fast, lower"
-        f" regions.region_bytes_max in the config, or exclude the space with --without {name}"
+        f"a region of space {name} discarded its history before it was read: use --fast,"
+        f" or exclude the space with --without {name}"
     )
+
+
+def _no_cut_message(clerk: Clerk, spaces: list[bytes], cause: Unavailable | Conflict) -> str:
+    for name in spaces:
+        try:
+            clerk.space(name).count()
+        except Unavailable as error:
+            return _unavailable_region_message(name, error)
+    return f"cannot note the revisions of all regions: {cause.message}. Try again"
 
 
 def _unavailable_region_message(space: bytes, error: Unavailable) -> str:

@@ -28,6 +28,7 @@ from ..messages.codec import CodecError
 from ..messages.errors import ErrorCode
 from ..messages.regions import union
 from .commands import COMMANDS, OPCODES, Kind
+from .commands.backups import Cut
 from .commands.command import Command, Rejected
 from .commands.delete import DeleteRange
 from .commands.increment import Increment
@@ -88,7 +89,7 @@ class Guard:
         spec = COMMANDS[OPCODES[type(command)]]
         fields: Any = command
         action = WRITE if spec.kind is Kind.WRITE else READ
-        if isinstance(command, DeleteRange | Scan | Count):
+        if isinstance(command, DeleteRange | Scan | Count | Cut):
             return self.allows(action, command.space or b"", command.start, command.end)
         if type(command) is MoveFirst:
             source = command.space or b"", command.start, command.end

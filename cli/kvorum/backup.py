@@ -74,8 +74,8 @@ def create(
 ) -> None:
     """Back up a running cluster to FILE.
 
-    The backup is a consistent snapshot of all unsharded spaces at one revision. A sharded space is
-    consistent only within each region. FILE can be - for standard output.
+    The backup is a consistent snapshot of all spaces, which never contains only part of a
+    transaction. FILE can be - for standard output.
     """
     started = time.monotonic()
     with _as_failure(), Clerk(client_target(selector, connection)) as clerk:
@@ -83,7 +83,7 @@ def create(
         summary = _write(job, atomic_output(file), file)
         _record(job, clerk)
     _report("backed up", job.header, summary, started, stderr=is_standard_output(file))
-    _warn_of_limitations(job, summary)
+    _warn_of_limitations(job)
 
 
 @backup.command(
@@ -273,17 +273,11 @@ def _record(job: Backup, clerk: Clerk) -> None:
         warn(f"the backup is complete, but may not be recorded in the cluster's metrics: {error}")
 
 
-def _warn_of_limitations(job: Backup, summary: BackupSummary) -> None:
+def _warn_of_limitations(job: Backup) -> None:
     if job.lacks_users:
         warn(
             "the backup has no users or roles, and will not enable authentication when it is"
             " restored: log in as an administrator to include them"
-        )
-    if sharded := [_name(space) for space in summary.spaces if space.sharding]:
-        warn(
-            f"there is no consistent cut across the regions of {', '.join(sharded)}: each region"
-            " was read at its own revision, so only keys with the same shard key are consistent"
-            " with each other, unless all writers were stopped"
         )
 
 
@@ -307,7 +301,7 @@ def _add_backup(
     details += "".join(f"\ndeleted {file}" for file in deleted)
     files = {"file": str(directory.file), "deleted": list(map(str, deleted))}
     _report("backed up", job.header, summary, started, details, files)
-    _warn_of_limitations(job, summary)
+    _warn_of_limitations(job)
     for reason in skipped:
         warn(f"{reason}. It does not count toward --keep: delete it if you do not need it")
 

@@ -3,6 +3,7 @@
 from typing import Any
 
 from ...messages.history import KEY, Row
+from ..commands.backups import Cut
 from ..commands.command import Command
 from ..commands.scan import (
     KEYS_ONLY,
@@ -25,6 +26,8 @@ def for_each_region(command: Command) -> Command:
 
 def combine_results(command: Command, results: list[Any]) -> Any:  # noqa: ANN401 - the command's
     """Combine the results of a count, a scan or a deletion. Pages must be in key order."""
+    if isinstance(command, Cut):
+        return tuple(region for result in results for region in result)
     if not isinstance(command, Count | Scan):
         return sum(results)
     revision = max(revision for revision, *_ in results)

@@ -10,14 +10,15 @@ from typing import Any, NamedTuple, Protocol, TypeVar
 
 from ...messages.errors import ErrorCode
 from ...messages.peer import SYSTEM_REGION
-from ..commands import encode, is_write
+from ..commands import encode, is_read_only
 from ..commands.command import Command, Key, Name, Noop
+from ..commands.footprint import is_barrier
 from ..commands.get import Get
 from ..commands.transaction import Transaction
-from ..commands.two_phase import Decide, Finish, GetEpoch, GetFinished, Prepare, Vote
+from ..commands.two_phase import Decide, Finish, GetEpoch, GetFinished, Prepare, RegionIds, Vote
 from .follow_up import follow_up
 from .outcomes import Failed, Ok, Outcome, Unknown, rejected
-from .txn_plan import Condition, Part, Plan, SpanRoutes, commands_in
+from .txn_plan import Condition, Part, Plan, SpanRoutes
 from .writer import SESSION_BITS
 
 T = TypeVar("T")
@@ -91,7 +92,7 @@ class TwoPhaseCommit:
         self._routes = routes
         self._deadline = deadline
         self._retry_until = deadline - min(RESERVE_S, (deadline - context.now) / 2)
-        self._has_writes = any(is_write(encode(each)) for each in commands_in((transaction,)))
+        self._has_writes = not is_read_only(transaction)
         self._seen: dict[Condition, bool] = {}
         self._is_contended = False
         self._id = 0  # of the current attempt
@@ -135,7 +136,9 @@ class TwoPhaseCommit:
         part, rejection = plan.parts[decider], next(filter(None, rejections), None)
         if rejection:  # it counts only if the decider's compares confirm the branch
             part, participants = Part(part.compares), []
-        command = Decide(self._id, tuple(participants), epoch, part.failing, part.transaction)
+        command = Decide(
+            self._id, RegionIds(tuple(participants)), epoch, part.failing, part.transaction
+        )
         decision = yield from self._decide(
             decider, command, writes=self._has_writes and not rejection
         )
@@ -166,21 +169,20 @@ class TwoPhaseCommit:
             region: Prepare(self._id, decider, epoch, part.failing, part.transaction)
             for region, part in parts.items()
         }
+        if is_barrier(self._transaction.then):  # nothing waits for it, so it needs no order
+            return _successes((yield from self._await_turns(commands)))
         if len(commands) > 1 and not self._is_contended:
             return (yield from self._ask(commands))
-        votes = {}
+        votes: dict[int, Ok] = {}
         for region, command in commands.items():
-            outcome = yield from self._await_turn(region, command)
-            if not isinstance(outcome, Ok):
-                raise Refused(outcome, region)
-            votes[region] = outcome
-            if Vote(*outcome.value).failing != parts[region].failing:
+            votes |= _successes((yield from self._await_turns({region: command})))
+            if Vote(*votes[region].value).failing != parts[region].failing:
                 break
         return votes
 
     def _decide(self, decider: int, command: Decide, *, writes: bool) -> Steps[Ok | Unknown]:
         self.is_in_doubt = writes
-        outcome = yield from self._await_turn(decider, command)
+        outcome = (yield from self._await_turns({decider: command}))[decider]
         if isinstance(outcome, Unknown) and writes:
             self._to_release.clear()  # only the decider may release the locks now
             return outcome
@@ -250,30 +252,25 @@ class TwoPhaseCommit:
                 return stop.value
             value = (yield from self._ask({region: command}))[region].value
 
-    def _await_turn(self, region: int, command: Command) -> Steps[Outcome]:
-        """Send a command, and repeat it while its keys are locked."""
+    def _await_turns(self, commands: dict[int, Command]) -> Steps[dict[int, Outcome]]:
+        """Send commands in parallel, and repeat each while its keys are locked."""
+        outcomes: dict[int, Outcome] = {}
         while True:
-            (outcome,) = yield from self._send({region: command})
-            if not isinstance(outcome, Failed) or outcome.code is not ErrorCode.LOCKED:
-                return outcome
-            if not (yield from self._pause(TURN_S * outcome.limit)):
-                return outcome
+            outcomes |= yield from self._send(commands)
+            ahead = {region: count for region in commands if (count := _ahead(outcomes[region]))}
+            if not (ahead and (yield from self._pause(TURN_S * min(ahead.values())))):
+                return outcomes
+            commands = {region: commands[region] for region in ahead}
 
     def _ask(self, commands: dict[int, Command]) -> Steps[dict[int, Ok]]:
         """Send commands in parallel, and raise `Refused` unless all succeed."""
-        outcomes = yield from self._send(commands)
-        results = {}
-        for region, outcome in zip(commands, outcomes, strict=True):
-            if not isinstance(outcome, Ok):
-                raise Refused(outcome, region)
-            results[region] = outcome
-        return results
+        return _successes((yield from self._send(commands)))
 
-    def _send(self, commands: dict[int, Command]) -> Steps[list[Outcome]]:
+    def _send(self, commands: dict[int, Command]) -> Steps[dict[int, Outcome]]:
         sends = [Send(region, command, self._deadline) for region, command in commands.items()]
         outcomes: list[Outcome] = (yield sends) if sends else []
         for (region, command, _), outcome in zip(sends, outcomes, strict=True):
-            is_queued = isinstance(outcome, Failed) and outcome.code is ErrorCode.LOCKED
+            is_queued = _ahead(outcome) > 0
             is_prepared = (
                 isinstance(outcome, Ok)
                 and type(command) is Prepare
@@ -282,7 +279,7 @@ class TwoPhaseCommit:
             self._is_contended |= is_queued
             if is_queued or is_prepared:
                 self._to_release[region] = None
-        return outcomes
+        return dict(zip(commands, outcomes, strict=True))
 
     def _pause(self, seconds: float) -> Steps[bool]:
         """Sleep before a retry. Return False, without sleeping, if there is no time for one."""
@@ -291,6 +288,20 @@ class TwoPhaseCommit:
             return False
         yield seconds
         return True
+
+
+def _ahead(outcome: Outcome) -> int:
+    """Return how many requests are ahead of one whose keys are locked, or 0 for other outcomes."""
+    return outcome.limit if isinstance(outcome, Failed) and outcome.code is ErrorCode.LOCKED else 0
+
+
+def _successes(outcomes: dict[int, Outcome]) -> dict[int, Ok]:
+    results = {}
+    for region, outcome in outcomes.items():
+        if not isinstance(outcome, Ok):
+            raise Refused(outcome, region)
+        results[region] = outcome
+    return results
 
 
 def sleep(seconds: float) -> Steps[None]:

@@ -12,7 +12,7 @@ from ...messages.client import Operation
 from ...messages.payload import UnsupportedFeatureLevel
 from .alarms import ListAlarms, SetAlarm
 from .audit import RecordDenial, RecordExport, RecordRecovery, RecordRegionRestore
-from .backups import GetBackupRecord, RecordBackup, RecordRestore
+from .backups import Cut, GetBackupRecord, RecordBackup, RecordRestore
 from .command import Command, Noop
 from .compact import Compact, RaiseRevision
 from .delete import Delete, DeleteRange
@@ -148,6 +148,7 @@ COMMANDS: dict[int, Spec] = {
     53: Spec(ImportKey, Kind.WRITE, adds_data=True, needs_admin=True),
     54: Spec(HashImport, Kind.READ, Cost.HEAVY, on_full_disk=True, needs_admin=True),
     55: Spec(FinishImport, Kind.WRITE, needs_admin=True),
+    56: Spec(ImportEvent, Kind.WRITE, adds_data=True, needs_admin=True),
     62: Spec(RecordExport, Kind.WRITE, Cost.HEAVY, on_full_disk=True),
     63: Spec(RecordRegionRestore, Kind.WRITE),
     64: Spec(RecordRecovery, Kind.WRITE, needs_admin=True),
@@ -158,7 +159,7 @@ COMMANDS: dict[int, Spec] = {
     73: Spec(HandleNotice, Kind.WRITE, on_full_disk=True, needs_admin=True),
     74: Spec(GetEpoch, Kind.READ, on_full_disk=True),
     75: Spec(GetFinished, Kind.READ, on_full_disk=True),
-    56: Spec(ImportEvent, Kind.WRITE, adds_data=True, needs_admin=True),
+    76: Spec(Cut, Kind.READ, Cost.HEAVY, on_full_disk=True),
 }
 """All commands by opcode. Opcodes are part of the wire and log formats: never reuse one."""
 
@@ -194,7 +195,7 @@ TWO_PHASE_OPCODES = PART_OPCODES | {
     OPCODES[each] for each in (Finish, HandleNotice, GetEpoch, GetFinished)
 }
 
-_HISTORICAL_OPCODES = {OPCODES[command] for command in (Get, Lookup, Scan, Count)}
+_HISTORICAL_OPCODES = {OPCODES[command] for command in (Get, Lookup, Scan, Count, Cut)}
 
 _new: Any = tuple.__new__  # three times as fast as calling a NamedTuple class
 

@@ -1,9 +1,30 @@
-"""Commands that record backups and restores. They do not change any key or the revision."""
+"""Commands for backups and restores. They do not change any key or the revision."""
 
 from typing import NamedTuple
 
 from ...messages.meta import BackupRecord
-from .command import Txn, View
+from .command import Bound, SpaceName, Txn, View
+
+
+class Cut(NamedTuple):
+    """Return `(start, end, revision, clock)` for each region of a range, and retain the revisions.
+
+    In a transaction, it is a *barrier*: the revisions include all or nothing of every transaction
+    across regions. It delays only those transactions, and no other write.
+    """
+
+    start: Bound
+    end: Bound
+    revision: int = 0  # if not 0, only retain this revision, for as long as a scan would
+    offset: int = 0
+    space: SpaceName = None
+
+    def apply(self, view: View) -> tuple[tuple[bytes, bytes, int, int]]:
+        keys = view.keys(self.space)
+        # This checks the user's permission, and that the revision is still readable.
+        keys.scan((self.start, self.end), self.revision, self.offset, values=False, limit=1)
+        keys.retain(revision := self.revision or keys.revision)
+        return ((self.start, self.end, revision, view.now_ms),)
 
 
 class RecordBackup(NamedTuple):

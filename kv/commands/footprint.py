@@ -7,6 +7,7 @@ from typing import NamedTuple
 from ...messages.history import KeyRange
 from ...messages.regions import Sharding, intersection, union
 from . import COMMANDS, OPCODES, Kind, encode
+from .backups import Cut
 from .command import Command
 from .scan import Scan
 from .spans import spans_of
@@ -18,11 +19,13 @@ class Footprint(NamedTuple):
 
     reads: tuple[KeyRange, ...]
     writes: tuple[KeyRange, ...]
+    is_barrier: bool = False  # see `Cut`
 
     def conflicts_with(self, other: "Footprint") -> bool:
-        """Return whether one of the two writes a key that the other reads or writes."""
+        """Return whether this request must wait for the earlier request `other`."""
         return (
-            _overlap(self.writes, other.writes)
+            (self.is_barrier and bool(other.writes))
+            or _overlap(self.writes, other.writes)
             or _overlap(self.writes, other.reads)
             or _overlap(self.reads, other.writes)
         )
@@ -40,6 +43,17 @@ def footprint_of(commands: Iterable[Command], sharding: Sharding | None = None) 
     return Footprint(union(ranges[Kind.READ]), union(ranges[Kind.WRITE]))
 
 
+def footprint_of_part(part: Transaction, sharding: Sharding | None = None) -> Footprint:
+    """Like `footprint_of`, for a region's part of a transaction."""
+    footprint = footprint_of([part._replace(otherwise=())], sharding)
+    return footprint._replace(is_barrier=is_barrier(part.then))
+
+
+def is_barrier(commands: Iterable[Command]) -> bool:
+    """Return whether the commands take a backup's `Cut`."""
+    return any(type(command) is Cut for command in commands)
+
+
 def _accesses(
     commands: Iterable[Command], sharding: Sharding | None
 ) -> Iterator[tuple[Kind, KeyRange]]:
@@ -48,7 +62,7 @@ def _accesses(
             for compare in command.compares:
                 yield Kind.READ, (compare.start, compare.end)
             yield from _accesses((*command.then, *command.otherwise), sharding)
-        elif not getattr(command, "revision", 0):
+        elif type(command) is not Cut and not getattr(command, "revision", 0):
             for span in spans_of(encode(command)):
                 yield COMMANDS[OPCODES[type(command)]].kind, span.keys
             if sharding and type(command) is Scan:

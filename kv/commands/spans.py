@@ -8,6 +8,7 @@ from ...messages.errors import ErrorCode
 from ...messages.history import KeyRange
 from ...messages.regions import Shard, Sharding, contains, intersection
 from . import COMMANDS, OPCODE, OPCODES, PART, PART_OPCODES, TRANSACTION, decode
+from .backups import Cut
 from .command import Noop
 from .compact import Compact
 from .delete import DeleteRange
@@ -18,7 +19,7 @@ from .ttl import Clock, WallClock
 from .two_phase import Finish, GetEpoch, GetFinished
 from .watch import Changes
 
-RANGE_OPCODES = frozenset(OPCODES[command] for command in (DeleteRange, Scan, Count, Changes))
+RANGE_OPCODES = frozenset(OPCODES[command] for command in (DeleteRange, Scan, Count, Changes, Cut))
 SINGLE_KEY_OPCODES = frozenset(opcode for opcode, spec in COMMANDS.items() if spec.single_key)
 COMPACT, MOVE_FIRST = OPCODES[Compact], OPCODES[MoveFirst]
 

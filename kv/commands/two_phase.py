@@ -5,13 +5,16 @@ a part runs its `then` commands if exactly the compares at the indexes `failing`
 `otherwise` commands never run, but the user needs permission for them.
 """
 
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple, NewType
 
 from .command import Sliced
 from .transaction import Transaction
 
 if TYPE_CHECKING:
     from ..state.txn import ReadView, WriteTxn
+
+RegionIds = NewType("RegionIds", tuple[int, ...])
+"""A list that may be longer than others, because a backup involves all regions."""
 
 
 class Vote(NamedTuple):
@@ -42,7 +45,7 @@ class Decide(NamedTuple):
     """
 
     transaction: int
-    participants: tuple[int, ...]
+    participants: RegionIds
     epoch: int  # 0 if the transaction holds no locks
     failing: tuple[int, ...]
     part: Transaction

@@ -7,7 +7,7 @@ from msgspec import Meta, Struct, ValidationError, convert, defstruct
 
 from ...messages.access import USERS
 from ...messages.client import KEY_BYTES_LIMIT, VALUE_BYTES_LIMIT, Operation
-from ...messages.client_codec import REQUEST_HEADER_BYTES, request_bytes_max
+from ...messages.client_codec import ARRAY_LENGTH_MAX, REQUEST_HEADER_BYTES, request_bytes_max
 from ...messages.codec import INTEGER_MAX, CodecError
 from . import (
     AUDITED,
@@ -40,6 +40,7 @@ from .leases import LeaseIds
 from .members import RemoveMember, SetLearner, SetMember, SetOutage
 from .transaction import RELATIONS, UNCHANGED, VALUE, Compare, Transaction
 from .ttl import WallClock
+from .two_phase import RegionIds
 
 LIST_LENGTH_MAX = 1_024
 """The length limit for a transaction's compares, each of its branches, and a Renew's lease IDs."""
@@ -96,6 +97,7 @@ def _schema(opcode: int, limits: SizeLimits | None) -> type[Struct]:
         int: Annotated[int, Meta(ge=0, le=integer_max)],
         Signed: Annotated[int, Meta(ge=-INTEGER_MAX, le=integer_max)],
         LeaseIds: sized(LeaseIds, LIST_LENGTH_MAX),
+        RegionIds: sized(tuple[int, ...], ARRAY_LENGTH_MAX),
         Transaction: sized(tuple, 1 + len(Transaction._fields), minimum=1),
         tuple[Compare, ...]: sized(tuple, LIST_LENGTH_MAX),
         tuple[Command, ...]: sized(tuple, LIST_LENGTH_MAX),

@@ -48,6 +48,11 @@ class AutoCompaction:
         self._applied_bytes = 0
         self._scans: deque[tuple[int, int]] = deque()  # (expiry, revision), ascending in both
 
+    @property
+    def is_scanned(self) -> bool:
+        """Whether a scan or a backup still needs the history."""
+        return bool(self._scans)
+
     def on_applied(self, size: int) -> None:
         """Record that an applied log entry added `size` bytes to the key history."""
         self._applied_bytes += size
@@ -80,5 +85,5 @@ class AutoCompaction:
     def _is_due(self, checkpoint: Checkpoint, now_ms: int) -> bool:
         is_scanned = self._scans and self._scans[0][1] < checkpoint.revision
         bytes_max = self._history_bytes * (SCAN_BYTES_FACTOR if is_scanned else 1)
-        is_old = now_ms - checkpoint.at_ms > self._history_ms
+        is_old = not is_scanned and now_ms - checkpoint.at_ms > self._history_ms
         return is_old or self._applied_bytes - checkpoint.applied_bytes > bytes_max

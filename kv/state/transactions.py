@@ -12,7 +12,7 @@ from ...messages.errors import ErrorCode
 from ...messages.notices import Notice, NoticeKind
 from ..commands import OPCODE, TWO_PHASE_OPCODES, decode, encode
 from ..commands.command import Rejected, Sliced, approximate_size, execute
-from ..commands.footprint import Footprint, footprint_of
+from ..commands.footprint import Footprint, footprint_of, footprint_of_part
 from ..commands.transaction import Transaction
 from ..commands.two_phase import Decide, Finish, HandleNotice, Prepare, Vote
 from .system import Revisions
@@ -81,9 +81,12 @@ class Transactions:
     """
 
     def __init__(self, dump: tuple[Any, ...] = ()) -> None:
-        epoch, is_closing, locks, waiters, decisions, aborts, finished = dump or _EMPTY
+        epoch, is_closing, next_barrier_ms, locks, waiters, decisions, aborts, finished = (
+            dump or _EMPTY
+        )
         self.epoch: int = epoch
         self.is_closing: bool = is_closing
+        self._next_barrier_ms: int = next_barrier_ms
         self.locks: dict[int, Lock] = {
             owner: Lock(Footprint(*keys), *fields) for owner, (keys, *fields) in locks
         }
@@ -98,8 +101,8 @@ class Transactions:
     def dump(self) -> tuple[Any, ...]:
         """Return the state as plain values, which the constructor accepts."""
         tables = self.locks.items(), self.waiters.items(), self.decisions.items()
-        state = self.epoch, self.is_closing, *map(tuple, tables), tuple(self._aborts)
-        state += (tuple(self._finished.items()),)
+        state = self.epoch, self.is_closing, self._next_barrier_ms, *map(tuple, tables)
+        state += tuple(self._aborts), tuple(self._finished.items())
         return () if state == _EMPTY else state
 
     @property
@@ -144,7 +147,8 @@ class Transactions:
         is_full = sum(lock.size for lock in self.locks.values()) >= BYTES_MAX
         if self.is_closing or is_full or len(self.locks) >= LOCKS_MAX:
             raise Rejected(ErrorCode.REGION_BUSY)
-        footprint = footprint_of([part._replace(otherwise=())])
+        footprint = footprint_of_part(part)
+        self._check_barriers(transaction, footprint, txn.now_ms)
         self._await_turn(transaction, footprint, txn.now_ms)
         failing = yield from _evaluate(part, txn)
         if failing != expected:
@@ -166,7 +170,8 @@ class Transactions:
         if participants and (self.is_closing or len(self.decisions) >= DECISIONS_MAX):
             raise Rejected(ErrorCode.REGION_BUSY)
         if (shard := txn.machine.shard) and (self.locks or self.waiters):
-            footprint = footprint_of([part._replace(otherwise=())], shard.sharding)
+            footprint = footprint_of_part(part, shard.sharding)
+            self._check_barriers(transaction, footprint, txn.now_ms)
             self._await_turn(transaction, footprint, txn.now_ms)
         failing = yield from _evaluate(part, txn)
         if failing != expected:
@@ -189,6 +194,17 @@ class Transactions:
         finally:  # only now, because reads are served while a long part is being applied
             del self.locks[command.transaction]
         return result, txn.revision + (Revisions.KEYS in txn.written.values())
+
+    def _check_barriers(self, transaction: int, footprint: Footprint, now_ms: int) -> None:
+        """Make a writer start again if a barrier is here, so that it holds no lock meanwhile."""
+        self._expire_waiters(now_ms)
+        is_new_barrier = footprint.is_barrier and transaction not in self.waiters
+        if is_new_barrier and now_ms < self._next_barrier_ms:
+            raise Rejected(ErrorCode.REGION_BUSY)
+        others: list[Lock | _Waiter] = [*self.locks.values(), *self.waiters.values()]
+        if footprint.writes and any(other.footprint.is_barrier for other in others):
+            self._next_barrier_ms = now_ms + PLACE_MS  # or a series of barriers could starve it
+            raise Rejected(ErrorCode.REGION_BUSY)
 
     def _await_turn(self, transaction: int, footprint: Footprint, now_ms: int) -> None:
         if ahead := self._queue(transaction, footprint, now_ms):
@@ -266,7 +282,7 @@ class Transactions:
         )
 
 
-_EMPTY: tuple[Any, ...] = 1, False, (), (), (), (), ()
+_EMPTY: tuple[Any, ...] = 1, False, 0, (), (), (), (), ()
 
 
 def is_repeatable(part: Transaction) -> bool:

@@ -136,6 +136,16 @@ class KeyHistory:
         for shard in shards.values():
             self.check_read(shard, called)
 
+    def check_cut(self, regions: Iterable[tuple[bytes, bytes, int, int]], called: int) -> None:
+        """Check that a backup's revisions include each change whole, and all before `called`."""
+        included, omitted = set[int](), set(self._superseded.values())
+        for start, end, revision, _ in regions:
+            for key in self.keys_in((start, end)):
+                for version in self.versions[key]:
+                    (included if version.revision <= revision else omitted).add(version.time)
+        assert not included & omitted, f"backup: it has part of the changes {included & omitted}"
+        assert all(time > called for time in omitted), f"backup: it lacks one of {omitted}"
+
     def check_count(self, keys: KeyRange, count: int, called: int) -> None:
         """Check the result of a request that counted the keys in a range.
 

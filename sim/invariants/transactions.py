@@ -10,6 +10,7 @@ from copy import copy
 from typing import NamedTuple, Protocol
 
 from ...kv.commands import decode, encode, is_write
+from ...kv.commands.backups import Cut
 from ...kv.commands.spans import spans_of
 from ...kv.commands.transaction import Transaction
 from ...kv.commands.two_phase import Decide, Finish, HandleNotice, Prepare, Vote
@@ -109,7 +110,8 @@ class TransactionInvariants:
         return model
 
     def _keys_of(self, part: Transaction) -> list[bytes]:
-        spans = spans_of(encode(part._replace(otherwise=())))
+        locking = tuple(command for command in part.then if type(command) is not Cut)
+        spans = spans_of(encode(Transaction(part.compares, locking, ())))
         return [key for s in spans if s.space == SPACE for key in self._history.keys_in(s.keys)]
 
     def _prepare(self, region: int, command: Prepare, vote: Vote) -> None:

@@ -13,7 +13,8 @@ from ...kv.clerk.router import Router
 from ...kv.clerk.shards import RoutedCall
 from ...kv.clerk.watch import WatchCall
 from ...kv.commands import OPCODE, PART_OPCODES, is_write
-from ...kv.commands.command import Command
+from ...kv.commands.backups import Cut
+from ...kv.commands.command import Bound, Command
 from ...kv.placement.placement import FRESH_REPORTS
 from ...messages.client import LINEARIZABLE, Operation, WriteRequest
 from ...messages.errors import ErrorCode
@@ -109,6 +110,17 @@ class ShardClerk(ClientProcess):
 
         gets = [op.get(key, None) for key in keys]
         return self._read(op.txn(then=gets, consistency="linearizable"), check)
+
+    def cut(self) -> ShardCall:
+        """Note the revisions of all regions as a backup does, and check them."""
+        called, cut = self._history.time, op.Request[Any](Cut(Bound(b""), Bound(b"")))
+
+        def check(result: op.TxnResult) -> None:
+            (regions,) = result.results
+            self._timeline.stats["cuts of several regions"] += len(regions) > 1
+            self._history.check_cut(regions, called)
+
+        return self._read(op.txn(then=[cut], consistency="linearizable"), check)
 
     def count(self, keys: KeyRange) -> ShardCall:
         """Count the keys in a range, and check the result."""
@@ -264,8 +276,10 @@ class Workload:
 
     def _read(self, clerk: ShardClerk, shard: bytes) -> None:
         random = self._random
-        kind = random.choice(("get", "get", "get", "lease", "scan", "scan", "count", "many"))
-        if kind == "many":
+        kind = random.choice(("get", "get", "get", "lease", "scan", "scan", "count", "many", "cut"))
+        if kind == "cut":
+            clerk.cut()
+        elif kind == "many":
             clerk.get_many([each + random.choice((LOG, COUNTER)) for each in self.shards[:4]])
         elif kind == "scan":
             clerk.scan(self.draw_range(), reverse=random.random() < 0.5)

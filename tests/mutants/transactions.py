@@ -79,4 +79,22 @@ MUTANTS = (
         "Readers whose locks overlap keep a writer waiting forever.",
         f"{TESTS}test_overlapping_readers_do_not_starve_a_writer",
     ),
+    Mutant(
+        "backup-passes-lock",
+        "backup",
+        "kv/commands/footprint.py",
+        "(self.is_barrier and bool(other.writes))",
+        "False",
+        "A backup has the decider's part of a transaction, but not the participant's.",
+        f"{TESTS}test_a_backup_waits_for_a_transaction_that_is_partly_applied",
+    ),
+    Mutant(
+        "transaction-passes-backup",
+        "backup",
+        STATE,
+        "if footprint.writes and any(",
+        "if False and any(",
+        "A backup has the participant's part of a transaction, but not the decider's.",
+        f"{TESTS}test_a_backup_delays_only_transactions_across_regions",
+    ),
 )

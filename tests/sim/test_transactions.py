@@ -33,7 +33,7 @@ class TwoRegions(Scenario):
         self._coordinator = self.user._router.shards.coordinator
         self._withheld: list[Callable[[], None]] = []
 
-    def stop_before(self, kind, request=TRANSFER):
+    def stop_before(self, kind, request=TRANSFER, *, start=None):
         """Start a transaction, and withhold its first command of this kind."""
 
         def send_step(token, step):
@@ -45,7 +45,7 @@ class TwoRegions(Scenario):
         original = self._coordinator._send
         with self._monkeypatch.context() as patch:
             patch.setattr(self._coordinator, "_send", send_step)
-            call = self.user.write(request)
+            call = start() if start else self.user.write(request)
             self.healing.wait(f"a {kind.__name__}", lambda: self._withheld)
         return call
 
@@ -157,3 +157,20 @@ def test_overlapping_readers_do_not_starve_a_writer(scenario):
         assert len(reads) < 500
 
     assert isinstance(write.outcome, Ok)
+
+
+def test_a_backup_waits_for_a_transaction_that_is_partly_applied(scenario):
+    scenario.stop_before(Finish)
+
+    scenario.succeed(scenario.other.cut())
+
+
+def test_a_backup_delays_only_transactions_across_regions(scenario, monkeypatch):
+    monkeypatch.setattr("kvorum.kv.placement.courier.PATIENCE_REPORTS", 1_000)
+    cut = scenario.stop_before(Finish, start=scenario.user.cut)
+    scenario.succeed(scenario.other.write(op.put_many({"b/n": "1", "c/n": "1"})))
+    transfer = scenario.other.write(TRANSFER)
+    scenario.timeline.run(20 * TICK)
+    scenario.proceed()
+
+    scenario.succeed(cut, transfer)

@@ -51,6 +51,10 @@ class Paginator:
             timeout=timeout,
         )
 
+    def pin(self) -> None:
+        """Declare that `revision` is from one region, which held the whole range at that time."""
+        self._scope = self._rest
+
     def next(self) -> Request[Page[Any]] | None:
         """Return the request for the next page, or None after the last page."""
         if self._rest is None or self._remaining == 0:

@@ -69,7 +69,6 @@ def test_restore_recreates_options_regions_revisions_and_ttls(make_cluster, tmp_
         assert run("create", old, tmp_path) == 0
 
         after = ttls(clerk)
-        assert "no consistent cut across the regions of" in capsys.readouterr().err
         with (tmp_path / "backup").open("rb") as file:
             blocks = [each for each in BackupReader(file).blocks() if each.space == b"orders"]
         saved = [entry[2] / 1000 for block in blocks for entry in block.items]

@@ -12,8 +12,11 @@ from kvorum.kv.commands import (
     encode,
     imports,
     regions,
+    two_phase,
 )
-from kvorum.kv.commands.command import Key, Name, Noop, Value
+from kvorum.kv.commands.backups import Cut
+from kvorum.kv.commands.command import Bound, Key, Name, Noop, Value
+from kvorum.kv.commands.transaction import Transaction
 from kvorum.kv.commands.validate import SizeLimits, UnknownOperation, Validator
 from kvorum.messages.client import Operation
 from kvorum.messages.codec import INTEGER_MAX, CodecError
@@ -25,6 +28,8 @@ FILTERS = {
     "max_mod_revision": 9,
     "offset": 4,
 }
+
+PART, REGIONS = Transaction((), (), ()), two_phase.RegionIds((3,))
 
 GOLDEN = [
     (op.Request(Noop()), (0,)),
@@ -106,6 +111,13 @@ GOLDEN = [
         (65, b"u", b"s", b"a", 7),
     ),
     (op.Request(imports.ImportEvent(Key(b"k"), 1)), (56, b"k", 1)),
+    (op.Request(two_phase.Prepare(9, 2, 1, (0,), PART)), (70, 9, 2, 1, (0,), (16, (), (), ()))),
+    (op.Request(two_phase.Decide(9, REGIONS, 1, (), PART)), (71, 9, (3,), 1, (), (16, (), (), ()))),
+    (op.Request(two_phase.Finish(9, 1)), (72, 9, 1)),
+    (op.Request(two_phase.HandleNotice(0, 9, 3, 1)), (73, 0, 9, 3, 1)),
+    (op.Request(two_phase.GetEpoch(), consistency=0), (74,)),
+    (op.Request(two_phase.GetFinished(9), consistency=0), (75, 9)),
+    (op.Request(Cut(Bound(b"a"), Bound(b""), 5), consistency=0), (76, b"a", b"", 5, 0, None)),
 ]
 """An example of every command. Logs on disk and clients in other languages rely on this format."""
 
@@ -160,6 +172,8 @@ INVALID_WRITES: dict[str, Operation] = {
     "negative revision": (5, -1),
     "lease ID that is not an integer": (9, (b"7",)),
     "read": GET,
+    "part that is no transaction": (70, 9, 2, 1, (), PUT),
+    "two-phase command in a transaction": (16, (), ((72, 9, 1),), ()),
     "import in a transaction, which could not roll it back": (16, (), ((51, 5, 7),), ()),
 }
 
