@@ -123,6 +123,21 @@ def added_store(config: Path, _rounds: int) -> None:
     )
 
 
+def transaction_latency(config: Path, rounds: int) -> None:
+    """Compare an uncontended transaction over two regions with one within a shard key."""
+    first, last = _key(0), _key(SHARDS - 1)
+    latencies: dict[bytes, list[float]] = {first + b"2": [], last: []}
+    with Cluster(3, config=config) as cluster, cluster.clerk(TIMEOUT_S) as clerk:
+        space = _create(clerk, 2)
+        for other in islice(cycle(latencies), 20 * rounds):
+            for _ in range(30):
+                started = time.monotonic()
+                space.txn(then=[op.increment(first, -1), op.increment(other)])
+                latencies[other].append(time.monotonic() - started)
+    one, two = (1_000 * statistics.median(each) for each in latencies.values())
+    print(f"transaction: {one:.2f} ms in one region, {two:.2f} ms in two ({two / one:.1f} times)")
+
+
 def idle_regions(config: Path, _rounds: int) -> None:
     """Measure the CPU, memory and open files that 100 idle regions cost each of three nodes.
 
@@ -155,6 +170,7 @@ ROWS: dict[str, Callable[[Path, int], None]] = {
     "split": split_pause,
     "cpu": cpu_per_put,
     "add": added_store,
+    "txn": transaction_latency,
     "idle": idle_regions,
 }
 

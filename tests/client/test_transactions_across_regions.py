@@ -38,7 +38,7 @@ def random_transaction(random: Random, depth: int = 0) -> op.Request[Any]:
         key, (start, end) = random.choice(KEYS), sorted(random.sample(KEYS, 2))
         if depth < 2 and random.random() < 0.15:
             return random_transaction(random, depth + 1)
-        put = op.put(key, random.choice(["1", "2", "text"]))._replace(parse=lambda *_: None)
+        put = op.put(key, random.choice(["1", "2", "text"]))._replace(parse=lambda *_: 0)
         page = op.page(start, end, limit=2, reverse=random.random() < 0.5)
         sort = op.sort(start=start, end=end, by="value", limit=3, keys_only=True)
         reads = [each._replace(parse=without_revisions) for each in (page, sort)]
@@ -101,7 +101,7 @@ def test_pipelined_writes_keep_their_order_around_transactions(cluster, space):
 
 @pytest.mark.parametrize("raises", [False, True])
 def test_a_callback_runs_again_if_its_reads_were_inconsistent(space, raises):
-    seen = []
+    seen: list[tuple[bytes, bytes]] = []
 
     def read(txn):
         first = txn.get("a/x")

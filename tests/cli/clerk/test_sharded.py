@@ -51,7 +51,8 @@ def test_range_commands_span_regions_unless_they_need_one_revision(run, orders, 
     assert run("count", *bounds)[1] == b"2\n"
 
     stdin(b"\nput l/1 1\nput m/1 2\n")
-    for words in (("txn", *ORDERS), ("scan", "--rev", "1", *bounds), ("watch", "--rev=1", *ORDERS)):
+    assert run("txn", *ORDERS)[0] == ExitCode.OK
+    for words in (("scan", "--rev", "1", *bounds), ("watch", "--rev=1", *ORDERS)):
         code, _, error = run(*words)
         assert (code, b"shard key" in error) == (ExitCode.INVALID, True)
     assert run("delete-range", *bounds)[1] == b"2\n"
