@@ -59,7 +59,8 @@ class Audit:
     def _record(self, events: tuple[Version, ...]) -> None:
         batches = defaultdict(list)
         for event in events:
-            batches[next(filter(event.key.startswith, self._shards))].append(event)
+            for shard in filter(event.key.startswith, self._shards):  # accounts have none
+                batches[shard].append(event)
         for shard, versions in batches.items():
             batch = self._client.begin("watch", shard, watch=self._number, prefix="")
             with self._client.record(batch):

@@ -14,10 +14,12 @@ from pathlib import Path
 from random import Random
 from typing import BinaryIO, NamedTuple
 
+from ..backup.file import BackupError
 from ..client import KvorumError
 from .audit import Audit
+from .bank import restore_backup
 from .clients import VALUE_PATTERN, Client
-from .testbed import GUEST, SHARDED_SPACE, SHARDS, STUBBORN_NODE, USER, Testbed, until
+from .testbed import GUEST, SHARDED_SPACE, SHARDS, STUBBORN_NODE, USER, RunError, Testbed, until
 
 REGIONS_MAX = 32
 """Regions never merge, and all of them share one machine."""
@@ -213,6 +215,14 @@ async def disrupt(change: Callable[[Nemesis], Awaitable[str]], nemesis: Nemesis)
     return f"{detail or 'no change'}; {fault.__name__.replace('_', '-')}: {striking.result()}"
 
 
+async def backup(nemesis: Nemesis) -> str:
+    try:
+        await restore_backup(nemesis.client)
+    except BackupError as error:
+        raise RunError(f"a backup of the healthy cluster failed: {error}") from None
+    return "restored into a new cluster"
+
+
 async def permissions(nemesis: Nemesis) -> str:
     client, admin = nemesis.client, nemesis.testbed.admin
     with client.record(client.begin("deny")):
@@ -279,6 +289,7 @@ FAULTS = {
     "damage": FaultKind(damage),
     "member": FaultKind(member),
     "transfer": FaultKind(transfer),
+    "backup": FaultKind(backup, "sharded"),
     "compact": FaultKind(compact),
     "split": FaultKind(split, "sharded"),
     "move": FaultKind(move, "sharded"),

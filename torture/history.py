@@ -15,6 +15,9 @@ from msgspec import Struct
 RECIPES = "recipes/"
 """The prefix of the keys that recipes write for themselves."""
 
+BANK = "bank"
+"""The `shard` of the operations on accounts, which span many shard keys."""
+
 
 class Version(Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=True, gc=False):
     """A key as a read or a watch event reported it. Some reads report only the value."""

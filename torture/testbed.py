@@ -103,6 +103,7 @@ class Testbed:
                 await db.admin.enable_auth()
             if self.settings.sharded:
                 await db.create_space(SHARDED_SPACE, sharded=True, shard_separator="/")
+                await db.admin.split_region(SHARDED_SPACE, SHARDS[len(SHARDS) // 2])
         await self.recover()
 
     def start(self, *names: str) -> None:

@@ -9,6 +9,7 @@ from contextlib import suppress
 from typing import Any, NamedTuple
 
 from ..client import AsyncTransaction, KvorumError, op
+from .bank import transfers
 from .clients import Client, from_events, from_item
 from .etcd import EtcdClient
 from .history import Operation, Version, Write
@@ -192,6 +193,7 @@ WORKLOADS = {
     "keys": Workload(keys, 4),
     "readers": Workload(readers, None),
     "transactions": Workload(transactions, 2),
+    "transfers": Workload(transfers, 3, "sharded"),
     "scans": Workload(scans, 1),
     "watches": Workload(watches, 2),
     "ttls": Workload(ttls, 1),

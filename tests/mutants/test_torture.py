@@ -71,6 +71,15 @@ MUTANTS = [
         "A lock's former holder can still write.",
         f"--workloads locks {CALM}",
     ),
+    Mutant(
+        "transactions-ignore-locks",
+        "atomicity",
+        "kv/state/transactions.py",
+        "if ahead := self._queue(transaction, footprint, now_ms):",
+        "if ahead := 0:",
+        "A read of all accounts sees half of a transfer.",
+        f"--sharded --workloads transfers {CALM}",
+    ),
 ]
 
 each_mutant = pytest.mark.parametrize("mutant", MUTANTS, ids=lambda mutant: mutant.name)

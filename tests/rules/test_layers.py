@@ -34,7 +34,7 @@ MAY_IMPORT = {
     "backup": PUBLIC | {"messages", "kv"},
     "gateways": PUBLIC | {"messages", "kv"},
     "cluster": NODE | PUBLIC,
-    "torture": PUBLIC | {"cluster"},
+    "torture": PUBLIC | {"backup", "cluster"},
     "cli": NODE | PUBLIC | {"backup", "gateways", "cluster", "torture"},
     "sim": CORES | {"storage"},
 }

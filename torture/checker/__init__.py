@@ -3,7 +3,8 @@
 from collections import defaultdict
 from typing import Literal, NamedTuple
 
-from ..history import History, Operation
+from ..history import BANK, History, Operation
+from .bank import check_bank
 from .expiry import check_expiry
 from .findings import Findings, Rule
 from .permissions import check_permissions
@@ -44,6 +45,7 @@ def check(history: History) -> Verdict:
     for operation in history.operations:
         shards[operation.shard].append(operation)
     disturbances = [each.end for each in history.faults] + [each.time for each in history.leaders]
+    check_bank(shards.pop(BANK, []), findings)
     for operations in shards.values():
         replay = Replay(operations, findings)
         for check_rules in CHECKS:

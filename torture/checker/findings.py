@@ -19,6 +19,7 @@ class Rule(Enum):
     INTEGRITY = "Every change to a key was requested by a client, or is an expiry."
     DURABILITY = "Acknowledged writes keep their revisions, and the final state includes them."
     SERIALIZABLE = "Reads and conditions match a replay of the writes in revision order."
+    ATOMICITY = "No read and no restored backup has only part of a transaction across regions."
     REAL_TIME = "The order of revisions agrees with real time."
     CLIENT_ORDER = "A client's pipelined writes are applied in the order of submission."
     WATCH_ORDER = "A watch delivers events once and in revision order, also when it resumes."
