@@ -104,7 +104,11 @@ _LISTEN_ADDRESS = 'an IP address without a port or brackets, such as 0.0.0.0 or 
 _OCTET = "(25[0-5]|2[0-4][0-9]|1[0-9][0-9]|[1-9]?[0-9])"
 ListenAddress = Annotated[str, _pattern(rf"({_OCTET}\.){{3}}{_OCTET}|{_IPV6}", _LISTEN_ADDRESS)]
 PublicKey = Annotated[
-    str, _pattern("[0-9a-f]{64}", "the 64 hex digits printed by `kvorum key show`")
+    str,
+    _pattern(
+        "[0-9a-f]{64}(,[0-9a-f]{64})?",
+        "the 64 hex digits printed by `kvorum key show`, or two such keys separated by a comma",
+    ),
 ]
 KeyDigest = Annotated[str, _pattern("[0-9a-f]{64}", "the 64 hex digits written by `kvorum init`")]
 Port = Annotated[int, Meta(ge=1, le=PORT_MAX)]

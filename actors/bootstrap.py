@@ -8,15 +8,14 @@ acknowledge entries.
 import time
 from collections.abc import Callable, Collection, Iterable, Mapping
 
-from ..config import Config, member_address
+from ..config import member_address
 from ..messages.hello import MemberStage, MemberState
 from ..raftstore.bootstrap import Bootstrap
 from .loop import Actor, Handler
-from .net.curve import ConnectionProbe, Encryption
-from .net.keys import ClusterKey, client_port_keys
+from .net.curve import ConnectionProbe
 from .net.peers import PeerTransport
 from .net.probe import ClusterProbe
-from .net.sockets import Context, Socket
+from .net.sockets import Socket
 from .ports import StandbyPort
 from .process import NodeProcess
 
@@ -49,14 +48,9 @@ class BootstrapActor(Actor):
         `save` is called with the node's decision to form or join a cluster, and must write it to
         disk before it returns.
         """
-        context, config, address, key = (
-            process.context,
-            process.config,
-            process.address,
-            process.key,
-        )
+        context, config, address = process.context, process.config, process.address
         self._address = address
-        self._key = key
+        self._process = process
         self._bootstrap = bootstrap
         self._transport = transport
         self._save = save
@@ -64,7 +58,7 @@ class BootstrapActor(Actor):
         self._port = StandbyPort(process, bootstrap.state.stage)
         self._names = {node.node_id: node.name for node in config.nodes}
         others = {node.name: node.client for node in config.nodes if node is not address}
-        encryption = Encryption(config.client_encryption, client_port_keys(key).public)
+        encryption = process.encryption
         self._probe = ClusterProbe(context, others, encryption)
         self._encrypted = {
             endpoint: name for name, endpoint in others.items() if encryption.covers(endpoint)
@@ -80,15 +74,14 @@ class BootstrapActor(Actor):
 
     def tick(self) -> None:
         """Ask the other nodes again whether a cluster exists, and log why this node is waiting."""
-        for listener in (self._port.listener, self._transport.listener):
-            if listener.enforce_limits():
-                self.has_new_sockets = True
+        self.has_new_sockets |= self._transport.set_key(self._process.key)
+        self.has_new_sockets |= self._transport.listener.enforce_limits()
+        self.has_new_sockets |= self._port.tick()
         if self._encrypted:  # on an encrypted port, a wrong key gets no response at all
             self._connection_probe.poll(tuple(self._encrypted), time.monotonic())
         statuses = self._probe.statuses()
-        foreign = {
-            name for name, status in statuses.items() if status.cluster_id != self._key.cluster
-        }
+        cluster_id = self._process.key.cluster
+        foreign = {name for name, status in statuses.items() if status.cluster_id != cluster_id}
         running = {name for name, status in statuses.items() if status.leader}
         reason = bootstrap_wait_reason(
             self._bootstrap, self._address.node_id, self._names, foreign, running
@@ -131,11 +124,10 @@ class MemberSearch:
     lists.
     """
 
-    def __init__(self, context: Context, config: Config, key: ClusterKey) -> None:
-        endpoints = {node.name: node.client for node in config.nodes}
-        encryption = Encryption(config.client_encryption, client_port_keys(key).public)
-        self._probe = ClusterProbe(context, endpoints, encryption)
-        self._cluster_id = key.cluster
+    def __init__(self, process: NodeProcess) -> None:
+        endpoints = {node.name: node.client for node in process.config.nodes}
+        self._probe = ClusterProbe(process.context, endpoints, process.encryption)
+        self._cluster_id = process.key.cluster
 
     def poll(self) -> dict[int, str]:
         """Return the members discovered so far, as a dict from node ID to peer address.

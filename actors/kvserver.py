@@ -5,14 +5,17 @@ which writes the state to disk.
 """
 
 import time
+from collections.abc import Callable
 from typing import Any
 
 import zmq
 
+from ..kv.audit.records import AuditRecord, Details
 from ..kv.region.host import LargeReply, ResponseBudget
 from ..kv.server.server import Server
 from ..kv.timers import Timers
 from ..messages import local_codec
+from ..messages.access import digest_of, operator_secret
 from ..messages.client_codec import encode, request_bytes_max
 from ..messages.hello import node_of
 from ..messages.local import Committed, ProposalRefused, Propose, RoleChanged
@@ -20,7 +23,7 @@ from .host.audit import AuditLog
 from .host.logging import EventLog
 from .loop import Actor, Drain, Handler, send, send_local
 from .net.inbox import Inbox
-from .net.keys import CurveKeys
+from .net.keys import ClusterKey, client_port_keys
 from .net.listener import Listener
 from .net.sockets import (
     CLIENT_DOMAIN,
@@ -58,10 +61,11 @@ class KVServerActor(Actor):
         context: The node's ZeroMQ context.
         server: The request-handling logic, for which this thread does the I/O.
         bind: The host and port for clients.
-        keys: The CURVE keys for the client port, or None for plaintext only.
+        current_key: Returns the cluster key, which a rotation changes.
         stop_s_max: How long a shutdown waits for leadership transfers and flushes.
         log: The node's event log.
         audit: The node's audit log.
+        is_encrypted: Whether the client port uses CURVE.
     """
 
     def __init__(
@@ -69,10 +73,12 @@ class KVServerActor(Actor):
         context: Context,
         server: Server,
         bind: tuple[str, int],
-        keys: CurveKeys | None,
+        current_key: Callable[[], ClusterKey],
         stop_s_max: float,
         log: EventLog,
         audit: AuditLog,
+        *,
+        is_encrypted: bool = False,
     ) -> None:
         super().__init__(TICK_MS, server.timers)
         self._server = server
@@ -82,6 +88,9 @@ class KVServerActor(Actor):
         self._stop_s_max = stop_s_max
         self._stop_deadline: float | None = None
         request_bytes = request_bytes_max(server.limits.value_bytes_max)
+        self._current_key = current_key
+        self._set_key(current_key())
+        keys = client_port_keys(self._key) if is_encrypted else None
         self._listener = Listener(context, *bind, request_bytes, CLIENT_DOMAIN, keys)
         self._inbox = Inbox(self._listener)
         server.audit.use_addresses(self._inbox.address_of)
@@ -117,7 +126,7 @@ class KVServerActor(Actor):
         """
         server = self._server
         server.tick(time.monotonic())
-        self._check_for_floods()
+        self._check_port()
         if server.disk.has_space != self._had_space:
             self._had_space = server.disk.has_space
             self._log.event("disk_has_space" if self._had_space else "disk_full", "warning")
@@ -126,10 +135,29 @@ class KVServerActor(Actor):
         """Return whether there are no sharded spaces, whose placement needs regular turns."""
         return not self._server.placement.is_needed
 
-    def _check_for_floods(self) -> None:
-        self.timers.call_within(FLOOD_CHECK_MS, self._check_for_floods)
+    def _follow_key(self) -> None:
+        key = self._current_key()
+        if key == self._key or not key.may_replace(self._key):
+            return
+        if key.secret != self._key.secret:
+            self._listener.reopen(client_port_keys(key) if self._listener.is_encrypted else None)
+        self._set_key(key)
+
+    def _set_key(self, key: ClusterKey) -> None:
+        self._key = key
+        operator_digest = digest_of(operator_secret(key.secret))
+        self._server.set_key(operator_digest, key.generation, key.fingerprint)
+        if key.generation:  # also at startup, where the ID keeps a known change from being repeated
+            action = "key." + ("retire", "introduce", "switch")[key.stage]
+            details: Details = {"generation": key.generation, "fingerprint": key.fingerprint}
+            change = f"0.{key.generation}.{key.fingerprint}"
+            self._audit.write([AuditRecord("operator", "", action, details, id=change)])
+
+    def _check_port(self) -> None:
+        self.timers.call_within(FLOOD_CHECK_MS, self._check_port)
         self._inbox.tick(time.monotonic())
         self._listener.enforce_limits()
+        self._follow_key()
         self._notice_disconnection()
         self._metrics.expelled_connections = self._inbox.expelled
 

@@ -22,8 +22,6 @@ from ..kv.server.metrics import HostProbe
 from ..kv.server.server import Server
 from ..kv.state.initial import initial_auth_entry
 from ..kv.state.machine import StateMachine
-from ..messages.access import digest_of as digest_of_secret
-from ..messages.access import operator_secret
 from ..messages.client import CounterList
 from ..messages.hello import MemberStage, MemberState, server_of
 from ..messages.payload import Quotas
@@ -55,7 +53,7 @@ from .host.settings import reported_settings
 from .host.systemd import Notifier
 from .kvserver import KVServerActor
 from .log_writer import LogWriterActor
-from .net.curve import port_keys
+from .net.keys import ClusterKey
 from .net.member_key import create_member_key, read_member_keys
 from .net.peers import PeerTransport
 from .net.sockets import Context
@@ -150,7 +148,7 @@ class Node:
         self._process = process
         self._config = config = process.config
         self._address = process.address
-        self._key = process.key
+        self._cluster_id = process.key.cluster
         self._log = process.log
         self._member_keys = read_member_keys(
             directory.path, directory.member.state.incarnation, process.key
@@ -282,9 +280,9 @@ class Node:
             members = join_names(
                 names.get(node, str(node)) for node, _ in member_state.initial_members
             )
-            self._log.event("bootstrapped", cluster=self._key.cluster, members=members)
+            self._log.event("bootstrapped", cluster=self._cluster_id, members=members)
         else:
-            self._log.event("joining", "warning", cluster=self._key.cluster, reason=JOINING_EMPTY)
+            self._log.event("joining", "warning", cluster=self._cluster_id, reason=JOINING_EMPTY)
         self._process.finish()
 
     def _log_writer(self) -> LogWriterActor:
@@ -311,7 +309,7 @@ class Node:
         self._release_entries()
         bootstrap = new_bootstrap(self._process, self._directory.member.state)
         transport = self._transport = open_peer_port(self._process, self._member_keys, bootstrap)
-        search = MemberSearch(self._context, config, self._key)
+        search = MemberSearch(self._process)
         store = Store(rafts, config.raft.tick_ms, time.monotonic_ns)
         if store.system.raft.membership.servers() == {self._server}:
             store.system.campaign_early()  # there is no leader to wait for
@@ -322,6 +320,7 @@ class Node:
             search,
             config.raft.tick_ms,
             self._log,
+            lambda: self._process.key,
         )
 
     def _release_entries(self) -> None:
@@ -345,6 +344,10 @@ class Node:
     def _free_bytes(self, data: Path) -> int:
         return max(0, free_bytes(data) - self._config.storage.disk_reserve_bytes)
 
+    def _client_port_key(self) -> ClusterKey:
+        """Follow the peer port, so that the key in the node's status is in effect on both ports."""
+        return self._transport.key if self._transport else self._process.key
+
     def _kvserver(self) -> KVServerActor:
         config, address = self._config, self._address
         endpoints = {node.node_id: node.client for node in config.nodes}
@@ -354,10 +357,9 @@ class Node:
             address.name,
             os.getpid(),
             endpoints,
-            self._key.cluster,
+            self._cluster_id,
             self._server,
-            digest_of_secret(operator_secret(self._key.secret)),
-            {node.node_id: node.name for node in config.nodes},
+            names={node.node_id: node.name for node in config.nodes},
         )
         quotas = config.quotas
         limits = Limits(
@@ -407,10 +409,11 @@ class Node:
                 time.time,
             ),
             config.listen_address(address, "client"),
-            port_keys(config, address, self._key),
+            self._client_port_key,
             config.raft.transfer_timeout_ms / 1000,
             self._log,
             AuditLog(
                 self._process.path.parent, address.name, config.logging.file_bytes_max, self._log
             ),
+            is_encrypted=self._process.encryption.covers(address.client),
         )

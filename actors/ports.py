@@ -51,7 +51,8 @@ class StandbyPort:
         self.reason = self._latest_reason = reason
         address = process.address
         bind = process.config.listen_address(address, "client")
-        keys = port_keys(process.config, address, process.key)
+        self._key = process.key
+        keys = port_keys(process.config, address, self._key)
         self.listener = Listener(process.context, *bind, REQUEST_BYTES_MIN, CLIENT_DOMAIN, keys)
         self._process = process
         self._reason_ticks = 0
@@ -61,6 +62,15 @@ class StandbyPort:
     def is_bootstrap_permitted(self) -> bool:
         """Whether the operator is asking this node to create a cluster."""
         return time.monotonic() < self._permitted_until
+
+    def tick(self) -> bool:
+        """Follow a rotation and enforce the port's limits. Return True if the socket is new."""
+        process = self._process
+        previous, self._key = self._key, process.key
+        if self._key.secret == previous.secret:
+            return self.listener.enforce_limits()
+        self.listener.reopen(port_keys(process.config, process.address, self._key))
+        return True
 
     def set_role(self, role: str) -> None:
         """Set the role that status responses report, and clear the node's reason for waiting."""
@@ -91,7 +101,7 @@ class StandbyPort:
         if isinstance(request, StatusRequest):
             return self._status(request.request_id)
         if isinstance(request, BootstrapRequest):
-            secret = operator_secret(self._process.key.secret).hex()
+            secret = operator_secret(self._key.secret).hex()
             if not hmac.compare_digest(request.secret.encode(), secret.encode()):
                 return ErrorResponse(0, request.request_id, ErrorCode.UNAUTHENTICATED, "")
             self._permitted_until = time.monotonic() + PERMIT_S
@@ -118,6 +128,8 @@ class StandbyPort:
             pid=os.getpid(),
             cluster_id=process.key.cluster,
             reason=self.reason,
+            key_generation=self._key.generation,
+            key_fingerprint=self._key.fingerprint,
         )
 
 

@@ -20,10 +20,12 @@ from ..raft.replication import LogRegressionError
 from ..storage.damage import mark_damaged
 from ..storage.errors import LOG, STATE, Damaged, StorageUnusable
 from ..storage.lmdb_env import ReadFailed
+from .host.key_generation import check_generation, record_generation
 from .host.logging import EventLog
 from .host.systemd import Notifier
 from .loop import Actor, ActorThread
-from .net.keys import read_key
+from .net.curve import Encryption
+from .net.keys import follow_key
 from .net.sockets import IO_THREADS, Context, HostUnresolved, PortUnavailable
 from .net.zap import ZapActor
 
@@ -62,6 +64,8 @@ class NodeProcess:
         notifier: Notifies systemd when the node's ports are open, and when the node stops.
 
     Attributes:
+        key: The cluster key. The main thread updates it, and the actors follow on their next tick.
+        encryption: How to connect to the client ports of other nodes.
         path: The node's own directory.
         repairs: How often the node has replaced its damaged log or state.
     """
@@ -80,7 +84,10 @@ class NodeProcess:
     ) -> None:
         self.config = config
         self.address = config.node(name)
-        self.key = read_key(data)
+        self._key_source = follow_key(data)
+        self.key = self._key_source.current()
+        check_generation(data, self.key)
+        self.encryption = Encryption(config.client_encryption, self._key_source)
         self.path = data / name
         self.log = log
         self.partitioned = partitioned
@@ -173,8 +180,17 @@ class NodeProcess:
     def _next_event(self) -> str:
         # If another thread receives a signal, its handler runs only once this thread wakes up.
         while True:
+            self._reload_key()
             with suppress(queue.Empty):
                 return self._events.get(timeout=SIGNAL_CHECK_S)
+
+    def _reload_key(self) -> None:
+        key = self._key_source.current()
+        record_generation(self.path.parent, key)
+        if key != self.key:
+            self.key = key
+            event = f"key_{key.stage.name.lower()}"
+            self.log.event(event, generation=key.generation, fingerprint=key.fingerprint)
 
     def _on_signal(self, *_: object) -> None:
         self._is_stopping = True

@@ -5,6 +5,7 @@ LogWriter thread (which writes the log to disk).
 """
 
 import time
+from collections.abc import Callable
 
 from ..messages import local_codec
 from ..messages.local import ToServer
@@ -14,6 +15,7 @@ from ..raftstore.store import Store
 from .bootstrap import MemberSearch
 from .host.logging import EventLog
 from .loop import Actor, Handler, send_local
+from .net.keys import ClusterKey
 from .net.peers import PeerTransport
 from .net.sockets import (
     INPROC_KVSERVER,
@@ -29,6 +31,11 @@ KVSERVER = b"kvserver"
 FOREIGN_PEER = (
     "the peer has data from another cluster that was bootstrapped with the same cluster.key:"
     " stop all nodes, and restore the data directories that belong together"
+)
+
+KEY_REJECTED = (
+    "the peer closes the connection during the handshake. If cluster.key was rotated, copy the"
+    " current file to the host that missed it, and run `kvorum key install FILE` there to rejoin"
 )
 
 CHECK_MS = 1_000
@@ -59,6 +66,7 @@ class RaftActor(Actor):
         search: MemberSearch,
         tick_ms: int,
         log: EventLog,
+        current_key: Callable[[], ClusterKey],
     ) -> None:
         super().__init__(CHECK_MS)
         self._store = store
@@ -66,12 +74,14 @@ class RaftActor(Actor):
         self._search = search
         self._tick_ns = tick_ms * 1_000_000
         self._log = log
+        self._current_key = current_key
         self._kvserver = local_router(context, INPROC_KVSERVER)
         self._log_writer = local_dealer(context, INPROC_LOGWRITER, b"raft")
         send_local(self._log_writer, [local_codec.encode([])])  # tells the LogWriter our address
         self._to_kvserver: list[ToServer] = []  # held until the KVServer's address is known
         self._has_kvserver = False
         self._logged_unreachable: set[int] = set()
+        self._logged_rejecting: set[int] = set()
         self._logged_foreign: set[int] = set()
         self._turn_started_ns = time.clock_gettime_ns(_CLOCK)
         self._tick_due_ns = self._turn_started_ns + self._tick_ns
@@ -97,9 +107,14 @@ class RaftActor(Actor):
         super().begin_turn(has_messages=has_messages)
 
     def tick(self) -> None:
-        """Enforce the limits of the peer port, and log problems with other nodes."""
+        """Update the peer port's key, enforce its limits, and log problems with other nodes."""
         store, transport = self._store, self._transport
         self.has_new_sockets |= transport.listener.enforce_limits()
+        self.has_new_sockets |= transport.set_key(self._current_key())
+        rejecting = transport.check_connections()
+        for peer in sorted(rejecting - self._logged_rejecting):
+            self._log.event("key_rejected", "warning", peer=peer, reason=KEY_REJECTED)
+        self._logged_rejecting = rejecting
         if store.knows_members:
             self._search.close()
         for peer in sorted(transport.foreign - self._logged_foreign):

@@ -25,8 +25,6 @@ from ..storage.repair import DAMAGED_STATE, StateDownload, replacement_state, sw
 from ..storage.snapshot import SnapshotWriter
 from .bootstrap import MemberSearch
 from .loop import Actor, Handler
-from .net.curve import Encryption
-from .net.keys import client_port_keys
 from .net.member_key import create_member_key, read_member_keys
 from .net.probe import ClusterProbe
 from .net.sockets import Socket
@@ -115,7 +113,7 @@ class StateRepairActor(Actor):
         keys = read_member_keys(process.path, member.state.incarnation, process.key)
         self._transport = open_peer_port(process, keys, new_bootstrap(process, member.state))
         self._port = StandbyPort(process, DAMAGED_ROLE, self._damage)
-        self._search = MemberSearch(process.context, process.config, process.key)
+        self._search = MemberSearch(process)
 
     def sockets(self) -> dict[Socket, Handler]:
         """Return the sockets of the peer port and the client port, with their message handlers."""
@@ -126,9 +124,9 @@ class StateRepairActor(Actor):
 
     def tick(self) -> None:
         """Keep requesting a snapshot from the other nodes, and report the repair's status."""
-        for listener in (self._port.listener, self._transport.listener):
-            if listener.enforce_limits():
-                self.has_new_sockets = True
+        self.has_new_sockets |= self._transport.set_key(self._process.key)
+        self.has_new_sockets |= self._transport.listener.enforce_limits()
+        self.has_new_sockets |= self._port.tick()
         self._transport.add_seeds(self._search.poll())
         self._transport.set_endpoints({})
         self._download.tick(self._send)
@@ -173,10 +171,8 @@ class LogRepairActor(Actor):
         self._process = process
         self._damage = f"the log of {process.address.name} is damaged"
         self._port = StandbyPort(process, DAMAGED_ROLE, self._damage)
-        public_key = client_port_keys(process.key).public
-        self._encryption = Encryption(process.config.client_encryption, public_key)
         self._endpoints = {node.name: node.client for node in process.config.nodes}
-        self._probe = ClusterProbe(process.context, self._endpoints, self._encryption)
+        self._probe = ClusterProbe(process.context, self._endpoints, process.encryption)
 
     def sockets(self) -> dict[Socket, Handler]:
         """Return the only socket to poll, the client port's, mapped to its message handler."""
@@ -185,8 +181,7 @@ class LogRepairActor(Actor):
     def tick(self) -> None:
         """Poll the other nodes, and stop waiting once they have a quorum without this node."""
         process, cluster_id = self._process, self._process.key.cluster
-        if self._port.listener.enforce_limits():
-            self.has_new_sockets = True
+        self.has_new_sockets |= self._port.tick()
         statuses = [
             each for each in self._probe.statuses().values() if each.cluster_id == cluster_id
         ]
@@ -200,7 +195,7 @@ class LogRepairActor(Actor):
         if endpoints != self._endpoints:
             self._probe.close()
             self._endpoints = endpoints
-            self._probe = ClusterProbe(process.context, endpoints, self._encryption)
+            self._probe = ClusterProbe(process.context, endpoints, process.encryption)
 
     def close(self) -> None:
         """Close the port and all connections."""

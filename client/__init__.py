@@ -6,7 +6,7 @@
 from ..actors.clerk.connections import Target
 from ..actors.clerk.threaded import PendingCall
 from ..actors.net.curve import Encryption, NoPublicKey
-from ..actors.net.keys import read_key
+from ..actors.net.keys import follow_key
 from ..kv.clerk import op
 from ..kv.clerk.login import Credentials
 from ..kv.clerk.op import (
@@ -145,11 +145,11 @@ __all__ = [
     "WatchResponse",
     "WithRevision",
     "WrongVersion",
+    "follow_key",
     "leadership",
     "load_target",
     "op",
     "operator_target",
     "poll_once",
-    "read_key",
     "resolve_target",
 ]

@@ -1348,7 +1348,7 @@ class Clerk(Linked, hints.ClerkHints, Generic[V]):
         """
         credentials, router = self._transport.target.credentials, self._transport.router
         if credentials and router and router.secret:
-            return Credentials(credentials.user, secret=router.secret)
+            return credentials._replace(password="", secret=router.secret)
         return credentials
 
     def close(self) -> None:

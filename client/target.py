@@ -15,7 +15,7 @@ from urllib.parse import parse_qsl, unquote
 from ..actors.clerk.connections import Target, check_public_key
 from ..actors.host.members_file import read_members_file
 from ..actors.net.curve import configured_encryption, encryption_with_key
-from ..actors.net.keys import read_key
+from ..actors.net.keys import KeySource
 from ..config import (
     LAUNCHER_RECORD,
     Config,
@@ -27,7 +27,6 @@ from ..config import (
 )
 from ..kv.clerk.login import Credentials
 from ..kv.clerk.op import space_name
-from ..messages.access import operator_secret
 from .errors import make_error
 
 TIMEOUT_S = 5.0
@@ -70,7 +69,7 @@ def resolve_target(
         target = _apply_environment(_parse(endpoints))
     if isinstance(login, str | Path):
         login, key_in_file = read_key_file(Path(login))
-        if not target.encryption.public_key:
+        if not target.encryption.trusted:
             public_key = public_key or key_in_file
     if login is not None:
         target = target._replace(credentials=Credentials(*login))
@@ -92,14 +91,13 @@ def check_target(target: Target) -> None:
 def operator_target(config: Config) -> Target:
     """Return the settings for connecting to the nodes in a config.
 
-    The settings include the administrator's login if the file cluster.key is readable.
+    The settings include the administrator's login if the file cluster.key is readable, and then
+    follow its rotations.
     """
-    credentials = None
-    with suppress(ConfigError):
-        credentials = Credentials(secret=operator_secret(read_key(config.data_directory).secret))
-    return Target(
-        [node.client for node in config.nodes], credentials, configured_encryption(config)
-    )
+    encryption = configured_encryption(config)
+    source = encryption.trusted
+    credentials = source.operator() if isinstance(source, KeySource) else None
+    return Target([node.client for node in config.nodes], credentials, encryption)
 
 
 def load_target(path: Path | None) -> Target:

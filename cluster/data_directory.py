@@ -14,7 +14,7 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import NamedTuple
 
-from ..actors.host import first_start, members_file
+from ..actors.host import first_start, key_generation, members_file
 from ..actors.host.audit import audit_files
 from ..actors.net import keys as cluster_key
 from ..config import DAMAGED, LAUNCHER_RECORD, OLDER, ConfigError
@@ -218,7 +218,10 @@ def cluster_files(data: Path, names: Iterable[str]) -> list[Path]:
         data / name for name in (LAUNCHER_RECORD, SOCKET, LOCK, members_file.FILE, cluster_key.FILE)
     ]
     files += audit_files(data)
-    files += [data / name for name in (first_start.FILE, EMBEDDED_CONFIG, ATTACH_LOCK)]
+    files += [
+        data / name
+        for name in (first_start.FILE, key_generation.FILE, EMBEDDED_CONFIG, ATTACH_LOCK)
+    ]
     if (data / GITIGNORE).is_file() and (data / GITIGNORE).read_bytes() == GITIGNORE_TEXT.encode():
         files.append(data / GITIGNORE)
     return [path for path in files if path.exists() and not _is_foreign(path)]

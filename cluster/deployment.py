@@ -10,14 +10,20 @@ import re
 import shutil
 import tempfile
 from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Protocol
 
 import yaml
 
 from ..actors.net.keys import FILE as KEY_FILE
-from ..actors.net.keys import client_port_keys, make_key, read_key, sync_directory
+from ..actors.net.keys import (
+    client_port_keys,
+    format_public_keys,
+    make_key,
+    read_key,
+    sync_directory,
+)
 from ..client.auth import new_secret
 from ..config import (
     BASE_PORT,
@@ -169,11 +175,12 @@ def write_hosts(directory: Path, config: Config, program: str) -> None:
     key = (directory / KEY_FILE).read_text()
     for node in config.nodes:
         target = directory / HOSTS / node.host
-        if not _write_secret(target / KEY_FILE, key) and (target / KEY_FILE).read_text() != key:
+        if (target / KEY_FILE).exists() and not read_key(directory).may_replace(read_key(target)):
             raise ConfigError(
-                f"{target / KEY_FILE} differs from {directory / KEY_FILE}: if the key was rotated,"
-                f" delete {target / KEY_FILE}"
+                f"{target / KEY_FILE} differs from {directory / KEY_FILE}, and is not older: if the"
+                f" cluster was recovered, delete {target / KEY_FILE}"
             )
+        _write(target / KEY_FILE, key, 0o600)
         _write(target / CONFIG, text)
         for name, template in UNITS.items():
             unit = (TEMPLATES / template).read_text().replace(PROGRAM, program)
@@ -193,10 +200,16 @@ def _delete_former_hosts(directory: Path, config: Config) -> None:
                 target.rmdir()
 
 
-def update_host_keys(directory: Path) -> None:
-    """Replace the copies of cluster.key in hosts/ after the key was rotated."""
+def update_keys(directory: Path) -> None:
+    """Update the copies of cluster.key in hosts/, and the public key in users' key files."""
     for copy in directory.glob(f"{HOSTS}/*/{KEY_FILE}"):
         _write(copy, (directory / KEY_FILE).read_text(), 0o600)
+    public_key = format_public_keys(read_key(directory).public_keys)
+    for file in directory.glob("*.key"):
+        with suppress(OSError, ValueError, TypeError, KeyError):  # not a user's key file
+            login = json.loads(file.read_text())
+            if any(each in login["public_key"] for each in public_key.split(",")):
+                _write(file, json.dumps(login | {"public_key": public_key}) + "\n", 0o600)
 
 
 def previous_program(directory: Path) -> str:

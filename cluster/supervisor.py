@@ -8,7 +8,7 @@ from typing import NamedTuple, Protocol
 from ..actors.host.first_start import is_first_start
 from ..actors.host.members_file import read_members_file, write_members_file
 from ..actors.net.curve import configured_encryption
-from ..actors.net.keys import read_key
+from ..actors.net.keys import follow_key
 from ..client.status import (
     Leadership,
     NodeReport,
@@ -18,7 +18,6 @@ from ..client.status import (
     leadership,
 )
 from ..config import Config, NodeAddress, is_loopback
-from ..messages.access import operator_secret
 from ..messages.client import Status
 from ..messages.hello import MemberStage
 from .child import REFUSED_CODE, SERVING_STATES, Child, ChildState, RestartPolicy
@@ -111,13 +110,13 @@ class Supervisor:
         self._non_voters: set[int] = set()
         self._children = {node.name: self._new_child(node.name) for node in cluster.local_nodes}
         self._leaving: dict[str, Child] = {}  # nodes that were removed, or moved to another machine
-        secret = operator_secret(read_key(config.data_directory).secret)
+        operator = follow_key(config.data_directory).operator()
         self._control = ControlSocket(endpoint)
         self._poller = StatusPoller(
             _endpoints(config),
             STATUS_INTERVAL_S,
             configured_encryption(config),
-            secret,
+            operator,
             with_counters=observer.wants_counters,
         )
         self._leadership = Leadership(None, 0)

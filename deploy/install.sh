@@ -24,11 +24,8 @@ if [ -e /var/lib/kvorum/cluster.key ] && ! cmp -s cluster.key /var/lib/kvorum/cl
     [ "$ours" = "$installed" ] ||
         fail "/var/lib/kvorum belongs to another cluster ($installed, not $ours): check the host.
 Only if that cluster is obsolete, stop its node and move the directory's contents away."
-    # Nothing says which secret is newer, and the older one may have been stolen.
-    fail "the key was rotated: /var/lib/kvorum/cluster.key has another secret. Keep the data.
-If these files have the new key: stop all nodes, delete only that file, and run this again.
-If this host has it: copy it over cluster.key in the directory that 'kvorum init' wrote,
-and run 'rm hosts/*/cluster.key && kvorum init --update' there."
+    # This refuses an older key, which may have been stolen.
+    /opt/kvorum/bin/kvorum key install cluster.key --config config.yaml --data /var/lib/kvorum
 fi
 
 id kvorum >/dev/null 2>&1 ||

@@ -326,6 +326,8 @@ class Status(NamedTuple):
     size: Natural = 0  # the bytes of the region's current keys and values, without users and roles
     keys: Natural = 0  # the number of those keys
     importing: Natural = 0  # 1 while an unfinished import keeps clients out
+    key_generation: Natural = 0  # of the cluster key in use
+    key_fingerprint: str = ""  # of its newest secret
 
 
 class BootstrapRequest(NamedTuple):

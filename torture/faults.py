@@ -14,7 +14,9 @@ from pathlib import Path
 from random import Random
 from typing import BinaryIO, NamedTuple
 
+from ..actors.net.keys import Stage, read_key, replace_key
 from ..client import KvorumError
+from ..cluster.rotation import has_key
 from .audit import Audit
 from .clients import VALUE_PATTERN, Client
 from .testbed import GUEST, SHARDED_SPACE, SHARDS, STUBBORN_NODE, USER, Testbed, until
@@ -223,6 +225,26 @@ async def permissions(nemesis: Nemesis) -> str:
     return f"revoked and granted the role of {GUEST}"
 
 
+async def rotate_key(nemesis: Nemesis) -> str:
+    """Rotate the cluster key, and kill a node during one of the steps."""
+    testbed, key = nemesis.testbed, read_key(nemesis.testbed.directory)
+    name, fatal_stage = await nemesis.pick_node(), nemesis.rng.choice(list(Stage))
+
+    async def have_all_followed() -> bool:
+        statuses = await testbed.admin.statuses(testbed.target(USER).endpoints)
+        return all(has_key(status, key) for status in statuses.values())
+
+    for _ in Stage:
+        key = key.advanced()
+        replace_key(testbed.directory, key)
+        if key.stage is fatal_stage:
+            await asyncio.sleep(nemesis.rng.random())
+            await testbed.kill(name)
+            testbed.start(name)
+        await until(have_all_followed, f"generation {key.generation} of the cluster key")
+    return f"killed {name} while the key was being {fatal_stage.name.lower()}"
+
+
 async def _make_leader(testbed: Testbed, name: str) -> None:
     """Transfer the leadership of the system region to a node, and that of one other region."""
     admin, node_id = testbed.admin, testbed.config.node(name).node_id
@@ -285,4 +307,5 @@ FAULTS = {
     "disrupt-split": FaultKind(partial(disrupt, split), "sharded"),
     "disrupt-move": FaultKind(partial(disrupt, move), "sharded"),
     "permissions": FaultKind(permissions, "auth"),
+    "rotate-key": FaultKind(rotate_key, "auth"),
 }

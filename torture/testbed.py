@@ -82,7 +82,8 @@ class Testbed:
     def target(self, user: str, node: str = "") -> Target:
         """Return a user's connection settings, for all nodes or for one."""
         nodes = [self.config.node(node)] if node else self.config.nodes
-        return Target([each.client for each in nodes], self._logins.get(user))
+        encryption = self.operator.target.encryption
+        return Target([each.client for each in nodes], self._logins.get(user), encryption)
 
     async def create(self) -> None:
         """Start the cluster, and create its users and spaces."""
@@ -158,7 +159,10 @@ class Testbed:
         etcd = {"port": self._port + PORT_OFFSETS[-1] + 1 if "etcd" in settings.workloads else 0}
         has_leases = settings.consistency == "lease"
         raft = {"lease_reads": has_leases, "check_quorum": has_leases or name != STUBBORN_NODE}
-        file.write_text(yaml.safe_dump({**CONFIG, "etcd": etcd, "raft": raft}))
+        security = {"client_encryption": "always" if settings.auth else "auto"}
+        file.write_text(
+            yaml.safe_dump({**CONFIG, "etcd": etcd, "raft": raft, "security": security})
+        )
         command = [sys.executable, str(LAUNCHER), "node", "run", name, f"--config={file}"]
         command += [f"--data={self.directory}", f"--nodes={settings.nodes}"]
         command += [f"--base-port={self._port}", f"--supervisor={os.getpid()}"]

@@ -28,12 +28,13 @@ from ...kv.clerk.router import Router
 from ...kv.clerk.writer import CALLS_MAX
 from ...kv.commands.command import Command
 from ...kv.commands.validate import SizeLimits
+from ...messages.client import ClientRequest, Forward, Login
 from ...messages.client_codec import REPLY_BYTES_MAX, decode_reply, encode
 from ...messages.codec import CodecError
 from ...messages.errors import ErrorCode
 from ..net.addresses import look_up
-from ..net.curve import WITHOUT_KEY, ConnectionProbe, Encryption, NoPublicKey
-from ..net.keys import CurveKeys
+from ..net.curve import WITHOUT_KEY, ConnectionProbe, Encryption, NoPublicKey, connection_keys
+from ..net.keys import RELOAD_S
 from ..net.resolver import REFRESH_S, resolve
 from ..net.sockets import (
     Context,
@@ -82,6 +83,11 @@ NO_BLOCK, EVENTS = int(zmq.NOBLOCK), int(zmq.EVENTS)
 
 AnyRequest = Request[Any] | NodeRequest[Any]
 
+_WITH_SECRET = frozenset({Login, Forward})
+"""These messages are encoded last, because the operator's secret depends on the server's key."""
+
+_Frame = bytes | ClientRequest
+
 ErrorFactory = Callable[[Failed | Unknown, Command | None, SizeLimits, str], Exception]
 """Builds a failed request's exception from its outcome, command, size limits and error details."""
 
@@ -113,7 +119,7 @@ def check_public_key(target: Target, make_error: ErrorFactory) -> None:
     If none of the host names can be resolved, an "unknown host" error is raised instead.
     """
     endpoints, encryption = target.endpoints, target.encryption
-    if encryption.public_key or not endpoints or not all(map(encryption.covers, endpoints)):
+    if encryption.trusted or not endpoints or not all(map(encryption.covers, endpoints)):
         return
     # DNS lookups block, so they happen only here, to choose which error to raise.
     if any(map(_is_resolvable, endpoints)):
@@ -137,7 +143,9 @@ def _is_resolvable(endpoint: str) -> bool:
 class Connection:
     """A client's socket to one server."""
 
-    def __init__(self, context: Context, endpoint: str, keys: CurveKeys | None, now: float) -> None:
+    def __init__(self, context: Context, endpoint: str, server_key: bytes, now: float) -> None:
+        keys = connection_keys(server_key)
+        self.server_key = server_key  # empty for plaintext
         self.endpoint = endpoint
         self.address = resolve(endpoint)  # empty until the host name has been resolved
         self.socket = tcp_dealer(
@@ -148,7 +156,7 @@ class Connection:
         self.received_at = -NEVER
         self.is_up = False
         # Outgoing frames wait here for the first connect. None once connected, or after CONNECT_S.
-        self.buffered: list[bytes] | None = []
+        self.buffered: list[_Frame] | None = []
 
     def events(self) -> int:
         return get_option(self.socket, EVENTS)
@@ -210,18 +218,23 @@ class Connections:
             observer=_LoggingObserver(),
         )
         self.bad_replies = 0
+        self.follows_rotation = False  # whether a connection may have to change its key
         self._encryption = target.encryption
+        self._credentials = target.credentials
+        self._forwarder = target.forwarding.operator if target.forwarding else None
+        self._check_keys_at = 0.0
         self._shared_context = _acquire_context()
         self._context = self._shared_context.context
         # Dropped at the first successful connection.
         self._probe = ConnectionProbe(self._context, self._encryption) if diagnose else None
         self._watch, self._unwatch = watch, unwatch
         self._by_endpoint: dict[str, Connection] = {}
+        self._spares: dict[str, Connection] = {}  # they try the other key while a server is down
         self._by_descriptor: dict[int, Connection] = {}
         self._is_closed = False
         self._maintain_at = 0.0
         self._backlogged: list[int] = []  # descriptors with more frames than one turn receives
-        self._outgoing: list[tuple[str, bytes]] = []
+        self._outgoing: list[tuple[str, _Frame]] = []
         self._unchecked: set[Connection] = set()  # used since the last check; signals may be lost
 
     @property
@@ -250,9 +263,13 @@ class Connections:
         if self._is_closed:
             return []
         now = time.monotonic()
+        if self.follows_rotation and now >= self._check_keys_at:
+            self._check_keys(now)
         messages, completed = self.router.turn(now)
         for endpoint, message in messages:
-            self._outgoing.append((endpoint, encode(message)))
+            self._outgoing.append(
+                (endpoint, message if type(message) in _WITH_SECRET else encode(message))
+            )
         if completed:
             for endpoint in self.router.take_unresponsive():
                 self._disconnect_if_silent(endpoint, now)
@@ -316,7 +333,10 @@ class Connections:
 
     def disconnect(self, endpoint: str) -> None:
         """Close the connection to a server, if there is one. The next message opens a new one."""
-        connection = self._by_endpoint.pop(endpoint, None)
+        self._close(self._by_endpoint.pop(endpoint, None))
+        self._close(self._spares.pop(endpoint, None))
+
+    def _close(self, connection: Connection | None) -> None:
         if connection is None:
             return
         descriptor = connection.descriptor
@@ -340,12 +360,33 @@ class Connections:
         """Drop connections to outdated IP addresses, and diagnose connection failures."""
         self._maintain_at = now + REFRESH_S
         for connection in list(self._by_endpoint.values()):
-            if connection.has_moved(now):
+            spare = self._spares.get(connection.endpoint)
+            if connection.has_moved(now) or (spare and spare.has_moved(now)):
                 self.disconnect(connection.endpoint)
                 self.router.on_unreachable(connection.endpoint, now)
         if self._probe and self._by_endpoint:
             with suppress(zmq.ZMQError):  # out of descriptors, or an invalid address
                 self._probe.poll(tuple(self._by_endpoint), now)
+
+    def _check_keys(self, now: float) -> None:
+        """Drop the connections whose key was retired, and find the key that each server has."""
+        self._check_keys_at = now + RELOAD_S
+        for endpoint, connection in list(self._by_endpoint.items()):
+            trusted, spare = self._encryption.server_keys(endpoint), self._spares.get(endpoint)
+            if spare and (connection.is_up or spare.server_key not in trusted):
+                self._close(self._spares.pop(endpoint))
+            elif spare and spare.is_up:
+                self._by_endpoint[endpoint] = self._spares.pop(endpoint)
+                self._close(connection)
+                spare.buffered = connection.buffered or []
+                self._check(spare, now)
+                continue
+            if connection.server_key not in trusted:
+                self.disconnect(endpoint)
+                self.router.on_unreachable(endpoint, now)
+            elif not connection.is_up:
+                self._open_spare(connection)
+        self._unchecked.update(self._by_descriptor.values())
 
     def _tried(self) -> list[str]:
         endpoints = self.router.endpoints
@@ -353,7 +394,7 @@ class Connections:
         return tried or list(endpoints)
 
     def _lacks_key(self, endpoint: str) -> bool:
-        return not self._encryption.public_key and self._encryption.covers(endpoint)
+        return not self._encryption.trusted and self._encryption.covers(endpoint)
 
     def _diagnose(self, endpoints: list[str], *, needs_leader: bool) -> tuple[ErrorCode, str]:
         """Explain why a request to these servers timed out.
@@ -391,6 +432,10 @@ class Connections:
         if connection.buffered is None and is_up is connection.is_up:
             return
         was_up, connection.is_up = connection.is_up, is_up
+        if is_up is not was_up:
+            self._check_keys_at = now
+        if connection is self._spares.get(connection.endpoint):
+            return
         if is_up:
             self._stop_probing()
         if is_up and connection.buffered is not None:
@@ -428,11 +473,13 @@ class Connections:
         else:
             connection.received_at = now
 
-    def _send(self, endpoint: str, frame: bytes) -> None:
+    def _send(self, endpoint: str, frame: _Frame) -> None:
         try:
             connection = self._by_endpoint.get(endpoint) or self._connect(endpoint)
             self._unchecked.add(connection)
             if connection.buffered is None:
+                if type(frame) is not bytes:
+                    frame = self._encode_with_secret(frame, connection)
                 send_frame(connection.socket, frame, NO_BLOCK)
             else:
                 connection.buffered.append(frame)
@@ -444,10 +491,33 @@ class Connections:
         except NoPublicKey:  # the other endpoints may not need the key
             self.router.on_unreachable(endpoint, time.monotonic())
 
+    def _encode_with_secret(self, message: _Frame, connection: Connection) -> bytes:
+        assert isinstance(message, (Login, Forward))
+        credentials = self._credentials if isinstance(message, Login) else self._forwarder
+        if credentials and credentials.operator_secrets:
+            # An empty secret would ask for a salt, instead of being refused.
+            secrets = credentials.operator_secrets(connection.server_key) or (b"\0",)
+            message = message._replace(secret=",".join(secret.hex() for secret in secrets))
+        return encode(message)
+
     def _connect(self, endpoint: str) -> Connection:
-        keys = self._encryption.keys_for(endpoint)
-        connection = Connection(self._context, endpoint, keys, time.monotonic())
-        self._by_endpoint[endpoint] = connection
+        server_key = self._encryption.server_keys(endpoint)[0]
+        connection = self._by_endpoint[endpoint] = self._open(endpoint, server_key)
+        if server_key and self._encryption.follows_rotation:
+            self.follows_rotation = True
+            self._open_spare(connection)
+        return connection
+
+    def _open_spare(self, connection: Connection) -> None:
+        endpoint = connection.endpoint
+        for server_key in self._encryption.server_keys(endpoint):
+            if server_key != connection.server_key and endpoint not in self._spares:
+                with suppress(zmq.ZMQError):  # out of descriptors, so the next check tries again
+                    self._spares[endpoint] = self._open(endpoint, server_key)
+
+    def _open(self, endpoint: str, server_key: bytes) -> Connection:
+        connection = Connection(self._context, endpoint, server_key, time.monotonic())
+        self._unchecked.add(connection)
         self._by_descriptor[connection.descriptor] = connection
         self._watch(connection.descriptor)
         return connection

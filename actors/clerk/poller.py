@@ -10,6 +10,7 @@ from typing import Any, NamedTuple
 
 from ...kv.clerk import op
 from ...kv.clerk.admin import NodeRequest
+from ...kv.clerk.login import Credentials
 from ...kv.clerk.outcomes import NEVER, Completion, Failed, Ok, Outcome
 from ...kv.commands import encode
 from ...messages.client import (
@@ -62,7 +63,7 @@ class StatusPoller:
         endpoints: A mapping from node name to client address.
         interval_s: How often to poll each node.
         encryption: Which connections to encrypt, and with which key.
-        operator_secret: The operator's login, for `has_majority` and `permit_bootstrap`.
+        operator: The operator's login, for `has_majority` and `permit_bootstrap`.
         with_counters: Whether reports include the nodes' counters.
 
     Raises:
@@ -74,19 +75,19 @@ class StatusPoller:
         endpoints: Mapping[str, str],
         interval_s: float,
         encryption: Encryption = WITHOUT_KEY,
-        operator_secret: bytes = b"",
+        operator: Credentials | None = None,
         *,
         with_counters: bool = False,
     ) -> None:
         self.interval_s = interval_s
         self._encryption = encryption
-        self._operator_secret = operator_secret
+        self._operator_secret = operator.secret if operator else b""
         self._with_counters = with_counters
         self._nodes: dict[str, _PolledNode] = {}
         self.set_endpoints(endpoints)
         poll = self._poll = select.poll()
         self._connections = Connections(
-            Target([], None, encryption),
+            Target([], operator, encryption),
             lambda descriptor: poll.register(descriptor, select.POLLIN),
             poll.unregister,
             diagnose=False,

@@ -381,6 +381,8 @@ class Runner:
         has_work = self.router.has_work or self._is_closing
         had_timer = self._has_timer
         self._has_timer = self.router.due(time.monotonic()) != math.inf
+        # After a key rotation, an idle client's sockets would repeat a failing handshake forever.
+        self._has_timer |= self._connections.follows_rotation
         with suppress(RuntimeError):  # already released
             self._running.release()
         if has_work or self._inbox or (self._has_timer and not had_timer):

@@ -19,7 +19,7 @@ from ...config import (
     split_endpoint,
 )
 from ...messages.errors import ErrorCode
-from .keys import ClusterKey, CurveKeys, client_port_keys, read_key
+from .keys import ClusterKey, CurveKeys, KeySource, client_port_keys, follow_key, format_public_keys
 from .resolver import is_unknown, resolve
 from .sockets import Context, tcp_dealer
 
@@ -47,10 +47,21 @@ class NoPublicKey(ConfigError):  # noqa: N818 - it names a condition
 
 
 class Encryption(NamedTuple):
-    """A client's settings for which connections to encrypt, and with which public key."""
+    """A client's settings for which connections to encrypt, and which servers to trust."""
 
     mode: str = AUTO
-    public_key: bytes = b""  # empty if unknown
+    trusted: tuple[bytes, ...] | KeySource = ()
+
+    @property
+    def public_keys(self) -> tuple[bytes, ...]:
+        """The cluster's public keys: none if they are unknown, and two during a rotation."""
+        trusted = self.trusted
+        return trusted.current().public_keys if isinstance(trusted, KeySource) else trusted
+
+    @property
+    def follows_rotation(self) -> bool:
+        """Whether a client with these settings can change to another key."""
+        return isinstance(self.trusted, KeySource) or len(self.trusted) > 1
 
     def covers(self, endpoint: str) -> bool:
         """Return whether connections to `endpoint` (host:port) are encrypted."""
@@ -59,7 +70,7 @@ class Encryption(NamedTuple):
 
     def check(self, endpoint: str) -> None:
         """Raise `NoPublicKey` if connecting to `endpoint` needs a public key that is not known."""
-        if self.covers(endpoint) and not self.public_key:
+        if self.covers(endpoint) and not self.trusted:
             raise NoPublicKey(
                 f"connecting to {endpoint} requires the cluster's public key:"
                 " `kvorum key show` prints it on any node's host"
@@ -68,35 +79,37 @@ class Encryption(NamedTuple):
     def key_for_clients(self, endpoints: Iterable[str]) -> str | None:
         """Return the `public_key` setting that a client needs to connect to these endpoints.
 
-        The result is the cluster's public key in hex, or the string "none" if the cluster has
+        The result is the cluster's public keys in hex, or the string "none" if the cluster has
         encryption disabled. It is None if encryption is enabled but none of these endpoints uses
         it.
         """
         if self.mode == NEVER:
             return NONE
-        return self.public_key.hex() if any(map(self.covers, endpoints)) else None
+        return format_public_keys(self.public_keys) if any(map(self.covers, endpoints)) else None
 
-    def keys_for(self, endpoint: str) -> CurveKeys | None:
-        """Generate CURVE keys for a connection to `endpoint`, or return None if it is plaintext.
+    def server_keys(self, endpoint: str) -> tuple[bytes, ...]:
+        """Return the public keys that `endpoint` may have. An empty key stands for plaintext.
 
         Raises:
             NoPublicKey: The connection must be encrypted, but the public key is not known.
         """
         self.check(endpoint)
-        if not self.covers(endpoint):
-            return None
-        return CurveKeys(self.public_key, *zmq.curve_keypair())
+        return self.public_keys if self.covers(endpoint) else (b"",)
 
 
 WITHOUT_KEY = Encryption()
 """The settings of a client without a public key. It can connect only over loopback."""
 
 
+def connection_keys(server_key: bytes) -> CurveKeys | None:
+    """Generate a client's CURVE keys for one of `Encryption.server_keys`."""
+    return CurveKeys(server_key, *zmq.curve_keypair()) if server_key else None
+
+
 def port_keys(config: Config, node: NodeAddress, key: ClusterKey) -> CurveKeys | None:
     """Return the encryption keys for a node's client port, or None if it is not encrypted."""
-    keys = client_port_keys(key)
-    encryption = Encryption(config.client_encryption, keys.public)
-    return keys if encryption.covers(node.client) else None
+    is_encrypted = Encryption(config.client_encryption).covers(node.client)
+    return client_port_keys(key) if is_encrypted else None
 
 
 def configured_encryption(config: Config) -> Encryption:
@@ -106,20 +119,23 @@ def configured_encryption(config: Config) -> Encryption:
     `security.public_key` in the config.
     """
     try:
-        public_key = client_port_keys(read_key(config.data_directory)).public
+        return Encryption(config.client_encryption, follow_key(config.data_directory))
     except ConfigError:
-        public_key = bytes.fromhex(config.security.public_key or "")
-    return Encryption(config.client_encryption, public_key)
+        return Encryption(config.client_encryption, _decode(config.security.public_key or ""))
 
 
 def encryption_with_key(public_key: str) -> Encryption:
     """Return client settings that encrypt every connection, given the cluster's public key.
 
-    The special value "none" disables encryption.
+    Two keys may be separated by a comma. The special value "none" disables encryption.
     """
     if public_key == NONE:
         return Encryption(NEVER)
-    return Encryption(ALWAYS, bytes.fromhex(parse_public_key(public_key)))
+    return Encryption(ALWAYS, _decode(parse_public_key(public_key)))
+
+
+def _decode(public_keys: str) -> tuple[bytes, ...]:
+    return tuple(bytes.fromhex(part) for part in public_keys.split(",") if part)
 
 
 class ConnectionAttempt:
@@ -128,9 +144,10 @@ class ConnectionAttempt:
     libzmq reports the cause of the failure to a monitor socket.
     """
 
-    def __init__(self, context: Context, endpoint: str, encryption: Encryption) -> None:
-        self._is_encrypted = encryption.covers(endpoint)
-        keys = encryption.keys_for(endpoint)
+    def __init__(self, context: Context, endpoint: str, server_key: bytes) -> None:
+        self._is_encrypted = bool(server_key)
+        self._fault: ErrorCode | None = None
+        keys = connection_keys(server_key)
         events = MISMATCH | HUNG_UP | zmq.EVENT_CLOSED | zmq.EVENT_CONNECT_RETRIED
         address = resolve(endpoint)
         self._endpoint = endpoint
@@ -139,6 +156,10 @@ class ConnectionAttempt:
 
     def fault(self) -> ErrorCode | None:
         """Return why this connection attempt failed, or None if it has not failed so far."""
+        self._fault = self._fault or self._read_fault()
+        return self._fault
+
+    def _read_fault(self) -> ErrorCode | None:
         if not self._monitor.poll(0):
             return ErrorCode.UNKNOWN_HOST if is_unknown(self._endpoint) else None
         # The message starts with a 16-bit event number. pyzmq's parser would import asyncio.
@@ -169,7 +190,7 @@ class ConnectionProbe:
         self.faults: dict[str, ErrorCode] = {}
         self._context = context
         self._encryption = encryption
-        self._attempt: ConnectionAttempt | None = None
+        self._pending: list[ConnectionAttempt] = []  # one for each key
         self._endpoint = ""
         self._deadline = 0.0
         self._attempts = 0
@@ -184,8 +205,9 @@ class ConnectionProbe:
 
         It tests one of `endpoints` at a time, never blocks, and records the results in `faults`.
         """
-        if self._attempt:
-            fault = self._attempt.fault()
+        if self._pending:
+            faults = [attempt.fault() for attempt in self._pending]
+            fault = faults[0] if all(faults) else None
             if not fault and now < self._deadline:
                 return
             self.close()
@@ -198,12 +220,12 @@ class ConnectionProbe:
         self._endpoint = endpoints[self._attempts % len(endpoints)]
         self._attempts += 1
         self._deadline = now + ATTEMPT_S
-        self._attempt = ConnectionAttempt(self._context, self._endpoint, self._encryption)
+        for server_key in self._encryption.server_keys(self._endpoint):
+            self._pending.append(ConnectionAttempt(self._context, self._endpoint, server_key))
 
     def close(self) -> None:
-        if self._attempt:
-            self._attempt.close()
-            self._attempt = None
+        while self._pending:
+            self._pending.pop().close()
 
 
 _HANDSHAKE_FAULTS = {ErrorCode.HUNG_UP, ErrorCode.ENCRYPTED, ErrorCode.NOT_ENCRYPTED}

@@ -106,6 +106,11 @@ class Listener:
         """Close all connections, and drop their queued messages."""
         self.floods += 1
         self._trim_at = min(self._trim_at, time.monotonic() + TRIM_DELAY_S)
+        self.reopen(self._keys)
+
+    def reopen(self, keys: CurveKeys | None) -> None:
+        """Close all connections, and accept new ones with these keys. This replaces `router`."""
+        self._keys = keys
         self.router.close()
         deadline = time.monotonic() + OPEN_S_MAX
         while True:

@@ -11,8 +11,6 @@ from collections.abc import Callable, Iterable, Mapping
 from functools import partial
 from threading import Event
 
-import zmq
-
 from ...messages.client import CounterList
 from ...messages.codec import MEMBERS_MAX, CodecError
 from ...messages.envelope import (
@@ -38,10 +36,12 @@ from ...messages.peer import (
 )
 from ...raftstore.bootstrap import Bootstrap
 from ..loop import send
-from .keys import ClusterKey, CurveKeys, peer_port_keys
+from .curve import ALWAYS, ConnectionProbe, Encryption
+from .dialer import Dialer
+from .keys import ClusterKey, CurveKeys, peer_port_keys, trusted_peer_keys
 from .listener import Listener
 from .resolver import resolve
-from .sockets import PEER_DOMAIN, Context, Socket, get_option, tcp_dealer
+from .sockets import PEER_DOMAIN, Context, Socket, tcp_dealer
 from .traffic import PeerTraffic
 
 CONNECT_S = 2.0
@@ -95,14 +95,16 @@ class PeerTransport:
         self.unreachable: set[int] = set()  # IDs of nodes whose last heartbeat or reply was lost
         self.foreign: set[int] = set()  # IDs of nodes from another cluster with the same key
 
-        self._connect = partial(
-            tcp_dealer, context, message_bytes_max=RECEIVED_BYTES_MAX, keys=own_keys
-        )
+        self.key = key  # any thread may read it
+        self._context = context
+        self._own_keys = own_keys
+        self._server_keys = trusted_peer_keys(key)
+        self._probe = ConnectionProbe(context, Encryption(ALWAYS, self._server_keys))
         self._endpoints: dict[int, str] = {}
         self._addresses: dict[int, str] = {}  # what the endpoints last resolved to
-        self._connections: dict[int, Socket] = {}
+        self._connections: dict[int, Dialer] = {}
         self._connected_at: dict[int, float] = {}  # when each was opened, or last seen connected
-        self._bulk_connections: dict[int, Socket] = {}
+        self._bulk_connections: dict[int, Dialer] = {}
         self._seeds = dict(endpoints)
         self._traffic = defaultdict[int, PeerTraffic](PeerTraffic)  # by node ID
         self.set_endpoints({})
@@ -111,6 +113,45 @@ class PeerTransport:
         """Return the counters of the traffic with each node. Any thread may call this."""
         peers = self._traffic.copy().items()
         return tuple(counter for node, traffic in peers for counter in traffic.counters(node))
+
+    def set_key(self, key: ClusterKey) -> bool:
+        """Follow a rotation. Return True if that replaced the listener's socket."""
+        if key == self.key:
+            return False
+        is_replaced = peer_port_keys(key) != peer_port_keys(self.key)
+        if is_replaced:
+            self.listener.reopen(peer_port_keys(key))
+        self._server_keys = trusted_peer_keys(key)
+        self._probe.close()
+        self._probe = ConnectionProbe(self._context, Encryption(ALWAYS, self._server_keys))
+        self._redial()
+        self.key = key
+        return is_replaced
+
+    def check_connections(self) -> set[int]:
+        """Return the IDs of the nodes that reject all of our keys. Call this periodically."""
+        down = {self._endpoints[peer]: peer for peer in self._redial()}
+        if down:
+            self._probe.poll(sorted(down), time.monotonic())
+        else:
+            self._probe.close()
+            self._probe.faults.clear()
+        return {down[endpoint] for endpoint in self._probe.rejecting if endpoint in down}
+
+    def _redial(self) -> set[int]:
+        """Try all keys on the connections that are down, and return the unreachable nodes."""
+        keys = self._server_keys
+        for connection in self._bulk_connections.values():
+            connection.redial(keys)
+        return {peer for peer, each in self._connections.items() if not each.redial(keys)}
+
+    def _connect(self, address: str, server_key: bytes) -> Socket:
+        keys = self._own_keys._replace(server=server_key)
+        return tcp_dealer(self._context, address, RECEIVED_BYTES_MAX, keys)
+
+    def _resend(self, connection: Dialer, frame: bytes) -> bool:
+        """Retry a failed send, in case the node has changed to another key."""
+        return connection.redial(self._server_keys) and send(connection.socket, [frame])
 
     def set_endpoints(self, endpoints: Mapping[int, str]) -> None:
         """Update the addresses of the other nodes, and reconnect where an address has changed.
@@ -124,11 +165,11 @@ class PeerTransport:
 
     def follow_addresses(self) -> None:
         """Reconnect to each node whose host name has a new address. Call this periodically."""
-        now = time.monotonic()
+        now, down = time.monotonic(), self._redial()
         desired, connected_at = {}, {}
         for peer, endpoint in self._endpoints.items():
             current, seen_at = self._addresses.get(peer, ""), self._connected_at.get(peer, now)
-            is_up = current and get_option(self._connections[peer], zmq.EVENTS) & zmq.POLLOUT
+            is_up = current and peer not in down
             has_failed = not is_up and now - seen_at >= CONNECT_S
             desired[peer] = resolve(endpoint, current, has_failed=has_failed)
             connected_at[peer] = now if is_up or desired[peer] != current else seen_at
@@ -137,7 +178,7 @@ class PeerTransport:
             for peer, _ in self._addresses.items() - desired.items():
                 connections.pop(peer).close()
             for peer, address in desired.items() - self._addresses.items():
-                connections[peer] = self._connect(address)
+                connections[peer] = Dialer(partial(self._connect, address), self._server_keys)
         self._addresses = desired
 
     def add_seeds(self, endpoints: Mapping[int, str]) -> None:
@@ -213,7 +254,7 @@ class PeerTransport:
                 continue  # the peer's address or incarnation is unknown
             incarnations = (self._state.incarnation, incarnation)
             for frame in pack_messages(self._cluster, self._server, peer, incarnations, batch):
-                is_sent = send(connection, [frame])
+                is_sent = send(connection.socket, [frame]) or self._resend(connection, frame)
                 if is_sent:
                     self._traffic[node].on_sent(len(frame), batch)
                 else:
@@ -227,7 +268,8 @@ class PeerTransport:
         """Send the handshakes with which new nodes form or join a cluster. Losses are ignored."""
         for hello in hellos if not self._partitioned.is_set() else ():
             if connection := self._connections.get(hello.target):
-                send(connection, [pack_hello(self._cluster, hello)])
+                connection.redial(self._server_keys)
+                send(connection.socket, [pack_hello(self._cluster, hello)])
 
     def request_join(self) -> None:
         """Send a request to join the cluster to every other node. Only the leader acts on it."""
@@ -297,5 +339,6 @@ class PeerTransport:
     def close(self) -> None:
         """Close the port and all connections."""
         self.listener.close()
-        for socket in [*self._connections.values(), *self._bulk_connections.values()]:
-            socket.close()
+        self._probe.close()
+        for connection in [*self._connections.values(), *self._bulk_connections.values()]:
+            connection.close()

@@ -12,7 +12,8 @@ from ...messages.client import ListedMember, MemberList, MembersRequest, Status,
 from ...messages.client_codec import REPLY_BYTES_MAX, decode_reply, encode
 from ...messages.codec import CodecError
 from ..loop import send
-from .curve import Encryption
+from .curve import Encryption, connection_keys
+from .dialer import Dialer
 from .resolver import resolve
 from .sockets import Context, Socket, tcp_dealer
 
@@ -39,16 +40,17 @@ class NodeProbe:
         self._endpoint = endpoint
         self._encryption = encryption
         self._address = resolve(endpoint)
-        self._socket = self._connect()
+        self._dialer = Dialer(self._connect, encryption.server_keys(endpoint))
         self._active_at = time.monotonic()
         self._request_due = 0.0
 
     def poll(self) -> None:
         """Read the waiting responses and send a request if one is due, without blocking."""
-        now = time.monotonic()
+        now, server_keys = time.monotonic(), self._encryption.server_keys(self._endpoint)
+        self._dialer.redial(server_keys)
         for _ in range(REPLIES_PER_POLL_MAX):
             try:
-                frames = self._socket.recv_multipart(zmq.NOBLOCK)
+                frames = self._dialer.socket.recv_multipart(zmq.NOBLOCK)
             except zmq.Again:
                 break
             self._on_reply(frames[0], now)
@@ -56,18 +58,19 @@ class NodeProbe:
         self._address = resolve(self._endpoint, previous, has_failed=is_silent)
         if self._address != previous or is_silent:
             # libzmq never retries a failed handshake, and would queue requests for a paused node.
-            self._socket.close()
-            self._socket, self._active_at, self.status = self._connect(), now, None
-        if now >= self._request_due and send(self._socket, [encode(MembersRequest(1))]):
-            send(self._socket, [encode(StatusRequest(2))])
+            self._dialer.close()
+            self._dialer = Dialer(self._connect, server_keys)
+            self._active_at, self.status = now, None
+        if now >= self._request_due and send(self._dialer.socket, [encode(MembersRequest(1))]):
+            send(self._dialer.socket, [encode(StatusRequest(2))])
             self._request_due = now + POLL_INTERVAL_S
 
     def close(self) -> None:
         """Close the connection."""
-        self._socket.close()
+        self._dialer.close()
 
-    def _connect(self) -> Socket:
-        keys = self._encryption.keys_for(self._endpoint)
+    def _connect(self, server_key: bytes) -> Socket:
+        keys = connection_keys(server_key)
         return tcp_dealer(self._context, self._address, REPLY_BYTES_MAX, keys)
 
     def _on_reply(self, frame: bytes, now: float) -> None:

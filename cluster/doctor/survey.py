@@ -106,7 +106,7 @@ def survey_local(cluster: ClusterHandle) -> Survey:
 
 
 def _can_connect(node: NodeFacts, encryption: Encryption) -> bool:
-    return bool(encryption.public_key) or not encryption.covers(node.endpoint)
+    return bool(encryption.trusted) or not encryption.covers(node.endpoint)
 
 
 def _poll(nodes: list[NodeFacts], encryption: Encryption) -> None:

@@ -57,11 +57,16 @@ def check(data: Path, key: keys.ClusterKey | None) -> None:
             f"{data} contains {min(foreign)}, and was not created by kvorum.open: choose an empty"
             " directory"
         )
-    if key and keys.FILE in names and keys.read_key(data) != key:
+    if key and keys.FILE in names and not _shares_secret(keys.read_key(data), key):
         raise WrongKey(
             f"the key is not that of the cluster in {data}: pass the output of `kvorum key export`"
-            " for this directory, or use an empty directory to join another cluster"
+            " for this directory, or use an empty directory to join another cluster. If this host"
+            " missed a key rotation, run `kvorum key install` first"
         )
+
+
+def _shares_secret(installed: keys.ClusterKey, key: keys.ClusterKey) -> bool:
+    return installed.cluster == key.cluster and not set(installed.secrets).isdisjoint(key.secrets)
 
 
 def is_empty(data: Path) -> bool:

@@ -7,11 +7,10 @@ from typing import NamedTuple
 
 from ...actors.net.addresses import is_local
 from ...actors.net.curve import ALWAYS, Encryption, configured_encryption
-from ...actors.net.keys import ClusterKey, client_port_keys
-from ...client import Clerk, Credentials, ErrorCode, KvorumError, Target, Unavailable
+from ...actors.net.keys import ClusterKey, KeySource
+from ...client import Clerk, ErrorCode, KvorumError, Target, Unavailable
 from ...client.status import poll_once
 from ...config import NodeAddress, is_loopback, member_address
-from ...messages.access import operator_secret
 from ..handle import ClusterHandle
 from ..members import GRACE_S, MembersPoller
 from .directory import node_at
@@ -51,7 +50,9 @@ def find_cluster(endpoints: Sequence[str], key: ClusterKey) -> RemoteCluster:
                 current = clerk.admin.members()
                 statuses = clerk.admin.statuses(member.client for member in current)
                 for endpoint, status in statuses.items():
-                    if status and status.cluster_id != key.cluster:
+                    if status and (
+                        status.cluster_id != key.cluster or status.key_generation > key.generation
+                    ):
                         raise wrong_key
                     if status and status.role == "leader":
                         return _describe(clerk, endpoint, key, status.cluster)
@@ -140,5 +141,5 @@ def _describe(clerk: Clerk, leader: str, key: ClusterKey, name: str) -> RemoteCl
 
 
 def _target(endpoints: Sequence[str], key: ClusterKey) -> Target:
-    credentials = Credentials(secret=operator_secret(key.secret))
-    return Target(list(endpoints), credentials, Encryption(ALWAYS, client_port_keys(key).public))
+    source = KeySource(key)
+    return Target(list(endpoints), source.operator(), Encryption(ALWAYS, source))

@@ -9,7 +9,7 @@ from functools import cache, partial
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from ...client import KvorumError, PermissionDenied, Target, operator_target, read_key
+from ...client import KvorumError, PermissionDenied, Target, follow_key, operator_target
 from ..http import HttpRequest, HttpResponse, serve_until
 from .keys import KeyBrowser, Query
 from .live import LiveCluster
@@ -81,8 +81,8 @@ class PageServer:
     def __init__(self, settings: PageSettings) -> None:
         config, node, _ = settings
         assert node is not None
-        key = read_key(config.data_directory)
-        self._token = page_token(key.secret, node.name)
+        key = follow_key(config.data_directory)
+        self._token = lambda: page_token(key.current().secret, node.name)
         self._hosts = allowed_hosts(node.host, config.ports(node)["web"])
         self._hosts |= allowed_hosts(*config.listen_address(node, "web"))
         self._has_page = config.has_page(node)
@@ -90,7 +90,7 @@ class PageServer:
         local = operator_target(config)._replace(endpoints=[node.client], credentials=None)
         others = (other.client for other in config.nodes if other is not node)
         target = local._replace(endpoints=[node.client, *others])
-        self._page = Page(settings, key.cluster, target, self._token)
+        self._page = Page(settings, key.current().cluster, target, self._token)
         self._monitoring = Monitoring(local)
 
     def close(self) -> None:
@@ -108,7 +108,7 @@ class PageServer:
             return message(403, "the page is disabled on this node; see web.access in config.yaml")
         if problem := check_origin(request, self._hosts):
             return message(403, problem)
-        if not (_is_static(request) or has_token(request, self._token)):
+        if not (_is_static(request) or has_token(request, self._token())):
             return message(403, "missing or invalid token; reload the page")
         return await self._page.handle(request)
 
@@ -119,7 +119,9 @@ class Page:
     The caller must check each request's origin and token.
     """
 
-    def __init__(self, settings: PageSettings, cluster_id: str, target: Target, token: str) -> None:
+    def __init__(
+        self, settings: PageSettings, cluster_id: str, target: Target, token: Callable[[], str]
+    ) -> None:
         self._supervisor = settings.supervisor
         self._token = token
         self._has_login = target.credentials is not None
@@ -207,7 +209,7 @@ class Page:
             return message(404, NOT_FOUND)
         content = (PAGE_DIRECTORY / name).read_bytes()
         if name == INDEX:
-            content = content.replace(TOKEN_PLACEHOLDER, self._token.encode())
+            content = content.replace(TOKEN_PLACEHOLDER, self._token().encode())
         content_type = CONTENT_TYPES.get(Path(name).suffix, "application/octet-stream")
         return HttpResponse(200, content_type, content)
 

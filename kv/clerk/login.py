@@ -1,5 +1,6 @@
 """A client's credentials, and the state of its login."""
 
+from collections.abc import Callable
 from typing import NamedTuple
 
 from ...messages.access import PASSWORD_BYTES, password_secret
@@ -8,27 +9,31 @@ from ...messages.errors import ErrorCode
 
 
 class Credentials(NamedTuple):
-    """A user name with either a password or a secret. The repr shows only the name."""
+    """A user name with either a password or a secret. The repr shows only the name.
+
+    A login with cluster.key has `operator_secrets`, which takes precedence over `secret`. Given a
+    server's public key, it returns only the secret that is derived from the same cluster key, so
+    that an impostor with an old key never sees the new login. Given b"", it returns all secrets,
+    the current one first.
+    """
 
     user: str = ""  # empty for the operator, whose secret is derived from the cluster key
     password: str = ""
     secret: bytes = b""
+    operator_secrets: Callable[[bytes], tuple[bytes, ...]] | None = None
 
     def __repr__(self) -> str:
         return f"Credentials(user={self.user!r})"
 
 
 class Forwarding(NamedTuple):
-    """What a gateway sends in a `Forward` message. The repr does not show the secret."""
+    """What a gateway sends in a `Forward` message."""
 
-    secret: bytes
+    operator: Credentials
     source: str = ""
 
-    def __repr__(self) -> str:
-        return f"Forwarding(source={self.source!r})"
-
     def request(self, request_id: int) -> Forward:
-        return Forward(request_id, self.secret.hex(), self.source)
+        return Forward(request_id, self.operator.secret.hex(), self.source)
 
 
 class Authenticator:
@@ -41,7 +46,7 @@ class Authenticator:
     def __init__(self, credentials: Credentials | None, forwarding: Forwarding | None) -> None:
         self.forwarding = forwarding
         self._has_credentials = credentials is not None
-        self._user, self._password, self.secret = credentials or Credentials()
+        self._user, self._password, self.secret, _ = credentials or Credentials()
         self.is_required = False
         self.is_operator = bool(self.secret) and not self._user
 

@@ -73,6 +73,8 @@ class NodeInfo(NamedTuple):
     server_id: int = 0  # its Raft ID in the system region; a new incarnation has a new one
     operator_digest: bytes = b""  # of the operator's secret, which derives from cluster.key
     names: Mapping[int, str] = {}  # the configured name of each node
+    key_generation: int = 0
+    key_fingerprint: str = ""
 
 
 class AdminService:
@@ -120,6 +122,10 @@ class AdminService:
     def waiting_for_raft(self) -> int:
         """The number of status and metrics requests that are waiting for data from Raft."""
         return sum(map(len, self._status_requests.values()))
+
+    def set_key(self, generation: int, fingerprint: str) -> None:
+        """Set the cluster key that status responses report."""
+        self._info = self._info._replace(key_generation=generation, key_fingerprint=fingerprint)
 
     def on_request(self, client: bytes, request: AdminRequest) -> None:
         """Answer an administrative request, or queue it to be answered later.
@@ -244,6 +250,8 @@ class AdminService:
             size=sum(keyspace.live_bytes for keyspace in keyspaces),
             keys=sum(keyspace.live_keys for keyspace in keyspaces),
             importing=catalog.backups.is_importing,
+            key_generation=info.key_generation,
+            key_fingerprint=info.key_fingerprint,
         )
 
     def _changing_members(self) -> list[tuple[str, int]]:

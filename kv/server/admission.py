@@ -228,7 +228,7 @@ class Admission:
             return ErrorResponse(0, request_id, ErrorCode.OVERLOADED, "")
         if not request.secret:
             return LoginResponse(request_id, "", self._salt(name))
-        secret = _from_hex(request.secret)
+        secret = self._choose_secret(request.secret)
         is_throttled = self._failed_logins.is_exhausted(digest_of(name), now_ms)
         is_password = len(secret) == PASSWORD_BYTES and not matches_any(secret, self._operator)
         if is_password and is_throttled:
@@ -246,8 +246,18 @@ class Admission:
 
     def on_forward(self, client: bytes, request: Forward) -> None:
         """Believe what a gateway says about its clients, if it has the cluster key."""
-        if matches_any(_from_hex(request.secret), self._digests(OPERATOR)):
+        if matches_any(self._choose_secret(request.secret), self._digests(OPERATOR)):
             self._audit.on_forward(client, request.source)
+
+    def set_operator(self, digest: bytes) -> None:
+        """Replace the operator's login, which ends the logins that used the previous one."""
+        self._operator = (digest,)
+
+    def _choose_secret(self, offered: str) -> bytes:
+        """Decode a login's secret. During a key rotation, the operator may offer two."""
+        first, _, second = offered.partition(",")
+        is_second = matches_any(_from_hex(second), self._operator)
+        return _from_hex(second if is_second else first)
 
     def log_out_all(self) -> None:
         """Require every connection to log in again."""

@@ -219,6 +219,11 @@ class Server:
         if region.id != SYSTEM_REGION and is_admitted and request.operations:
             self.placement.peers.meters[region.id].sample(request.operations)
 
+    def set_key(self, operator_digest: bytes, generation: int, fingerprint: str) -> None:
+        """Accept only this cluster key's operator login, and report the key in the status."""
+        self._admission.set_operator(operator_digest)
+        self._admin.set_key(generation, fingerprint)
+
     def on_disconnected(self) -> None:
         """Forget all logins after the listener was reset, because connection IDs may be reused."""
         self._admission.log_out_all()

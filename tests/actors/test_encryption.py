@@ -52,9 +52,9 @@ def test_by_default_only_loopback_connections_are_unencrypted():
 
 def test_a_client_without_the_key_does_not_fall_back_to_plain_text():
     """The server would be unauthenticated, and the first message contains the credentials."""
-    assert WITHOUT_KEY.keys_for(LOOPBACK) is None
+    assert WITHOUT_KEY.server_keys(LOOPBACK) == (b"",)
     with pytest.raises(NoPublicKey, match=r"192\.0\.2\.1:7101 .* `kvorum key show`"):
-        WITHOUT_KEY.keys_for(REMOTE)
+        WITHOUT_KEY.server_keys(REMOTE)
     with pytest.raises(NoPublicKey):
         Clerk(REMOTE).get("k")
 
@@ -62,17 +62,16 @@ def test_a_client_without_the_key_does_not_fall_back_to_plain_text():
 def test_the_client_port_keys_are_derived_from_the_cluster_key(tmp_path, key, public_key):
     config = Config(data_directory=tmp_path / "data")
     encryption = configured_encryption(config)
-    assert encryption.public_key.hex() == public_key
+    assert encryption.public_keys == (bytes.fromhex(public_key),)
     (local_node,) = config.nodes[:1]
     assert port_keys(config, local_node, key) is None
     remote_node = local_node._replace(host="192.0.2.1")
     server_keys, client_keys = (
         port_keys(config, remote_node, key),
-        encryption.keys_for(remote_node.client),
+        encryption.server_keys(remote_node.client),
     )
     assert server_keys
-    assert client_keys
-    assert server_keys.public == client_keys.server
+    assert client_keys == (server_keys.public,)
     assert key.secret not in server_keys
     assert server_keys.secret.hex() not in repr(server_keys)
 
@@ -85,13 +84,13 @@ def test_the_public_key_comes_from_the_config_a_key_file_or_an_argument(tmp_path
 
     key_file.write_text(json.dumps({"user": "shop", "secret": "00", "public_key": public_key}))
     key_bytes = bytes.fromhex(public_key)
-    assert resolve_target(config, key_file).encryption.public_key == key_bytes
-    assert resolve_target(REMOTE, key_file).encryption.public_key == key_bytes
-    assert resolve_target(REMOTE, None, public_key).encryption.public_key == key_bytes
+    assert resolve_target(config, key_file).encryption.public_keys == (key_bytes,)
+    assert resolve_target(REMOTE, key_file).encryption.public_keys == (key_bytes,)
+    assert resolve_target(REMOTE, None, public_key).encryption.public_keys == (key_bytes,)
     # An explicit key enables encryption on loopback too, which may be the end of a tunnel.
     assert resolve_target(LOOPBACK, None, public_key).encryption.covers(LOOPBACK)
     config.write_text(f"data_directory: nowhere\nsecurity:\n  public_key: {public_key}\n{CONFIG}")
-    assert resolve_target(config).encryption == Encryption("auto", key_bytes)
+    assert resolve_target(config).encryption == Encryption("auto", (key_bytes,))
 
 
 def test_plain_text_must_be_requested_explicitly(tmp_path):

@@ -8,6 +8,7 @@ import zmq
 from kvorum.actors.host.audit import AuditLog
 from kvorum.actors.host.logging import EventLog
 from kvorum.actors.kvserver import KVServerActor
+from kvorum.actors.net.keys import ClusterKey
 from kvorum.kv.commands import encode as encode_operation
 from kvorum.kv.commands.command import Bound
 from kvorum.kv.commands.scan import PAGE_KEYS, Scan
@@ -17,6 +18,8 @@ from kvorum.messages.client import STALE, ReadRequest
 from kvorum.messages.client_codec import encode
 from kvorum.messages.local import Committed, RoleChanged
 from tests.kv.conftest import Node, fill
+
+KEY = ClusterKey("cluster", b"secret")
 
 
 @pytest.mark.parametrize("value_bytes", [1, 30, 100])
@@ -28,7 +31,7 @@ def test_a_response_is_refunded_even_if_it_is_smaller_than_estimated(value_bytes
     audit = AuditLog(tmp_path, "node1", 4_096, log)
     try:
         with closing(
-            KVServerActor(context, node.server, ("127.0.0.1", 0), None, 1, log, audit)
+            KVServerActor(context, node.server, ("127.0.0.1", 0), lambda: KEY, 1, log, audit)
         ) as actor:
             node.server.on_frame(b"gone", encode(ReadRequest(1, STALE, (scan,))))
             actor.flush()
@@ -46,7 +49,7 @@ def test_a_batch_is_timed_by_the_messages_of_its_own_region(tmp_path):
     audit = AuditLog(tmp_path, "node1", 4_096, log)
     try:
         with closing(
-            KVServerActor(context, server, ("127.0.0.1", 0), None, 1, log, audit)
+            KVServerActor(context, server, ("127.0.0.1", 0), lambda: KEY, 1, log, audit)
         ) as actor:
             on_raft, *_ = actor.sockets().values()
             server.metrics.on_proposed(0, region=5)

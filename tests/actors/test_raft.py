@@ -18,7 +18,7 @@ def test_a_turn_begins_with_the_ticks_that_passed_during_a_pause(monkeypatch, el
 
     with (
         zmq.Context() as context,
-        closing(RaftActor(context, store, Mock(), Mock(), 10, Mock())) as actor,
+        closing(RaftActor(context, store, Mock(), Mock(), 10, Mock(), Mock())) as actor,
     ):
         actor.begin_turn(has_messages=True)
 

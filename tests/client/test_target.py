@@ -41,7 +41,7 @@ def test_a_url_carries_the_login_the_space_and_the_public_key():
 
     assert target.endpoints == ["h1:7102", "h2:7101"]
     assert (target.credentials, target.space) == (Credentials("app", "p/w@d"), b"orders")
-    assert target.encryption.public_key.hex() == KEY
+    assert target.encryption.public_keys == (bytes.fromhex(KEY),)
 
 
 def test_arguments_override_the_url_and_the_url_overrides_the_environment(monkeypatch):

@@ -8,10 +8,9 @@ import pytest
 
 from kvorum import Clerk, PermissionDenied
 from kvorum.actors.bootstrap import AWAITING_BOOTSTRAP
-from kvorum.actors.net.keys import FILE, renew_key
+from kvorum.actors.net.keys import FILE, KeySource, install_key
 from kvorum.cli.kvorum.main import main
 from kvorum.client.status import StatusPoller
-from kvorum.messages.access import operator_secret
 from tests.cluster.harness.cluster import until
 from tests.ports import reserve_base_port
 
@@ -56,8 +55,7 @@ def test_bootstrap_is_explicit_and_happens_once(make_cluster, tmp_path, capsys):
 def test_a_single_node_needs_the_cluster_secret_to_bootstrap(make_cluster, tmp_path, capsys):
     """The cluster's ID is public, so it must not be enough."""
     cluster = make_cluster(1, module=ORDINARY_NODE)
-    shutil.copy(cluster.directory / FILE, tmp_path)
-    renew_key(tmp_path)
+    install_key(tmp_path, cluster.key._replace(secret=cluster.key.advanced().other))
 
     assert bootstrap(cluster, data=tmp_path) == 2
     assert "node1 has a different cluster.key" in capsys.readouterr().err
@@ -67,8 +65,8 @@ def test_a_single_node_needs_the_cluster_secret_to_bootstrap(make_cluster, tmp_p
 def test_an_interrupted_bootstrap_leaves_no_permission(make_cluster):
     cluster = make_cluster(2, module=ORDINARY_NODE, start=False)
     cluster.start(1)
-    secret = operator_secret(cluster.key.secret)
-    poller = StatusPoller({"node1": cluster.endpoints()[0]}, 0.1, operator_secret=secret)
+    operator = KeySource(cluster.key).operator()
+    poller = StatusPoller({"node1": cluster.endpoints()[0]}, 0.1, operator=operator)
 
     def is_permitted():
         poller.turn(0.1)

@@ -60,6 +60,9 @@ AUDITED_METHODS = frozenset(
 )
 """These use a Kvorum client that tells the nodes the caller's address, for the audit log."""
 
+SECRETS_CHECK_S = 0.1
+"""How often a gateway that handles tokens checks whether the cluster key was rotated."""
+
 _login: ContextVar[str] = ContextVar("login", default="")
 _method_and_peer: ContextVar[tuple[str, str]] = ContextVar("method_and_peer", default=("", ""))
 
@@ -82,14 +85,18 @@ class Callers:
     """
 
     def __init__(self, operator: AsyncClerk) -> None:
-        credentials = operator.target.credentials
+        self._credentials = operator.target.credentials or Credentials()
         self._operator = operator
-        self._operator_secret = credentials.secret if credentials else None
+        self._operator_secret = self._credentials.secret
         self._tokens = Tokens(self._operator_secret or secrets.token_bytes())
-        self._has_cluster_key = credentials is not None and not credentials.user
+        self._has_cluster_key = bool(self._operator_secret) and not self._credentials.user
         self._reports: set[asyncio.Task[None]] = set()
-        self._anonymous = self._connect("")
         self._audited: dict[tuple[str, str], AsyncClerk] = {}  # by login and source, as in `_users`
+        self._secrets_checked_at = 0.0
+        # Stands for the gateway's own secret in a login. It is random, so that a token that was
+        # forged with an old cluster key cannot refer to the new one.
+        self._voucher = secrets.token_hex()
+        self._anonymous = self._connect("")
         self._users: dict[str, AsyncClerk] = {}  # login -> client, least recently used first
         self._watch_clerks: dict[str, Counter[AsyncClerk]] = {}  # login -> watches per client
 
@@ -104,9 +111,12 @@ class Callers:
         token = metadata.get(b"token") or metadata.get(b"authorization")
         if token:
             text = token.decode("latin-1").removeprefix("Bearer ")
-            _login.set(self._tokens.use(text, time()) or INVALID_LOGIN)
+            now_s = time()
+            if abs(now_s - self._secrets_checked_at) >= SECRETS_CHECK_S:
+                self._follow_rotation()
+            _login.set(self._tokens.use(text, now_s) or INVALID_LOGIN)
         elif context.common_name and self._operator_secret:
-            _login.set(f"{context.common_name}.{self._operator_secret.hex()}")
+            _login.set(f"{context.common_name}.{self._voucher}")
         elif _login.get():
             _login.set("")
 
@@ -234,6 +244,7 @@ class Callers:
         """
         # Hashing a password takes 50 ms, so it gets a thread and an event loop of its own.
         login = await asyncio.to_thread(asyncio.run, self._verify(name, password))
+        self._follow_rotation()
         return self._tokens.issue(login, time())
 
     def close(self) -> None:
@@ -250,6 +261,11 @@ class Callers:
                 await self.clerk.call(read._replace(timeout=CHECK_TIMEOUT_S))
             except KvorumError:
                 raise denied from None
+
+    def _follow_rotation(self) -> None:
+        self._secrets_checked_at = time()
+        if self._credentials.operator_secrets:
+            self._tokens.set_secrets(self._credentials.operator_secrets(b""))
 
     def _clerks(self) -> list[AsyncClerk]:
         watch_clerks = [clerk for counts in self._watch_clerks.values() for clerk in counts]
@@ -280,11 +296,13 @@ class Callers:
 
     def _connect(self, login: str, source: str = "") -> AsyncClerk:
         name, _, secret = login.rpartition(".")
+        if secrets.compare_digest(secret.encode(), self._voucher.encode()):
+            return self._new_clerk(self._credentials._replace(user=name), source)
         credentials = Credentials(name, secret=bytes.fromhex(secret)) if login else None
         return self._new_clerk(credentials, source)
 
     def _new_clerk(self, credentials: Credentials | None, source: str = "") -> AsyncClerk:
         target = self._operator.target._replace(credentials=credentials)
-        if self._has_cluster_key and self._operator_secret:
-            target = target._replace(forwarding=Forwarding(self._operator_secret, source))
+        if self._has_cluster_key:
+            target = target._replace(forwarding=Forwarding(self._credentials, source))
         return AsyncClerk(target)

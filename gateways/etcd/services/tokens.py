@@ -6,6 +6,8 @@ token has expired. The cipher, AES-SIV (RFC 5297), needs no nonce, so gateways o
 key.
 """
 
+from contextlib import suppress
+
 from cryptography.exceptions import InvalidTag
 from cryptography.hazmat.primitives.ciphers.aead import AESSIV
 from cryptography.hazmat.primitives.hashes import SHA256
@@ -29,12 +31,19 @@ class Tokens:
     """Issues and validates tokens.
 
     Gateways with the same secret accept each other's tokens, but track idle time separately.
+    Tokens are issued with the first secret, and accepted with any.
     """
 
-    def __init__(self, secret: bytes) -> None:
-        kdf = HKDF(SHA256(), KEY_BYTES, salt=None, info=b"kvorum etcd tokens")
-        self._cipher = AESSIV(kdf.derive(secret))
-        self._cache: dict[bytes, tuple[str, float]] = {}  # login and last use, oldest first
+    def __init__(self, *secrets: bytes) -> None:
+        self._ciphers: dict[bytes, AESSIV] = {}
+        # The login, the last use and the secret of each token, oldest first.
+        self._cache: dict[bytes, tuple[str, float, bytes]] = {}
+        self.set_secrets(secrets)
+
+    def set_secrets(self, secrets: tuple[bytes, ...]) -> None:
+        """Replace the secrets. Tokens that were issued with any other become invalid."""
+        self._ciphers = {secret: self._ciphers.get(secret) or _cipher(secret) for secret in secrets}
+        self._cipher = self._ciphers[secrets[0]]
 
     def issue(self, login: str, now_s: float) -> str:
         """Return an encrypted auth token that contains `login`, the credentials `USER.SECRET`.
@@ -54,16 +63,24 @@ class Tokens:
         try:
             ciphertext = bytes.fromhex(token)
             cached = self._cache.pop(ciphertext, None)
-            login, last_used_s = cached or self._decrypt(ciphertext)
+            login, last_used_s, secret = cached or self._decrypt(ciphertext)
         except (ValueError, InvalidTag):
             return None
-        if abs(now_s - last_used_s) > IDLE_S:
+        if abs(now_s - last_used_s) > IDLE_S or secret not in self._ciphers:
             return None
         if len(self._cache) >= TOKENS_MAX:
             del self._cache[next(iter(self._cache))]
-        self._cache[ciphertext] = login, now_s
+        self._cache[ciphertext] = login, now_s, secret
         return login
 
-    def _decrypt(self, ciphertext: bytes) -> tuple[str, float]:
-        plaintext = self._cipher.decrypt(ciphertext, None)
-        return plaintext[TIMESTAMP_BYTES:].decode(), int.from_bytes(plaintext[:TIMESTAMP_BYTES])
+    def _decrypt(self, ciphertext: bytes) -> tuple[str, float, bytes]:
+        for secret, cipher in self._ciphers.items():
+            with suppress(InvalidTag):
+                plaintext = cipher.decrypt(ciphertext, None)
+                issued_s = int.from_bytes(plaintext[:TIMESTAMP_BYTES])
+                return plaintext[TIMESTAMP_BYTES:].decode(), issued_s, secret
+        raise InvalidTag
+
+
+def _cipher(secret: bytes) -> AESSIV:
+    return AESSIV(HKDF(SHA256(), KEY_BYTES, salt=None, info=b"kvorum etcd tokens").derive(secret))

@@ -545,7 +545,7 @@ def test_commands_in_another_directory_say_where_the_cluster_is(sandbox, monkeyp
     elsewhere.mkdir()
     monkeypatch.chdir(elsewhere)
     for command in (
-        *("down", "logs", "wipe --yes", "key show", "key rotate", "fault kill node5"),
+        *("down", "logs", "wipe --yes", "key show", "key introduce", "fault kill node5"),
         *("node stop node1", "node restart", "member add node4", "member rebuild node1"),
     ):
         assert launcher.main(command.split()) == 1, command

@@ -18,7 +18,7 @@ from typing import Any, TypeVar
 import yaml
 
 from kvorum.actors.net.curve import Encryption
-from kvorum.actors.net.keys import client_port_keys, make_key
+from kvorum.actors.net.keys import KeySource, make_key
 from kvorum.client import Target
 from kvorum.client.status import poll_once
 from kvorum.config import SECTION_BY_SETTING
@@ -172,7 +172,7 @@ class Cluster:
     def target(self, ids: Iterable[int] | None = None) -> Target:
         """Return a connection target for these nodes that includes the cluster's public key."""
         mode = str(self._settings.get("client_encryption", "auto"))
-        encryption = Encryption(mode, client_port_keys(self.key).public)
+        encryption = Encryption(mode, KeySource(self.key, self.directory))
         return Target(self.endpoints(ids), None, encryption)
 
     def config_file(self, node_id: int) -> Path:

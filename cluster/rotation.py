@@ -1,0 +1,124 @@
+"""Checks and takes the steps of a key rotation (decision 0085).
+
+A step only rewrites cluster.key in the selected directory. The operator copies that file to the
+other hosts, so no request can change a node's key.
+"""
+
+import time
+from collections.abc import Callable
+from typing import NamedTuple
+
+from ..actors.net.keys import FILE, ClusterKey, Stage, client_port_keys, replace_key
+from ..client import Clerk, KvorumError
+from ..client.auth import UserInfo
+from ..client.regions import has_quorum
+from ..client.target import operator_target
+from ..config import ConfigError, NodeAddress
+from ..messages.client import ListedMember, Status
+from . import deployment
+from .handle import ClusterHandle
+from .members import GRACE_S, MembersPoller
+
+FOLLOW_S = 5.0
+"""How long a running node gets to notice a new cluster.key. It normally takes a second."""
+
+INSTALL_ADVICE = f"copy the current {FILE} to the host, and run `kvorum key install FILE` there"
+
+Statuses = dict[NodeAddress, Status | None]
+
+
+class Review(NamedTuple):
+    """Who has access to the cluster. The holder of the old key may have changed any of it."""
+
+    members: list[ListedMember]
+    users: list[UserInfo]
+    is_auth_enabled: bool
+
+
+def has_key(status: Status | None, key: ClusterKey) -> bool:
+    """Return whether a node has reached this key's step of the same rotation."""
+    return (
+        status is not None
+        and status.key_fingerprint == key.fingerprint
+        and status.key_generation >= key.generation
+    )
+
+
+def poll_nodes(
+    cluster: ClusterHandle, is_ready: Callable[[NodeAddress, Status], bool] = lambda *_: True
+) -> Statuses:
+    """Return each member's status, after giving those that respond some time to become ready."""
+    started_at = time.monotonic()
+    with MembersPoller(cluster) as poller:
+        while True:
+            snapshot, waited_s = poller.poll(), time.monotonic() - started_at
+            statuses = {
+                node: snapshot.statuses.get(node_id)
+                for node_id, node in sorted(snapshot.nodes.items())
+                if snapshot.kind(node_id) != "removed"
+            }
+            are_ready = all(is_ready(node, status) for node, status in statuses.items() if status)
+            is_complete = all(statuses.values()) or waited_s >= GRACE_S
+            if (are_ready and is_complete) or waited_s >= FOLLOW_S:
+                return statuses
+
+
+def check_next_step(cluster: ClusterHandle, key: ClusterKey) -> list[str]:
+    """Check that the nodes are ready for the step after `key`, and name those that are down.
+
+    Raises:
+        ConfigError: The step would cut off a running node, or cost a quorum.
+    """
+    statuses = poll_nodes(cluster, lambda _, status: has_key(status, key))
+    if behind := [node.name for node, each in statuses.items() if each and not has_key(each, key)]:
+        raise ConfigError(
+            f"{cluster.data / FILE} is not in use on {', '.join(behind)}: see `kvorum key status`,"
+            f" {INSTALL_ADVICE}. Remove a member that you do not know, or cut it off with --force"
+        )
+    if key.stage is not Stage.RETIRED and (problem := _quorum_problem(cluster, key)):
+        raise ConfigError(
+            f"this step could cost a quorum, because {problem}. Start the nodes that are down with"
+            f" the current {FILE}, or pass --force"
+        )
+    return [node.name for node, status in statuses.items() if not status]
+
+
+def review(cluster: ClusterHandle, key: ClusterKey) -> Review:
+    """Read the members and users, or raise `KvorumError`."""
+    with _connect(cluster, key) as clerk:
+        members = [member for member in clerk.admin.members() if member.kind != "removed"]
+        return Review(members, clerk.admin.users(), clerk.admin.is_auth_enabled())
+
+
+def install(cluster: ClusterHandle, key: ClusterKey) -> None:
+    """Replace cluster.key, and give this directory's nodes time to follow. It is idempotent."""
+    replace_key(cluster.data, key)
+    if deployment.is_deployment(cluster.data):
+        deployment.update_keys(cluster.data)
+    if local := {node for node in cluster.config.nodes if (cluster.data / node.name).exists()}:
+        poll_nodes(cluster, lambda node, status: node not in local or has_key(status, key))
+
+
+def _quorum_problem(cluster: ClusterHandle, key: ClusterKey) -> str:
+    try:
+        with _connect(cluster, key) as clerk:
+            members, regions = clerk.admin.members(), clerk.admin.regions()
+            statuses = clerk.admin.statuses(member.client for member in members if member.client)
+    except KvorumError as error:
+        return f"the cluster cannot be queried ({error})"
+    ready = {status.node for status in statuses.values() if status and has_key(status, key)}
+    voters = {member.node for member in members if member.kind == "voter"}
+    if 2 * len(voters & ready) <= len(voters):
+        return f"only {len(voters & ready)} of {len(voters)} voters are ready"
+    for region in regions:
+        if region.is_serving and not has_quorum(region, ready):
+            return f"too few peers of region {region.id} are ready"
+    return ""
+
+
+def _connect(cluster: ClusterHandle, key: ClusterKey) -> Clerk:
+    target = operator_target(cluster.config)
+    if key.stage is Stage.SWITCHED:  # an impostor with the old key could hide a user or a member
+        encryption = target.encryption._replace(trusted=(client_port_keys(key).public,))
+        target = target._replace(encryption=encryption)
+    return Clerk(target)
