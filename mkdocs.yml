@@ -104,6 +104,7 @@ nav:
           - Test the guarantees: torture.md
           - Troubleshoot and recover: troubleshooting.md
           - Secure a cluster: security.md
+          - Rotate the cluster key: key-rotation.md
           - Use the web page: web.md
   - Reference:
       - Python API:

@@ -5,10 +5,11 @@ other hosts, so no request can change a node's key.
 """
 
 import time
-from collections.abc import Callable
+from collections.abc import Collection
+from pathlib import Path
 from typing import NamedTuple
 
-from ..actors.net.keys import FILE, ClusterKey, Stage, client_port_keys, replace_key
+from ..actors.net.keys import FILE, ClusterKey, Stage, client_port_keys, read_key, replace_key
 from ..client import Clerk, KvorumError
 from ..client.auth import UserInfo
 from ..client.regions import has_quorum
@@ -45,9 +46,12 @@ def has_key(status: Status | None, key: ClusterKey) -> bool:
 
 
 def poll_nodes(
-    cluster: ClusterHandle, is_ready: Callable[[NodeAddress, Status], bool] = lambda *_: True
+    cluster: ClusterHandle, key: ClusterKey | None = None, only: Collection[str] = ()
 ) -> Statuses:
-    """Return each member's status, after giving those that respond some time to become ready."""
+    """Return the status of all members, or `only` of those with these names.
+
+    If `key` is given, the nodes that respond get some time to reach it.
+    """
     started_at = time.monotonic()
     with MembersPoller(cluster) as poller:
         while True:
@@ -55,9 +59,11 @@ def poll_nodes(
             statuses = {
                 node: snapshot.statuses.get(node_id)
                 for node_id, node in sorted(snapshot.nodes.items())
-                if snapshot.kind(node_id) != "removed"
+                if snapshot.kind(node_id) != "removed" and (not only or node.name in only)
             }
-            are_ready = all(is_ready(node, status) for node, status in statuses.items() if status)
+            are_ready = not key or all(
+                has_key(status, key) for status in statuses.values() if status
+            )
             is_complete = all(statuses.values()) or waited_s >= GRACE_S
             if (are_ready and is_complete) or waited_s >= FOLLOW_S:
                 return statuses
@@ -69,11 +75,11 @@ def check_next_step(cluster: ClusterHandle, key: ClusterKey) -> list[str]:
     Raises:
         ConfigError: The step would cut off a running node, or cost a quorum.
     """
-    statuses = poll_nodes(cluster, lambda _, status: has_key(status, key))
+    statuses = poll_nodes(cluster, key)
     if behind := [node.name for node, each in statuses.items() if each and not has_key(each, key)]:
         raise ConfigError(
-            f"{cluster.data / FILE} is not in use on {', '.join(behind)}: see `kvorum key status`,"
-            f" {INSTALL_ADVICE}. Remove a member that you do not know, or cut it off with --force"
+            f"{cluster.data / FILE} is not in use on {', '.join(behind)}: see `kvorum key status`."
+            f" If a member is yours, {INSTALL_ADVICE}. Otherwise remove it, or pass --force"
         )
     if key.stage is not Stage.RETIRED and (problem := _quorum_problem(cluster, key)):
         raise ConfigError(
@@ -95,8 +101,15 @@ def install(cluster: ClusterHandle, key: ClusterKey) -> None:
     replace_key(cluster.data, key)
     if deployment.is_deployment(cluster.data):
         deployment.update_keys(cluster.data)
-    if local := {node for node in cluster.config.nodes if (cluster.data / node.name).exists()}:
-        poll_nodes(cluster, lambda node, status: node not in local or has_key(status, key))
+    if local := {node.name for node in cluster.config.nodes if (cluster.data / node.name).exists()}:
+        poll_nodes(cluster, key, local)
+
+
+def advance_unchecked(data: Path) -> ClusterKey:
+    """Take the next step without asking or waiting for any node, and return the new key."""
+    key = read_key(data).advanced()
+    replace_key(data, key)
+    return key
 
 
 def _quorum_problem(cluster: ClusterHandle, key: ClusterKey) -> str:

@@ -14,9 +14,8 @@ from pathlib import Path
 from random import Random
 from typing import BinaryIO, NamedTuple
 
-from ..actors.net.keys import Stage, read_key, replace_key
 from ..client import KvorumError
-from ..cluster.rotation import has_key
+from ..cluster.rotation import advance_unchecked, has_key
 from .audit import Audit
 from .clients import VALUE_PATTERN, Client
 from .testbed import GUEST, SHARDED_SPACE, SHARDS, STUBBORN_NODE, USER, Testbed, until
@@ -227,22 +226,22 @@ async def permissions(nemesis: Nemesis) -> str:
 
 async def rotate_key(nemesis: Nemesis) -> str:
     """Rotate the cluster key, and kill a node during one of the steps."""
-    testbed, key = nemesis.testbed, read_key(nemesis.testbed.directory)
-    name, fatal_stage = await nemesis.pick_node(), nemesis.rng.choice(list(Stage))
+    testbed, name = nemesis.testbed, await nemesis.pick_node()
+    steps = ("introduce", "switch", "retire")
+    fatal_step = nemesis.rng.choice(steps)
 
     async def have_all_followed() -> bool:
         statuses = await testbed.admin.statuses(testbed.target(USER).endpoints)
         return all(has_key(status, key) for status in statuses.values())
 
-    for _ in Stage:
-        key = key.advanced()
-        replace_key(testbed.directory, key)
-        if key.stage is fatal_stage:
+    for step in steps:
+        key = advance_unchecked(testbed.directory)
+        if step == fatal_step:
             await asyncio.sleep(nemesis.rng.random())
             await testbed.kill(name)
             testbed.start(name)
         await until(have_all_followed, f"generation {key.generation} of the cluster key")
-    return f"killed {name} while the key was being {fatal_stage.name.lower()}"
+    return f"killed {name} during the {fatal_step} step"
 
 
 async def _make_leader(testbed: Testbed, name: str) -> None:

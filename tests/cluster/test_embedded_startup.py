@@ -12,6 +12,7 @@ from kvorum.actors.host.first_start import end_first_start, mark_first_start
 from kvorum.actors.net.keys import export_key, make_key, read_key
 from kvorum.cluster.data_directory import is_same_file, write_record
 from kvorum.cluster.embedded import directory, joining, startup
+from kvorum.cluster.rotation import advance_unchecked
 from tests.ports import reserve_base_port
 
 
@@ -64,6 +65,20 @@ def test_a_copy_from_before_the_cluster_grew_is_refused(data, monkeypatch, start
 
     for status.leader in (0, 1):  # a learner that joined just before this node crashed
         kvorum.open(data, address=here, join="h2", key=key).close()
+
+
+@pytest.mark.usefixtures("start")
+def test_the_old_key_opens_a_directory_until_it_is_retired(data):
+    old = export_key(read_key(data))
+    introduced = export_key(advance_unchecked(data))
+    advance_unchecked(data)
+    kvorum.open(data, key=old).close()
+
+    advance_unchecked(data)
+
+    kvorum.open(data, key=introduced).close()
+    with pytest.raises(kvorum.WrongKey, match="rotation"):
+        kvorum.open(data, key=old)
 
 
 def test_a_failed_start_at_a_fixed_address_is_not_repeated(data, start):

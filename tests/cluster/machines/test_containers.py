@@ -247,6 +247,13 @@ def test_manifests_run_as_documented(network):
         pods[0].container.run(*words)
     assert "Read-only file system" in pods[0].container.run("touch", "/file", code=1)
 
+    # The first step of a key rotation, up to the restart of the first pod.
+    page = (ROOT / "docs/kubernetes.md").read_text().replace('"$@"', "introduce")
+    commands = re.findall(r"kubectl exec kvorum-0 -- (.*/tmp/key[\w/.]*)", page)
+    *_, introduced = (pods[0].container.run(*shlex.split(command)) for command in commands)
+    (network.volume("secret") / FILE).unlink()  # running pods keep the old file
+    (network.volume("secret") / FILE).write_text(introduced)
+
     processes[1].terminate()
     assert processes[1].wait(spec["terminationGracePeriodSeconds"]) == 0
     pods[1] = Pod(network, 11, names[1], spec)
@@ -256,6 +263,8 @@ def test_manifests_run_as_documented(network):
         wait_for(*pod.probe("readiness"))
         wait_for(*pod.probe("liveness"))
         assert get(*pod.probe("liveness")[:2], "/")[0] == 403
+    status = pods[1].container.run("kvorum", "key", "status")
+    assert re.search("kvorum-1 +introduced", status)
 
     job = OBJECTS["CronJob", "kvorum-backup"]["spec"]["jobTemplate"]["spec"]["template"]["spec"]
     backup = Pod(network, 12, "job", job)

@@ -190,10 +190,26 @@ def test_deploy_a_cluster_then_replace_a_host_restore_a_backup_and_recover(site)
     site.run("kvorum member transfer node1")  # so that the survivor has the write
     assert site.run(blocks("Recover from a lost quorum")).split()[-1] == "after-the-backup"
 
-    stop, install = blocks("Rotate the cluster key").split("kvorum key rotate\n")
-    site.run(f"{stop}kvorum key rotate")
+
+@pytest.mark.parametrize("site", ["ipv4"], indirect=True)
+def test_a_rotation_fails_no_request_and_locks_out_the_old_key(site):
+    site.run("kvorum init --hosts 10.0.0.1,10.0.0.2,10.0.0.4 --etcd; cp -r kvorum-deploy stale")
+    for section in ("Start the cluster", "Give applications a login"):
+        site.run(blocks(section).replace("10.0.0.3", "10.0.0.4"))
+    function, *steps = re.split(
+        "(?m)^(?=kvorum key (?:introduce|switch))", blocks("Rotate the cluster key")
+    )
+    scripts = [function + step for step in steps]
+
+    site.python(
+        f"import sys; sys.path.append({str(ROOT)!r})\n"
+        f"from tests.cluster.machines.rotation import main; main(*{scripts!r})"
+    )
+
+    assert (
+        site.run("kvorum key show").strip() == json.loads(site.run("cat admin.key"))["public_key"]
+    )
     reinstall = "scp -r hosts/10.0.0.1 10.0.0.1: && ssh 10.0.0.1 sh 10.0.0.1/install.sh"
-    assert "the key was rotated" in site.run(reinstall, code=1)
-    assert site.run(install).split()[-1] == "after-the-backup"
+    assert "the key was rotated" in site.run(f"cd ../stale && {reinstall}", code=2)
     other = f"kvorum init --hosts 10.0.0.1 --output ../other && cd ../other && {reinstall}"
     assert "another cluster" in site.run(other, code=1)

@@ -9,7 +9,6 @@ import zmq
 
 from kvorum.actors.net.keys import CurveKeys, make_key
 from kvorum.actors.net.member_key import create_member_key, read_member_keys
-from kvorum.cli.kvorum import main as launcher
 from kvorum.messages.envelope import pack_messages
 from kvorum.messages.hello import NODE_IDS, incarnation_of
 from kvorum.messages.peer import (
@@ -79,22 +78,6 @@ def test_a_member_cannot_impersonate_another(make_cluster):
     with assert_undisturbed(cluster) as connections:
         forge(connections, cluster, member_keys(cluster, 1), 2, 3)
         until(partial(cluster.has_logged, 3, "peer is impersonating another node"))
-
-
-def test_key_rotation_locks_out_a_stolen_key(make_cluster):
-    """The cluster keeps its data and its members."""
-    cluster = make_cluster(3, **SLOW_ELECTIONS)
-    assert put(cluster, b"old", b"value") == ACKNOWLEDGED
-    stolen = member_keys(cluster, 1)
-    options = ["--config", str(cluster.config_file(1)), "--data", str(cluster.directory)]
-    assert launcher.main(["key", "rotate", *options]) == 2  # refused while the nodes are running
-    cluster.stop()
-    assert launcher.main(["key", "rotate", *options]) == 0
-    cluster.start()
-
-    with assert_undisturbed(cluster) as connections:
-        forge(connections, cluster, stolen, 1, 2)
-    assert_agreed(cluster, b"old", b"value")
 
 
 @contextmanager

@@ -11,13 +11,11 @@ import uvloop
 from google.protobuf.message import Message
 
 from kvorum import AsyncClerk, Cluster
-from kvorum.actors.net.keys import read_key
-from kvorum.client import Credentials
+from kvorum.actors.net.keys import follow_key
 from kvorum.config import local_nodes
 from kvorum.gateways.etcd.calls import Api, CallFailed, Context, StreamMethod, UnaryMethod
 from kvorum.gateways.etcd.composite import parsed
 from kvorum.gateways.etcd.services.table import serving
-from kvorum.messages.access import operator_secret
 
 TIMEOUT_S = 60
 
@@ -71,7 +69,7 @@ def run(
 
     async def main(cluster: Cluster) -> None:
         (node,) = local_nodes(int(cluster.endpoints[0].rpartition(":")[2]) - 1, 1)
-        operator = Credentials(secret=operator_secret(read_key(cluster.directory).secret))
+        operator = follow_key(cluster.directory).operator()
         async with (
             AsyncClerk(cluster.endpoints, login=operator) as clerk,
             serving(

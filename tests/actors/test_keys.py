@@ -1,0 +1,79 @@
+"""The generations of cluster.key, and what a client reveals to a server with an old one."""
+
+import json
+from itertools import accumulate, product
+
+import pytest
+import zmq
+
+from kvorum import Clerk
+from kvorum.actors.net import keys
+from kvorum.actors.net.keys import FILE, follow_key, import_key, make_key, read_key, replace_key
+from kvorum.config import ConfigError
+from kvorum.kv.clerk import op
+from kvorum.messages.access import operator_secret
+from kvorum.messages.client import ErrorResponse, Login, ReadRequest
+from kvorum.messages.client_codec import decode_request, encode
+from kvorum.messages.errors import ErrorCode
+
+
+@pytest.fixture
+def generations(tmp_path):
+    """The keys of two rotations. The first is in `tmp_path`."""
+    return list(accumulate(range(6), lambda key, _: key.advanced(), initial=make_key(tmp_path)))
+
+
+def test_every_generation_survives_its_file_and_its_export(tmp_path, generations):
+    assert json.loads((tmp_path / FILE).read_text()).keys() == {"cluster", "secret"}
+    for key in generations:
+        replace_key(tmp_path, key)
+        assert read_key(tmp_path) == import_key(keys.export_key(key)) == key
+    with pytest.raises(ConfigError, match="malformed"):
+        import_key(keys.export_key(generations[1]).rpartition("-")[0])
+
+
+def test_only_nodes_of_adjacent_generations_can_reach_each_other(generations):
+    def reaches(source, target):
+        return keys.peer_port_keys(target).public in keys.trusted_peer_keys(source)
+
+    for one, other in product(generations, repeat=2):
+        is_adjacent = abs(one.generation - other.generation) <= 1
+        assert (reaches(one, other) and reaches(other, one)) is is_adjacent
+    for unswitched, retired in product(generations[:2], generations[3:]):
+        assert not reaches(unswitched, retired)
+        assert not reaches(retired, unswitched)
+
+
+def test_a_running_process_ignores_older_damaged_and_foreign_files(
+    tmp_path, generations, monkeypatch
+):
+    monkeypatch.setattr(keys, "RELOAD_S", 0)
+    source, file = follow_key(tmp_path), tmp_path / FILE
+    original = file.read_text()
+    replace_key(tmp_path, generations[3])
+    foreign = file.read_text().replace(generations[3].cluster, 12 * "0")
+
+    for text in (file.read_text(), original, original[:20], foreign):
+        file.write_text(text)
+        assert source.current() == generations[3]
+
+
+@pytest.mark.parametrize("generation", [1, 2, 3])
+def test_an_impostor_with_the_old_key_never_receives_the_new_login(generations, generation):
+    old, login = generations[0], keys.KeySource(generations[generation]).operator()
+    both = keys.format_public_keys(generations[1].public_keys)
+    with zmq.Context() as context, context.socket(zmq.ROUTER) as impostor:
+        impostor.setsockopt(zmq.CURVE_SERVER, 1)
+        impostor.setsockopt(zmq.CURVE_SECRETKEY, keys.client_port_keys(old).secret)
+        impostor.setsockopt(zmq.RCVTIMEO, 30_000)
+        port = impostor.bind_to_random_port("tcp://127.0.0.1")
+        with Clerk(f"127.0.0.1:{port}", login=login, public_key=both, timeout=30) as clerk:
+            clerk.submit(op.get("key"))
+            request = None
+            while not isinstance(request, Login):
+                client, frame = impostor.recv_multipart()
+                if isinstance(request := decode_request(frame), ReadRequest):
+                    demand = ErrorResponse(0, request.request_id, ErrorCode.UNAUTHENTICATED, "")
+                    impostor.send_multipart([client, encode(demand)])
+
+    assert request.secret == ("00" if generation == 3 else operator_secret(old.secret).hex())

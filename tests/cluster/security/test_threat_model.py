@@ -1,0 +1,65 @@
+"""The entries of the threat model in docs/security.md that no other test proves."""
+
+import re
+import time
+from contextlib import closing
+
+import pytest
+
+from kvorum import Clerk, PermissionDenied
+from kvorum.actors.net.curve import ConnectionAttempt
+from kvorum.actors.net.keys import KeySource
+from kvorum.actors.net.sockets import Context
+from kvorum.client import Credentials
+from kvorum.gateways.etcd.services.tokens import Tokens
+from kvorum.messages.access import USER_PREFIX, USERS, digest_of
+from kvorum.messages.errors import ErrorCode
+from tests import ROOT
+from tests.cluster.harness.cluster import DEADLINE_S, until
+
+
+@pytest.fixture(scope="module")
+def operator(shared_cluster):
+    cluster = shared_cluster.get(1, {"client_encryption": "always"})
+    with Clerk(
+        cluster.target(), login=KeySource(cluster.key).operator(), timeout=DEADLINE_S
+    ) as clerk:
+        clerk.admin.grant_permission("reader", "read")
+        clerk.admin.enable_auth()
+        yield clerk
+
+
+def test_a_user_who_may_read_all_keys_cannot_list_users(operator):
+    secret = operator.admin.add_user("ann", roles=["reader"])
+    with operator.as_user(Credentials("ann", secret=secret)) as ann:
+        assert ann.get("key") is None
+        with pytest.raises(PermissionDenied):
+            ann.admin.users()
+
+
+def test_neither_a_stored_user_nor_a_token_is_a_login(operator):
+    """A backup copies the stored record."""
+    secret = operator.admin.add_user("bob", "sesame", roles=["reader"])
+    record = operator.space(USERS).get(USER_PREFIX + b"bob")
+    token = Tokens(operator.credentials.secret).issue(f"bob.{secret.hex()}", time.time())
+
+    assert digest_of(secret) in record
+    assert not any(each in record for each in (secret, secret.hex().encode(), b"sesame"))
+    for stolen in (digest_of(secret), bytes.fromhex(token)):
+        with (
+            operator.as_user(Credentials("bob", secret=stolen)) as thief,
+            pytest.raises(PermissionDenied),
+        ):
+            thief.get("key")
+
+
+def test_a_loopback_port_that_always_encrypts_refuses_plaintext(operator):
+    (endpoint,) = operator.target.endpoints
+    with Context() as context, closing(ConnectionAttempt(context, endpoint, b"")) as attempt:
+        assert until(attempt.fault) in (ErrorCode.ENCRYPTED, ErrorCode.HUNG_UP)
+
+
+def test_the_tests_that_the_threat_model_names_exist():
+    links = re.findall(r"\[`(test_\w+)`\]\(\.\./(.+?)\)", (ROOT / "docs/security.md").read_text())
+    assert links
+    assert [name for name, file in links if f"def {name}(" not in (ROOT / file).read_text()] == []
