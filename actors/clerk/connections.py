@@ -71,6 +71,9 @@ This applies to requests for one specific node, such as status requests. Without
 ZeroMQ would never retry a failed handshake, and would keep queueing requests for a paused node.
 """
 
+RETIREMENT_CHECK_S = 1.0
+"""How often an idle client checks whether the old key was retired, while it trusts two keys."""
+
 RECENT_S = 2.0
 """Error messages call a server reachable if it sent a message within this many seconds."""
 
@@ -223,6 +226,7 @@ class Connections:
         self._credentials = target.credentials
         self._forwarder = target.forwarding.operator if target.forwarding else None
         self._check_keys_at = 0.0
+        self._wake_at = NEVER
         self._shared_context = _acquire_context()
         self._context = self._shared_context.context
         # Dropped at the first successful connection.
@@ -298,7 +302,8 @@ class Connections:
         if self._is_closed:
             return NEVER
         now = time.monotonic()
-        return now if self._backlogged else self.router.due(now)
+        due = now if self._backlogged else self.router.due(now)
+        return due if self._wake_at == NEVER else min(due, self._wake_at)
 
     def error(
         self, make_error: ErrorFactory, outcome: Failed | Unknown, request: AnyRequest
@@ -371,6 +376,7 @@ class Connections:
     def _check_keys(self, now: float) -> None:
         """Drop the connections whose key was retired, and find the key that each server has."""
         self._check_keys_at = now + RELOAD_S
+        self._wake_at = now + RETIREMENT_CHECK_S if len(self._encryption.public_keys) > 1 else NEVER
         for endpoint, connection in list(self._by_endpoint.items()):
             trusted, spare = self._encryption.server_keys(endpoint), self._spares.get(endpoint)
             if spare and (connection.is_up or spare.server_key not in trusted):

@@ -181,9 +181,7 @@ def _take_step(
     current, review = read_key(cluster.data), None
     if Stage.of(current.generation + 1) is stage:
         for name in () if force else rotation.check_next_step(cluster, current):
-            warn(
-                f"{name} is unreachable. If it is yours and should rejoin, {rotation.INSTALL_ADVICE}"
-            )
+            warn(f"{name} is unreachable. If you want it to rejoin, {rotation.INSTALL_ADVICE}")
         if stage is Stage.RETIRED:
             review = _review(cluster, current, force=force)
         if not is_confirmed:

@@ -134,8 +134,10 @@ def main(introduce: str, finish: str) -> None:
 
         with repeating(etcd.put), repeating(partial(operator.increment, "local")) as local:
             shell(introduce)
-            shop = stack.enter_context(Clerk(HOSTS, login="shop.key", timeout=DEADLINE_S))
-            with repeating(partial(shop.increment, "shop/remote")) as remote:
+            with (
+                Clerk(HOSTS, login="shop.key", timeout=DEADLINE_S) as shop,
+                repeating(partial(shop.increment, "shop/remote")) as remote,
+            ):
                 review = shell(finish)
 
         for results in (local, remote):
@@ -144,7 +146,10 @@ def main(introduce: str, finish: str) -> None:
         assert f"{THIEF}:7101" in review
         assert "\nann " in review
         assert not any(stolen_logins())
-        until(lambda: not any(map(is_connected, sockets)), what="the old connections are closed")
+        until(lambda: not any(map(is_connected, sockets)), ok=True)
+        assert not (connected := [each.last_endpoint for each in sockets if is_connected(each)]), (
+            connected
+        )
         for target, keys in targets.items():
             with closing(ConnectionAttempt(context, target, keys.public)) as attempt:
                 assert until(attempt.fault) is ErrorCode.HUNG_UP

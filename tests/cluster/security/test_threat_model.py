@@ -32,7 +32,7 @@ def operator(shared_cluster):
 def test_a_user_who_may_read_all_keys_cannot_list_users(operator):
     secret = operator.admin.add_user("ann", roles=["reader"])
     with operator.as_user(Credentials("ann", secret=secret)) as ann:
-        assert ann.get("key") is None
+        assert ann.count() == 0
         with pytest.raises(PermissionDenied):
             ann.admin.users()
 
