@@ -38,7 +38,7 @@ async def serve(listener: socket.socket, target: Target, on_ready: Callable[[str
     token, stopped = secrets.token_urlsafe(), asyncio.Event()
     for number in (signal.SIGINT, signal.SIGTERM):
         asyncio.get_running_loop().add_signal_handler(number, stopped.set)
-    with closing(Page(PageSettings(config, None, None), cluster_id, target, token)) as page:
+    with closing(Page(PageSettings(config, None, None), cluster_id, target, lambda: token)) as page:
         proxy = _Proxy(page, token, allowed_hosts(host, port))
         await asyncio.start_server(HttpServer(proxy.handle, BODY_BYTES_MAX).serve, sock=listener)
         on_ready(f"http://{join_endpoint(host, port)}/{token}/")

@@ -9,10 +9,12 @@ import zmq
 from kvorum import Clerk
 from kvorum.actors.net import keys
 from kvorum.actors.net.keys import FILE, follow_key, import_key, make_key, read_key, replace_key
+from kvorum.client import Target
 from kvorum.config import ConfigError
 from kvorum.kv.clerk import op
+from kvorum.kv.clerk.login import Forwarding
 from kvorum.messages.access import operator_secret
-from kvorum.messages.client import ErrorResponse, Login, ReadRequest
+from kvorum.messages.client import ErrorResponse, Forward, Login, ReadRequest
 from kvorum.messages.client_codec import decode_request, encode
 from kvorum.messages.errors import ErrorCode
 
@@ -67,13 +69,16 @@ def test_an_impostor_with_the_old_key_never_receives_the_new_login(generations, 
         impostor.setsockopt(zmq.CURVE_SECRETKEY, keys.client_port_keys(old).secret)
         impostor.setsockopt(zmq.RCVTIMEO, 30_000)
         port = impostor.bind_to_random_port("tcp://127.0.0.1")
-        with Clerk(f"127.0.0.1:{port}", login=login, public_key=both, timeout=30) as clerk:
+        gateway = Target([f"127.0.0.1:{port}"], login, forwarding=Forwarding(login))
+        with Clerk(gateway, public_key=both, timeout=30) as clerk:
             clerk.submit(op.get("key"))
-            request = None
+            request, secrets = None, set()
             while not isinstance(request, Login):
                 client, frame = impostor.recv_multipart()
                 if isinstance(request := decode_request(frame), ReadRequest):
                     demand = ErrorResponse(0, request.request_id, ErrorCode.UNAUTHENTICATED, "")
                     impostor.send_multipart([client, encode(demand)])
+                elif isinstance(request, (Login, Forward)):
+                    secrets.add(request.secret)
 
-    assert request.secret == ("00" if generation == 3 else operator_secret(old.secret).hex())
+    assert secrets == {"00" if generation == 3 else operator_secret(old.secret).hex()}

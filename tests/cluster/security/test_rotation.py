@@ -7,6 +7,7 @@ from functools import partial
 import pytest
 
 from kvorum import Clerk
+from kvorum.actors.host.audit import AuditReader
 from kvorum.actors.net.keys import FILE, follow_key, read_key
 from kvorum.actors.process import REFUSED
 from kvorum.cli.kvorum import main as launcher
@@ -61,6 +62,12 @@ def test_a_node_that_misses_steps_blocks_them_or_is_shut_out_until_it_gets_the_k
         cluster.kill(2)
         assert clerk.increment("count") == 3
 
+    actions = [record["action"] for record in AuditReader(here).new_records()]
+    assert [each for each in actions if each.startswith("key.")] == [
+        "key.introduce",
+        "key.switch",
+        "key.retire",
+    ]
     assert "cannot replace" in key(f"install {thief / FILE}", code=2)
     shutil.copy(thief / FILE, here)
     cluster.start(2)

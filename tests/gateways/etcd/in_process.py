@@ -23,8 +23,8 @@ TIMEOUT_S = 60
 class Gateway:
     """The methods of one gateway, and a native clerk for the same cluster."""
 
-    def __init__(self, api: Api, clerk: AsyncClerk) -> None:
-        self.api, self.clerk = api, clerk
+    def __init__(self, api: Api, clerk: AsyncClerk, directory: Path) -> None:
+        self.api, self.clerk, self.directory = api, clerk, directory
         self._methods = {(type(method), method.request): method.handler for method in api.methods}
 
     async def call(self, request: Message, token: str = "", common_name: str = "") -> Any:  # noqa: ANN401
@@ -80,7 +80,7 @@ def run(
             ) as api,
             asyncio.timeout(TIMEOUT_S),
         ):
-            await scenario(Gateway(api, clerk))
+            await scenario(Gateway(api, clerk, cluster.directory))
 
     with Cluster(1, config=config) as cluster:
         uvloop.run(main(cluster))

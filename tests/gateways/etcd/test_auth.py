@@ -5,10 +5,12 @@ import time
 
 import pytest
 
+from kvorum.cluster.rotation import advance_unchecked, has_key
 from kvorum.gateways.etcd.protobuf import authpb_pb2
 from kvorum.gateways.etcd.protobuf import etcdserverpb_pb2 as pb
 from kvorum.gateways.etcd.services import callers, tokens
 from kvorum.gateways.etcd.services.tokens import IDLE_S, Tokens
+from tests.cluster.harness.cluster import POLL_INTERVAL_S, pause
 from tests.gateways.etcd.in_process import Gateway, run
 
 WRITE_A = authpb_pb2.Permission(permType=authpb_pb2.Permission.WRITE, key=b"a", range_end=b"b")
@@ -118,10 +120,25 @@ async def identify_user(gateway: Gateway) -> None:
         assert await gateway.error(other, **identity) == "permission denied"
     assert await gateway.error(pb.PutRequest(key=b"a1"), common_name="eve") == "invalid auth token"
     assert await gateway.error(pb.PutRequest(key=b"a1")) == "user name is empty"
+    await rotate_key(gateway, ann)
+
+
+async def rotate_key(gateway: Gateway, token: str) -> None:
+    """Check that a certificate survives a rotation, and that an earlier token does not."""
+    put, (node,) = pb.PutRequest(key=b"a1"), gateway.clerk.target.endpoints
+    for _ in range(3):
+        await gateway.call(put, token)
+        key = advance_unchecked(gateway.directory)
+        while not has_key((await gateway.clerk.admin.statuses([node]))[node], key):
+            await asyncio.to_thread(pause, POLL_INTERVAL_S)
+        await gateway.call(put, common_name="ann")
+    assert await gateway.error(put, token) == "invalid auth token"
 
 
 @pytest.mark.parametrize("scenario", [enable_and_disable, identify_user])
-def test_users_and_roles_behave_as_in_etcd(scenario):
+def test_users_and_roles_behave_as_in_etcd(scenario, monkeypatch):
+    monkeypatch.setattr("kvorum.actors.net.keys.RELOAD_S", 0)
+    monkeypatch.setattr(callers, "SECRETS_CHECK_S", 0)
     run(scenario)
 
 
