@@ -21,7 +21,7 @@ from ...cluster.handle import ClusterHandle, Selector
 from ...cluster.operations import check_directory
 from ...config import ConfigError
 from ..commands import Group
-from ..output import format_table, print_json, report, wants_json, warn
+from ..output import format_table, report, wants_json, warn
 from .actions import select_local
 from .selection import cluster_options
 
@@ -185,9 +185,8 @@ def _take_step(
         if stage is Stage.RETIRED:
             review = _review(cluster, current, force=force)
         if not is_confirmed:
-            if wants_json():
-                print_json({"done": False, "review": review})
-            raise ConfigError("if you recognize all members and users, add --yes to confirm")
+            message = "Nothing was retired. If you recognize all members and users, add --yes."
+            report(message, done=False, review=review)
         current = current.advanced()
     elif current.stage is not stage or not current.generation:
         if current.stage is Stage.RETIRED:

@@ -82,7 +82,7 @@ class PageServer:
         config, node, _ = settings
         assert node is not None
         key = follow_key(config.data_directory)
-        self._token = lambda: page_token(key.current().secret, node.name)
+        self._token: Callable[[], str] = lambda: page_token(key.current().secret, node.name)
         self._hosts = allowed_hosts(node.host, config.ports(node)["web"])
         self._hosts |= allowed_hosts(*config.listen_address(node, "web"))
         self._has_page = config.has_page(node)

@@ -52,7 +52,7 @@ def test_a_node_that_misses_steps_blocks_them_or_is_shut_out_until_it_gets_the_k
         assert "could cost a quorum" in key("retire --yes", code=2)
         cluster.start(2)
         assert clerk.increment("count") == 2
-        assert "add --yes" in key("retire --force", code=2)
+        assert "add --yes" in key("retire --force", code=1)
         assert read_key(here).other
         key("retire --yes")
 
