@@ -45,6 +45,7 @@ def filled(make_cluster, nodes=3):
             return min(each.truncated_index for each in cluster.statuses().values()) > index
 
         until(is_compacted)
+    cluster.caught_up()  # the snapshot of a lagging node would be too old for a repair
     return cluster
 
 
