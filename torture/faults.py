@@ -16,6 +16,7 @@ from typing import BinaryIO, NamedTuple
 
 from ..backup.file import BackupError
 from ..client import KvorumError
+from ..cluster.rotation import advance_unchecked, has_key
 from .audit import Audit
 from .bank import restore_backup
 from .clients import VALUE_PATTERN, Client
@@ -233,6 +234,26 @@ async def permissions(nemesis: Nemesis) -> str:
     return f"revoked and granted the role of {GUEST}"
 
 
+async def rotate_key(nemesis: Nemesis) -> str:
+    """Rotate the cluster key, and kill a node during one of the steps."""
+    testbed, name = nemesis.testbed, await nemesis.pick_node()
+    steps = ("introduce", "switch", "retire")
+    fatal_step = nemesis.rng.choice(steps)
+
+    async def have_all_followed() -> bool:
+        statuses = await testbed.admin.statuses(testbed.target(USER).endpoints)
+        return all(has_key(status, key) for status in statuses.values())
+
+    for step in steps:
+        key = advance_unchecked(testbed.directory)
+        if step == fatal_step:
+            await asyncio.sleep(nemesis.rng.random())
+            await testbed.kill(name)
+            testbed.start(name)
+        await until(have_all_followed, f"generation {key.generation} of the cluster key")
+    return f"killed {name} during the {fatal_step} step"
+
+
 async def _make_leader(testbed: Testbed, name: str) -> None:
     """Transfer the leadership of the system region to a node, and that of one other region."""
     admin, node_id = testbed.admin, testbed.config.node(name).node_id
@@ -296,4 +317,5 @@ FAULTS = {
     "disrupt-split": FaultKind(partial(disrupt, split), "sharded"),
     "disrupt-move": FaultKind(partial(disrupt, move), "sharded"),
     "permissions": FaultKind(permissions, "auth"),
+    "rotate-key": FaultKind(rotate_key, "auth"),
 }

@@ -11,13 +11,11 @@ import uvloop
 from google.protobuf.message import Message
 
 from kvorum import AsyncClerk, Cluster
-from kvorum.actors.net.keys import read_key
-from kvorum.client import Credentials
+from kvorum.actors.net.keys import follow_key
 from kvorum.config import local_nodes
 from kvorum.gateways.etcd.calls import Api, CallFailed, Context, StreamMethod, UnaryMethod
 from kvorum.gateways.etcd.composite import parsed
 from kvorum.gateways.etcd.services.table import serving
-from kvorum.messages.access import operator_secret
 
 TIMEOUT_S = 60
 
@@ -25,8 +23,8 @@ TIMEOUT_S = 60
 class Gateway:
     """The methods of one gateway, and a native clerk for the same cluster."""
 
-    def __init__(self, api: Api, clerk: AsyncClerk) -> None:
-        self.api, self.clerk = api, clerk
+    def __init__(self, api: Api, clerk: AsyncClerk, directory: Path) -> None:
+        self.api, self.clerk, self.directory = api, clerk, directory
         self._methods = {(type(method), method.request): method.handler for method in api.methods}
 
     async def call(self, request: Message, token: str = "", common_name: str = "") -> Any:  # noqa: ANN401
@@ -71,7 +69,7 @@ def run(
 
     async def main(cluster: Cluster) -> None:
         (node,) = local_nodes(int(cluster.endpoints[0].rpartition(":")[2]) - 1, 1)
-        operator = Credentials(secret=operator_secret(read_key(cluster.directory).secret))
+        operator = follow_key(cluster.directory).operator()
         async with (
             AsyncClerk(cluster.endpoints, login=operator) as clerk,
             serving(
@@ -82,7 +80,7 @@ def run(
             ) as api,
             asyncio.timeout(TIMEOUT_S),
         ):
-            await scenario(Gateway(api, clerk))
+            await scenario(Gateway(api, clerk, cluster.directory))
 
     with Cluster(1, config=config) as cluster:
         uvloop.run(main(cluster))
