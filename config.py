@@ -171,12 +171,13 @@ class StorageSettings(Struct, frozen=True):
 
 
 class RegionSettings(Struct, frozen=True):
-    """How the regions of sharded spaces are split, repaired and balanced."""
+    """How the regions of sharded spaces are split, merged, repaired and balanced."""
 
     region_bytes_max: Window = 256 * MIB
     region_load_max: EntryCount = 5_000
     store_timeout_ms: Annotated[int, Meta(ge=100, le=10**12)] = 600_000
     balance: bool = True
+    merge_idle_ms: Annotated[int, Meta(ge=0, le=10**12)] = 120_000
 
 
 class QuotaSettings(Struct, frozen=True):

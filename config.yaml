@@ -59,6 +59,7 @@ regions:  # only for sharded spaces; see docs/scaling.md
   region_load_max: 5000        # ... or that serves more operations per second for 10 s; 0: never
   store_timeout_ms: 600000     # replace the peers of a node that has been down for this long
   balance: true                # move peers and leaders to even out the nodes
+  merge_idle_ms: 120000        # merge small neighbors that have been idle for this long; 0: never
 
 quotas:  # 0: no quota; exceeding one fails with QuotaExceeded; see docs/security.md
   bytes_per_space: 0    # total size of a space's current keys and values

@@ -197,11 +197,13 @@ class Backup:
         """Yield the keys of a sharded space, and save its layout for the backup's summary.
 
         The saved layout is the region boundaries and the highest revision of any region. Each
-        region is read at a single revision, even if it splits during the backup.
+        region is read at a single revision, even if it splits or merges during the backup.
         """
         regions = self._unread[name]
+        kept = {each.start for each in clerk.admin.regions(name) if each.is_start_kept}
         self._sharded[name] = self._sharded[name]._replace(
             boundaries=tuple(region.start for region in regions)[1:],
+            automatic=tuple(region.start for region in regions if region.start not in kept),
             revision=max(region.revision for region in regions),
         )
         while regions:

@@ -72,6 +72,7 @@ class ShardingSummary(NamedTuple):
     splittable: bool
     boundaries: tuple[bytes, ...] = ()  # where each region but the first starts, in key order
     revision: int = 0  # the highest revision at which any of the regions was read
+    automatic: tuple[bytes, ...] = ()  # the boundaries that no operator chose
 
 
 class SpaceSummary(NamedTuple):
@@ -253,7 +254,7 @@ class BackupReader:
 
 def _decode_space(fields: tuple[Any, ...]) -> SpaceSummary:
     space = SpaceSummary(*fields)
-    return space._replace(sharding=space.sharding and ShardingSummary._make(space.sharding))
+    return space._replace(sharding=space.sharding and ShardingSummary(*space.sharding))
 
 
 def _crc(kind: int, payload: bytes) -> int:

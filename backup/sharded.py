@@ -107,9 +107,10 @@ class ShardedRestore:
             on_progress(len(block.items))
 
     def _split(self) -> None:
+        automatic = set(self._sharding.automatic)
         try:
             for key in _middle_first(self._sharding.boundaries):
-                self._clerk.admin.split_region(self.name, key)
+                self._clerk.admin.split_region(self.name, key, keep=key not in automatic)
         except NotApplied as error:
             # A smaller cluster may reach its limit of peers. Restore into fewer regions then.
             if error.code is not ErrorCode.TOO_MANY_PEERS:

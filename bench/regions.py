@@ -1,4 +1,4 @@
-"""Benchmarks sharding: region splits, CPU use per node, rebalancing and idle regions."""
+"""Benchmarks sharding: splits, merges, CPU use per node, rebalancing and idle regions."""
 
 import argparse
 import os
@@ -65,6 +65,50 @@ def split_pause(config: Path, rounds: int) -> None:
                 split_s = time.monotonic() - started
                 time.sleep(1)
         print(f"split of 256 MiB: took {split_s:.1f} s, longest write {max(latencies):.3f} s")
+
+
+def merge_pause(config: Path, rounds: int, mib: int = 32) -> None:
+    """Measure how long writes stall while two regions merge. All of their keys have a TTL."""
+    for _ in range(rounds):
+        with Cluster(3, config=config) as cluster, cluster.clerk(TIMEOUT_S) as clerk:
+            _fill(_create(clerk, 2), 2 * mib * 2**20, 1_024, ttl=3_600)
+            time.sleep(6)  # until the fill has been flushed
+            left, right = clerk.admin.regions(SPACE)
+            with _writers(cluster.clerk, [0, SHARDS - 1]) as latencies:
+                started = time.monotonic()
+                clerk.admin.merge_regions(left.id, right.id)
+                merge_s = time.monotonic() - started
+                time.sleep(1)
+        print(f"merge of 2 x {mib} MiB: took {merge_s:.1f} s, longest write {max(latencies):.3f} s")
+
+
+def expired_regions(config: Path, _rounds: int, count: int = 100) -> None:
+    """Measure how soon `count` regions that split by size merge again once their keys expire.
+
+    Only the size limit differs from the default settings.
+    """
+    config, limit_kib = config.with_name("small.yaml"), 64
+    config.write_text(f"regions: {{region_bytes_max: {limit_kib * 1_024}}}")
+    with Cluster(3, config=config) as cluster, cluster.clerk(TIMEOUT_S) as clerk:
+        space, peers = _create(clerk, 1), [0]
+
+        def serving() -> int:
+            time.sleep(1)
+            regions = clerk.admin.regions(SPACE, include_sealed=True)
+            peers.append(len(regions))
+            return sum(region.is_serving for region in regions)
+
+        keys = [_key(shard) for shard in range(count * limit_kib)]
+        space.batch(op.put(key, bytes(1_024)) for key in keys)
+        until(lambda: serving() >= count, "the regions have split", SETTLE_S)
+        space.batch(op.expire(key, 1) for key in keys)
+        until(lambda: not space.count(), "the keys have expired", SETTLE_S)
+        started, before = time.monotonic(), serving()
+        until(lambda: serving() <= 3, "the regions have merged", SETTLE_S)
+        print(
+            f"{before} expired regions: at most 3 after {time.monotonic() - started:.0f} s,"
+            f" with up to {max(peers)} peers per store"
+        )
 
 
 def cpu_per_put(config: Path, rounds: int) -> None:
@@ -153,6 +197,8 @@ def idle_regions(config: Path, _rounds: int) -> None:
 
 ROWS: dict[str, Callable[[Path, int], None]] = {
     "split": split_pause,
+    "merge": merge_pause,
+    "shrink": expired_regions,
     "cpu": cpu_per_put,
     "add": added_store,
     "idle": idle_regions,
@@ -196,11 +242,12 @@ def _settle(clerk: Clerk, nodes: int = 0) -> tuple[list[RegionInfo], float]:
     return until(poll, "the regions have settled", SETTLE_S), since
 
 
-def _fill(space: Clerk, size: int, value_bytes: int) -> None:
+def _fill(space: Clerk, size: int, value_bytes: int, ttl: float | None = None) -> None:
     random = Random(0)
     for number in range(-(-size // (SHARDS * value_bytes))):
         space.batch(
-            op.put(_key(shard, number), random.randbytes(value_bytes)) for shard in range(SHARDS)
+            op.put(_key(shard, number), random.randbytes(value_bytes), ttl=ttl)
+            for shard in range(SHARDS)
         )
 
 

@@ -12,7 +12,13 @@ from ..actors.clerk.connections import Target
 from ..kv.clerk import op
 from ..kv.clerk.admin import NodeRequest
 from ..kv.clerk.op import Consistency, Request, Text
-from ..kv.commands.regions import MovePeer, RecoverRegion, SetRegionLeader, SplitRegion
+from ..kv.commands.regions import (
+    MergeRegions,
+    MovePeer,
+    RecoverRegion,
+    SetRegionLeader,
+    SplitRegion,
+)
 from ..messages.access import (
     AUTH_ENABLED,
     ROLE_PREFIX,
@@ -52,7 +58,7 @@ from ..messages.codec import INTEGER_MAX
 from ..messages.errors import ErrorCode
 from ..messages.meta import Alarm
 from ..messages.peer import SYSTEM_REGION
-from ..messages.regions import REPORT_NUMBERS, PeerReport, RegionRecord, ShardedSpace
+from ..messages.regions import REPORT_NUMBERS, Boundary, PeerReport, RegionRecord, ShardedSpace
 from .async_link import AsyncLinked
 from .auth import Access, UserInfo, fingerprint_of, make_permission, new_salt, new_secret
 from .errors import (
@@ -334,27 +340,17 @@ class AsyncAdmin(AsyncLinked):
         Args:
             space: The name of the space. By default, all spaces that the user may access.
             include_sealed: Also list the regions that are not serving: old regions that are kept
-                after a split for their history, and new regions whose split has not finished.
+                for their history, and new regions whose split or merge has not finished.
             consistency: With "stale", any node can list the regions, even without a quorum.
             timeout: How long to wait for each page of the list, in seconds.
         """
-        spaces: dict[bytes, ShardedSpace] = {}
-        records: list[RegionRecord] = []
-        has_more = True
-        while has_more:
-            after = records[-1].id if records else 0
-            page = await self._call(
-                op.regions(space, after, consistency=consistency, timeout=timeout)
-            )
-            spaces |= {each.name: each for each in page.spaces}
-            records += page.regions
-            has_more = page.has_more
+        spaces, records = await self._catalog(space, consistency, timeout)
         reports = await self._peer_reports({peer.node for each in records for peer in each.peers})
         regions = [describe_region(record, spaces[record.space], reports) for record in records]
         listed = [
             each
             for each in regions
-            if include_sealed or each.is_serving or not (each.parent or each.children)
+            if include_sealed or each.is_serving or not (each.parents or each.children)
         ]
         return sorted(listed, key=lambda region: (region.space, region.start, region.id))
 
@@ -369,12 +365,13 @@ class AsyncAdmin(AsyncLinked):
         return _peer_reports(response)
 
     async def split_region(
-        self, space: Text, key: Text, *, timeout: float = REGION_TIMEOUT_S
+        self, space: Text, key: Text, *, keep: bool = True, timeout: float = REGION_TIMEOUT_S
     ) -> bool:
         """Split the region that holds `key` in two, and wait until the split is complete.
 
         The second region starts at the shard key of `key`: its prefix through the space's first
-        shard separator, such as `user1/`, or the whole key if it contains no separator.
+        shard separator, such as `user1/`, or the whole key if it contains no separator. With
+        `keep`, automatic merging never removes this boundary, even if it existed before.
 
         Returns:
             True, or False if there already was a region boundary at that point.
@@ -385,7 +382,7 @@ class AsyncAdmin(AsyncLinked):
             OutcomeUnknown: The split has not finished after `timeout` seconds. It continues.
         """
         deadline, name = time.monotonic() + timeout, op.space_name(space)
-        command = SplitRegion(name, op.encode_key(key))
+        command = SplitRegion(name, op.encode_key(key), is_automatic=int(not keep))
         is_new = False
         while True:  # a split is abandoned if a peer fails before the region is sealed
             is_new |= await self._change_region(Request(command), deadline)
@@ -399,6 +396,38 @@ class AsyncAdmin(AsyncLinked):
             if any(each.start == start and each.is_serving and each.leader for each in regions):
                 return is_new
             await self._pause(deadline, "the split")
+
+    async def merge_regions(
+        self, first: int, second: int, *, timeout: float = REGION_TIMEOUT_S
+    ) -> int:
+        """Merge two neighboring regions, and return the new region's ID once it serves requests.
+
+        If they are on different nodes, the smaller one is moved first. A result that exceeds the
+        size or load limit is split again.
+
+        Raises:
+            InvalidRequest: The regions are not neighbors in one space.
+            NotApplied: A region no longer exists, or a split at their boundary cancelled the merge.
+            OutcomeUnknown: The merge has not finished after `timeout` seconds, for example because
+                one of the regions' nodes is down. It continues.
+        """
+        deadline = time.monotonic() + timeout
+        _, records = await self._catalog("")
+        space = next((each.space for each in records if each.id == first), b"")
+        key: bytes = await self._change_region(Request(MergeRegions(first, second)), deadline)
+        while True:
+            _, records = await self._catalog(space)
+            newer = (each for each in records if each.id > max(first, second))
+            merged = next((e for e in newer if e.start < key and (not e.end or key < e.end)), None)
+            if merged:
+                info = await self._region(merged.id)
+                if merged.children or (info and info.is_serving and info.leader):
+                    return merged.id
+            elif all(
+                each.boundary is not Boundary.UNWANTED for each in records if each.start == key
+            ):
+                raise NotApplied("the merge was cancelled by a split, or its space was dropped")
+            await self._pause(deadline, "the merge")
 
     async def move_region(
         self, region: int, source: Node, target: Node, *, timeout: float = REGION_TIMEOUT_S
@@ -453,7 +482,7 @@ class AsyncAdmin(AsyncLinked):
         Raises:
             NotApplied: The region does not exist, or has no peer on the node.
             OutcomeUnknown: The node is not the leader after `timeout` seconds, or is down. Also
-                raised if the region was split or deleted during the transfer.
+                raised if the region was replaced or deleted during the transfer.
         """
         deadline = time.monotonic() + timeout
         command = SetRegionLeader(region, 0, await self._node_id(node))
@@ -516,6 +545,25 @@ class AsyncAdmin(AsyncLinked):
         while (info := await self._region(successor)) and not (info.is_serving and info.leader):
             await self._pause(deadline, "the recovery")
         return successor
+
+    async def _catalog(
+        self,
+        space: Text,
+        consistency: op.Consistency = "linearizable",
+        timeout: float | None = None,
+    ) -> tuple[dict[bytes, ShardedSpace], list[RegionRecord]]:
+        spaces: dict[bytes, ShardedSpace] = {}
+        records: list[RegionRecord] = []
+        has_more = True
+        while has_more:
+            after = records[-1].id if records else 0
+            page = await self._call(
+                op.regions(space, after, consistency=consistency, timeout=timeout)
+            )
+            spaces |= {each.name: each for each in page.spaces}
+            records += page.regions
+            has_more = page.has_more
+        return spaces, records
 
     async def _silent_members(self, regions: list[RegionInfo]) -> list[int]:
         """Return the IDs of the regions' nodes that neither respond nor have been removed."""

@@ -254,6 +254,7 @@ EXCEPTIONS: dict[ErrorCode, type[NotApplied]] = {
     ErrorCode.LEASE_UNSUPPORTED: InvalidRequest,
     ErrorCode.INVALID_MOVE: InvalidRequest,
     ErrorCode.NOT_SPLITTABLE: InvalidRequest,
+    ErrorCode.NOT_ADJACENT: InvalidRequest,
     ErrorCode.TOO_MANY_PEERS: TooLarge,
     ErrorCode.REGION_BUSY: RegionBusy,
     ErrorCode.QUORUM_AT_RISK: MembershipRejected,

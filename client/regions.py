@@ -14,6 +14,7 @@ from ..messages.regions import (
     LEADS,
     SEALED,
     VOTES,
+    Boundary,
     PeerReport,
     RegionPeer,
     RegionRecord,
@@ -53,9 +54,9 @@ class RegionInfo(NamedTuple):
         space: The name of its space.
         start: The start of its key range, inclusive.
         end: The exclusive end of its range, or b"" if it is the last region of its space.
-        state: "pending" (being created), "active", "splitting" (copying its keys to the regions
-            that will replace it), "sealing" (being closed to writes) or "sealed" (closed to writes,
-            and serving only past revisions).
+        state: "pending" (being created), "active", "splitting" or "merging" (copying its keys to
+            the regions that will replace it), "sealing" (being closed to writes) or "sealed"
+            (closed to writes, and serving only past revisions).
         leader: The ID of the node that leads it, or 0 if no responding node does.
         preferred_leader: The ID of the node that should lead it.
         peers: Its replicas.
@@ -66,8 +67,10 @@ class RegionInfo(NamedTuple):
         is_hot: Whether its load has exceeded `region_load_max` for a while.
         is_indivisible: Whether it exceeds `region_bytes_max` but cannot be split, because all its
             keys have the same shard key (the key prefix that keeps keys in one region).
-        parent: The ID of the region from which it was split, or 0.
-        children: The IDs of the regions into which it is split.
+        parents: The IDs of the regions that it replaces: one after a split, two after a merge.
+        children: The IDs of the regions that replace it.
+        is_merged: Whether it is being replaced, or has been, because of a merge.
+        is_start_kept: Whether automatic merging leaves its start alone, as after a manual split.
     """
 
     id: int
@@ -84,15 +87,17 @@ class RegionInfo(NamedTuple):
     load: int
     is_hot: bool
     is_indivisible: bool
-    parent: int
+    parents: tuple[int, ...]
     children: tuple[int, ...]
+    is_merged: bool = False
+    is_start_kept: bool = True
 
     @property
     def is_serving(self) -> bool:
         """Whether the region currently serves its key range.
 
         This is False in the states "pending" (not started yet) and "sealed" (closed to writes
-        because it was split or its space was dropped).
+        because it was replaced or its space was dropped).
         """
         return self.state not in ("pending", "sealed")
 
@@ -126,11 +131,11 @@ def survivors(region: RegionInfo) -> list[int]:
 
 
 def descendants(regions: Sequence[RegionInfo], region: int) -> list[RegionInfo]:
-    """Return the regions that replace `region` after any number of splits and recoveries."""
+    """Return the regions that replace `region` after splits, merges and recoveries."""
     by_id = {each.id: each for each in regions}
     family = [by_id[region]] if region in by_id else []
     for member in family:
-        family += filter(None, map(by_id.get, member.children))
+        family += [each for each in map(by_id.get, member.children) if each and each not in family]
     return family[1:]
 
 
@@ -143,7 +148,8 @@ def pending_successor(regions: Sequence[RegionInfo], region: int, node: int) -> 
     """Return the ID of the region that a recovery of `region` is building on `node`, or 0."""
     successors = descendants(regions, region)
     is_building = [each.peers for each in successors] == [(PeerInfo(node, "down"),)]
-    return successors[0].id if is_building else 0
+    is_merged = any(each.is_merged for each in regions if each.id == region)
+    return successors[0].id if is_building and not is_merged else 0
 
 
 def recovery_refusal(regions: Sequence[RegionInfo], region: int, *, is_empty: bool) -> str:
@@ -169,12 +175,13 @@ def describe_region(
     term = max((report.term for report in own), default=0)
     leader = next((each for each in own if each.flags & LEADS and each.term == term), None)
     best = leader or max(own, key=lambda each: each.applied_index, default=PeerReport(0, 0, 0))
+    is_merging = record.merge_lag and record.state is RegionState.SPLITTING
     return RegionInfo(
         record.id,
         record.space.decode(errors="replace"),
         record.start,
         record.end,
-        record.state.name.lower(),
+        "merging" if is_merging else record.state.name.lower(),
         leader.leader if leader else 0,
         record.preferred_leader,
         tuple(_describe_peer(peer, reports.get(peer.id)) for peer in record.peers),
@@ -184,8 +191,10 @@ def describe_region(
         best.load,
         bool(best.flags & HOT),
         bool(best.flags & INDIVISIBLE),
-        record.parent,
+        record.parents,
         record.children,
+        record.merge_lag is not None,
+        record.boundary is Boundary.CHOSEN,
     )
 
 

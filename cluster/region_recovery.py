@@ -23,15 +23,20 @@ def surviving_ancestor(regions: RegionMap, region: RegionInfo) -> RegionInfo | N
     A node can have a replica of a parent but of none of its children, if it was down during the
     split or the children have since moved. The parent must then be recovered instead.
     """
-    return next(filter(survivors, _recoverable_ancestors(regions, region)), None)
+    ancestors = list(filter(survivors, _recoverable_ancestors(regions, region)))
+    # Of the two parents of a merge, only one may be what the child is waiting for.
+    nearest = [each for each in ancestors if each.children == ancestors[0].children]
+    return max(nearest, key=lambda each: needs_recovery(regions, each), default=None)
 
 
 def _recoverable_ancestors(regions: RegionMap, region: RegionInfo) -> list[RegionInfo]:
     """Return the ancestors whose recovery would discard no running replica, nearest first."""
-    parent = regions.find(region.parent) if region.parent else None
-    if parent is None or survives_in_descendants(regions.regions, parent.id):
-        return []
-    return [parent, *_recoverable_ancestors(regions, parent)]
+    family = [region]
+    for member in family:
+        for parent in filter(None, map(regions.find, member.parents)):
+            if parent not in family and not survives_in_descendants(regions.regions, parent.id):
+                family.append(parent)
+    return family[1:]
 
 
 def recovery_obstacle(regions: RegionMap, region: RegionInfo, node: int, *, is_empty: bool) -> str:
@@ -84,7 +89,7 @@ def needs_recovery(regions: RegionMap, region: RegionInfo) -> bool:
     if waiting_nodes.isdisjoint(survivors(region)):
         return True
     # The catalog drops a sealed region's lost peers, but its Raft group still counts their votes.
-    was_recovered = len(region.children) == 1
+    was_recovered = len(region.children) == 1 and not region.is_merged
     voters = 1 if was_recovered else max(len(region.peers), region.replicas)
     return not region.leader and 2 * sum(peer.votes for peer in region.peers) <= voters
 

@@ -88,7 +88,7 @@ class RegionMap(NamedTuple):
 
 
 def _is_related(region: RegionInfo) -> bool:
-    return bool(region.parent or region.children or region.state == "sealed")
+    return bool(region.parents or region.children or region.state == "sealed")
 
 
 def has_lost_quorum(region: RegionInfo) -> bool:

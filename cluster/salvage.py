@@ -75,9 +75,12 @@ def plan_regions(catalog: RegionCatalog, node: int, intact: Container[int]) -> R
     def own_peer(record: RegionRecord) -> int:
         return max((peer.id for peer in record.peers if peer.id in intact), default=0)
 
-    for region in catalog.regions:  # parents come before their children
+    # Parents come before their children. Keeping one parent of a merge makes the other serve again,
+    # which the second pass handles.
+    for region in [*catalog.regions, *catalog.regions]:
         record = editor.catalog.regions.get(region)
-        if record is None or record.state is RegionState.PENDING:
+        is_decided = any(each.id == region for each in (*plan.kept, *plan.lost))
+        if record is None or record.state is RegionState.PENDING or is_decided:
             continue
         children = list(filter(None, map(editor.catalog.regions.get, record.children)))
         if record.state is RegionState.SEALED:

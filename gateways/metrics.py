@@ -141,8 +141,13 @@ REGION_COUNTERS = (
         "region_splits",
     ),
     Definition(
+        "kvorum_region_merges_total",
+        "Merges completed while this node led the system region.",
+        "region_merges",
+    ),
+    Definition(
         "kvorum_region_peers_created_total",
-        "Peers created on this node, for new spaces, splits and moves.",
+        "Peers created on this node, for new spaces, splits, merges and moves.",
         "region_peers_created",
     ),
     Definition(

@@ -71,6 +71,7 @@ class ErrorCode(IntEnum):
     INVALID_MOVE = 37, "the region has no peer on the source node, or the target cannot take one"
     NOT_SPLITTABLE = 38, "only a sharded space that was created with splittable=True can be split"
     TOO_MANY_PEERS = 39, "a store hosts too many regions; add nodes"
+    NOT_ADJACENT = 52, "only two neighboring regions of the same space can be merged"
 
     # Membership changes.
     QUORUM_AT_RISK = (

@@ -298,7 +298,7 @@ class CreateState(NamedTuple):
 
 
 class ChildCopy(NamedTuple):
-    """A new region that a split creates: its ID, its local replica, and its key range."""
+    """A new region that a split or a merge creates: its ID, local replica and key range."""
 
     region: int
     peer: int
@@ -307,18 +307,25 @@ class ChildCopy(NamedTuple):
     initial: InitialState | None  # set once the parent's final state is on disk
 
 
-class CopyState(NamedTuple):
-    """Ask the StateWriter to copy the keys of `region` to `children`, the regions it splits into.
+class ParentCopy(NamedTuple):
+    """A region whose keys are copied, and how much is added to their deadlines."""
 
-    A split sends this request twice. The first is answered with `CopyPrepared` once the keys on
-    disk are copied; keys flushed later are copied too. The second is sent when `region` has stopped
-    accepting writes, and has each child's `initial` state set. It finishes the copies, and is
-    answered with a `StateCreated` for each child. Each request replaces the previous one for the
-    region.
+    region: int
+    shift_ms: int = 0
+
+
+class CopyState(NamedTuple):
+    """Ask the StateWriter to copy the keys of `parents`, led by `region`, to `children`.
+
+    A split or a merge sends this request twice. The first is answered with `CopyPrepared` once the
+    keys on disk are copied; keys flushed later are copied too. The second is sent when the parents
+    are sealed, and has each child's `initial` state set. It finishes the copies, and is answered
+    with a `StateCreated` for each child. Each request replaces the previous one for the region.
     """
 
     region: int
     children: tuple[ChildCopy, ...]
+    parents: tuple[ParentCopy, ...] = ()
 
 
 class CopyPrepared(NamedTuple):

@@ -140,7 +140,7 @@ def encode_meta(meta: Meta) -> bytes:
 def decode_meta(data: bytes) -> Meta:
     """Deserialize the state machine's metadata. The caller has already verified its checksum."""
     meta = Meta(*msgpack.unpackb(data, use_list=False, strict_map_key=False))
-    shard = meta.shard and Shard._make(meta.shard)
+    shard = meta.shard and Shard(*meta.shard)
     return meta._replace(
         spaces=tuple(map(Space._make, meta.spaces)),
         members={node: fields and MemberAddress(*fields) for node, fields in meta.members.items()},

@@ -5,7 +5,7 @@ and has a replica (a *peer*) on each of a few nodes (*stores*). The catalog list
 is kept in the cluster's main Raft group, the *system region*.
 
 A region's key range never changes. A split closes the region to writes (*seals* it), and replaces
-it with two new regions, its *children*.
+it with two new regions, its *children*. A merge replaces two *parents* with one child.
 """
 
 from collections.abc import Iterable, Mapping
@@ -37,11 +37,19 @@ SHARD_SPACE_ID = 1
 class RegionState(IntEnum):
     """The lifecycle state of a region. The numbers are part of the log and wire formats."""
 
-    PENDING = 0  # it has no peers yet, or its parent is not known to be sealed
+    PENDING = 0  # it has no peers yet, or its parents are not known to be sealed
     ACTIVE = 1
-    SPLITTING = 2  # it still serves requests, while its stores copy its keys to the children
+    SPLITTING = 2  # it still serves, while its stores copy its keys for a split or a merge
     SEALING = 3  # its leader has been told to seal it, which cannot be undone
     SEALED = 4  # it serves only its history
+
+
+class Boundary(IntEnum):
+    """Whether a region may merge with the one before it. The numbers are stored and sent."""
+
+    CHOSEN = 0  # an operator has split the space here
+    AUTOMATIC = 1  # they merge once both are small and idle
+    UNWANTED = 2  # an operator has asked to merge them
 
 
 class Sharding(NamedTuple):
@@ -140,6 +148,13 @@ def peer_id(node: int, serial: int) -> int:
     return node + serial * NODE_IDS
 
 
+class Lag(NamedTuple):
+    """Roughly how far one parent of a merge was behind the other when the merge began."""
+
+    revisions: int = 0
+    clock_ms: int = 0
+
+
 class RegionRecord(NamedTuple):
     """One region in the cluster's replicated list of regions.
 
@@ -155,11 +170,13 @@ class RegionRecord(NamedTuple):
     peers: tuple[RegionPeer, ...] = ()
     initial_peers: tuple[int, ...] = ()  # the voters with which its Raft group starts
     preferred_leader: int = 0  # the ID of the node that should lead it; Raft may elect another
-    parent: int = 0
+    parents: tuple[int, ...] = ()  # in key order
     children: tuple[int, ...] = ()
-    revision_offset: int = 0  # its first revision is the parent's last one plus this
+    revision_offset: int = 0  # its first revision is its parents' highest one plus this
     operator_generation: int = 0  # the generation after the last manual move or transfer
     is_recovering: bool = False  # it lost its quorum, and its only peer must carry on alone
+    boundary: Boundary = Boundary.CHOSEN  # at its start
+    merge_lag: Lag | None = None  # set if it is a parent in a merge
 
     @property
     def desired_peers(self) -> list[RegionPeer]:
@@ -178,7 +195,7 @@ class RegionRecord(NamedTuple):
 
     @property
     def is_changing(self) -> bool:
-        """Whether the region is being created, split or moved."""
+        """Whether the region is being created, split, merged or moved."""
         is_steady = self.state in (RegionState.ACTIVE, RegionState.SEALED)
         return not is_steady or any(peer.is_leaving for peer in self.peers)
 
@@ -205,10 +222,22 @@ class RegionCatalog(NamedTuple):
 
     def descendants(self, region: int) -> list[RegionRecord]:
         """Return the children of a region, their children, and so on."""
-        records = [self.regions[region]]
-        for record in records:
-            records += filter(None, map(self.regions.get, record.children))
-        return records[1:]
+        found = set(self.regions[region].children)
+        for record in self.regions.values():  # parents come before their children
+            if record.id in found:
+                found.update(record.children)
+        return [record for record in self.regions.values() if record.id in found]
+
+    def partners(self, record: RegionRecord) -> list[RegionRecord]:
+        """Return both parents of a region's merge in key order, or else only the region itself."""
+        if record.merge_lag is None:
+            return [record]
+        (child,) = record.children
+        return [self.regions[parent] for parent in self.regions[child].parents]
+
+    def has_older_history(self, record: RegionRecord) -> bool:
+        """Return whether a parent of a region, or of its partner in a merge, is still listed."""
+        return any(each in self.regions for one in self.partners(record) for each in one.parents)
 
     def nodes(self) -> set[int]:
         """Return the IDs of the nodes that host at least one peer."""
@@ -226,9 +255,17 @@ def decode_space(fields: Any) -> ShardedSpace:  # noqa: ANN401 - from msgpack
 
 def decode_record(fields: Any) -> RegionRecord:  # noqa: ANN401 - from msgpack
     """Rebuild a region's record from its msgpack form."""
-    record = RegionRecord._make(fields)
-    peers = tuple(map(RegionPeer._make, record.peers))
-    return record._replace(state=RegionState(record.state), peers=peers)
+    record = RegionRecord(*fields)
+    parents: Any = record.parents
+    if isinstance(parents, int):  # stored before regions could merge
+        parents = (parents,) if parents else ()
+    return record._replace(
+        state=RegionState(record.state),
+        peers=tuple(map(RegionPeer._make, record.peers)),
+        parents=parents,
+        boundary=Boundary(record.boundary),
+        merge_lag=Lag(*record.merge_lag) if record.merge_lag else None,
+    )
 
 
 def decode_catalog(fields: Any) -> RegionCatalog:  # noqa: ANN401 - from msgpack
@@ -245,7 +282,7 @@ class Shard(NamedTuple):
     """The key range of a sharded keyspace that a region holds, as stored in the region itself.
 
     It also records whether the region is sealed: permanently closed to writes, because it is being
-    split or its keyspace is being dropped.
+    split or merged, or its keyspace is being dropped.
     """
 
     space: bytes
@@ -253,13 +290,19 @@ class Shard(NamedTuple):
     end: bytes
     sharding: Sharding
     sealed_index: int = 0  # the log index at which the state became final; 0 until then
+    merged: tuple[tuple[KeyRange, int], ...] = ()  # each merged parent's range and last revision
+
+    def follows_merged_history(self, keys: KeyRange, revision: int) -> bool:
+        """Return whether the merged parents that held `keys` wrote nothing after `revision`."""
+        lasts = [last for held, last in self.merged if intersection(held, keys)]
+        return bool(lasts) and revision >= max(lasts)
 
 
 LEADS, VOTES, SEALED, PREPARED, DAMAGED, HOT, INDIVISIBLE = (1 << bit for bit in range(7))
 """The flags of a `PeerReport`.
 
-PREPARED means that the peer has copied its keys for a split. HOT means that its load has exceeded
-the limit for a while. INDIVISIBLE means that it should split, but holds only one shard key.
+PREPARED means that the peer has copied its keys to the children. HOT means that its load has been
+too high for a while. INDIVISIBLE means that it should split, but holds only one shard key.
 """
 
 
@@ -278,6 +321,8 @@ class PeerReport(NamedTuple):
     load: int = 0  # operations per second
     removed: tuple[int, ...] = ()  # the catalog's peers that its Raft group has removed
     split_key: bytes = b""  # where to split it, if it leads a region that is too large or too busy
+    revision: int = 0
+    clock_ms: int = 0  # the replicated clock; current only on the leader
 
 
 REPORT_NUMBERS = PeerReport._fields.index("removed")
@@ -307,8 +352,9 @@ def decode_status(data: bytes) -> StoreStatus:
             max_map_len=0,
             max_ext_len=0,
         )
-        peers = tuple(map(PeerReport._make, rows))
+        peers = tuple(PeerReport(*row) for row in rows)
         numbers = [each for peer in peers for each in (*peer[:REPORT_NUMBERS], *peer.removed)]
+        numbers += [each for peer in peers for each in (peer.revision, peer.clock_ms)]
     except (ValueError, TypeError) as error:
         raise CodecError("malformed store report") from error
     are_numbers = all(type(n) is int and 0 <= n <= INTEGER_MAX for n in (free_bytes, *numbers))

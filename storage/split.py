@@ -1,4 +1,4 @@
-"""Copies the keys of a region that is being split into the new regions, while it keeps serving.
+"""Copies the keys of regions that split or merge to their children, while they keep serving.
 
 Each node copies the keys that its own replica has flushed to disk, so a split sends no data over
 the network. Keys that change meanwhile are copied again once they are flushed. At the end, the old
@@ -10,10 +10,18 @@ After a crash, an unfinished copy is discarded and starts again.
 
 from collections.abc import Iterable, Mapping
 from contextlib import AbstractContextManager
+from dataclasses import dataclass, field
 from typing import Generic, Protocol, TypeVar
 
 from ..messages.history import KeyRange, Record
-from ..messages.local import ChildCopy, CopyPrepared, FromStateWriter, InitialState, StateCreated
+from ..messages.local import (
+    ChildCopy,
+    CopyPrepared,
+    FromStateWriter,
+    InitialState,
+    ParentCopy,
+    StateCreated,
+)
 from ..messages.meta import INDEX_DATABASE, INITIAL_REVISION, SHARD_DATABASES, expiry_key
 from ..messages.peer import Snapshot
 from ..messages.regions import REGION_DATABASE, SHARD_SPACE_ID
@@ -82,8 +90,22 @@ class PeerStates(Protocol[S_co]):
         """Close a replica's damaged store, and keep its files for inspection until `delete`."""
 
 
+@dataclass(slots=True)
+class _Source:
+    """One parent of a copy, and the keys that have yet to be read from it."""
+
+    state: CopyableState
+    shift_ms: int
+    unread: KeyRange | None = b"", b""
+    changed: dict[bytes, None] = field(default_factory=dict)
+
+    @property
+    def is_behind(self) -> bool:
+        return self.unread is not None or bool(self.changed)
+
+
 class StateCopy(Generic[S_co]):
-    """Copies a splitting region's keys to the new (child) regions, a batch at a time.
+    """Copies the keys of one or two parents to their children, a batch at a time.
 
     Attributes:
         states: The children's states, by region.
@@ -92,15 +114,16 @@ class StateCopy(Generic[S_co]):
 
     def __init__(
         self,
-        region: int,
-        parent: CopyableState,
+        parents: tuple[ParentCopy, ...],
+        states: Mapping[int, CopyableState],
         peers: PeerStates[S_co],
         children: tuple[ChildCopy, ...],
     ) -> None:
-        self.region = region
+        self.region = parents[0].region
+        self.parents = parents
         self.states: dict[int, S_co] = {}
         self.is_done = False
-        self._parent = parent
+        self._sources = {region: _Source(states[region], shift) for region, shift in parents}
         self._peers = peers
         self._children = children
         self.restart()
@@ -109,6 +132,11 @@ class StateCopy(Generic[S_co]):
     def peers(self) -> tuple[int, ...]:
         """The IDs of this node's replicas of the new regions that the split creates."""
         return tuple(child.peer for child in self._children)
+
+    @property
+    def next_parent(self) -> int:
+        """The region that the next step reads."""
+        return next((key for key, each in self._sources.items() if each.is_behind), self.region)
 
     @property
     def is_final(self) -> bool:
@@ -122,7 +150,7 @@ class StateCopy(Generic[S_co]):
     @property
     def has_work(self) -> bool:
         """Whether there is copying left to do, and the disk is not full."""
-        is_behind = bool(self._changed) or not self._is_prepared
+        is_behind = self._sources[self.next_parent].is_behind or not self._is_prepared
         return (is_behind or self.is_final) and not self._is_disk_full
 
     def update(self, children: tuple[ChildCopy, ...]) -> None:
@@ -133,16 +161,17 @@ class StateCopy(Generic[S_co]):
         """
         self._children = children
 
-    def before_flush(self) -> None:
-        """Queue the keys that the region being split is about to flush, to be copied again.
+    def before_flush(self, region: int) -> None:
+        """Queue the keys that a parent is about to flush, to be copied again.
 
         Otherwise, the new regions would keep outdated values of keys that were already copied.
         """
-        keys = self._parent.frozen_keys(REGION_DATABASE)
-        if self._unread is not None:
-            first_unread, _ = self._unread
+        source = self._sources[region]
+        keys = source.state.frozen_keys(REGION_DATABASE)
+        if source.unread is not None:
+            first_unread, _ = source.unread
             keys = [key for key in keys if key < first_unread]
-        self._changed.update(dict.fromkeys(keys))
+        source.changed.update(dict.fromkeys(keys))
 
     def resume(self) -> None:
         """Allow the copy to continue after it stopped because the disk was full."""
@@ -154,8 +183,8 @@ class StateCopy(Generic[S_co]):
         This is needed, for example, when a snapshot replaces the data of the region being split.
         """
         self.abandon()
-        self._unread: KeyRange | None = b"", b""
-        self._changed: dict[bytes, None] = {}
+        for source in self._sources.values():
+            source.unread, source.changed = (b"", b""), {}
         self._is_prepared = self._is_disk_full = False
 
     def abandon(self) -> None:
@@ -178,14 +207,15 @@ class StateCopy(Generic[S_co]):
             return []
 
     def _step(self) -> list[FromStateWriter]:
+        source = self._sources[self.next_parent]
         # A sealed region serves nobody until its children exist, so they may use the reserve.
-        if not self.is_final and not self._parent.has_space():
+        if not self.is_final and not source.state.has_space():
             raise OutOfSpace
         for child in self._children[len(self.states) :]:
             self.states[child.region] = self._peers.create(child.region, child.peer)
-        with self._parent.read_flushed() as databases:
-            self._copy(Keyspace(databases(REGION_DATABASE), self._parent.layout))
-        is_complete = self._unread is None and not self._changed
+        with source.state.read_flushed() as databases:
+            self._copy(source, Keyspace(databases(REGION_DATABASE), source.state.layout))
+        is_complete = not any(each.is_behind for each in self._sources.values())
         for child in self._children:
             state = self.states[child.region]
             if is_complete and child.initial is not None:
@@ -200,20 +230,20 @@ class StateCopy(Generic[S_co]):
             return [CopyPrepared(self.region, self.peers)]
         return []
 
-    def _copy(self, parent: Keyspace) -> None:
-        keys_left, bytes_left = STEP_BATCHES * self._parent.layout.batch, STEP_BYTES
+    def _copy(self, source: _Source, parent: Keyspace) -> None:
+        keys_left, bytes_left = STEP_BATCHES * source.state.layout.batch, STEP_BYTES
         while keys_left > 0 and bytes_left > 0:
             records: list[tuple[bytes, Record | None]]
-            if self._unread is not None:
-                rows, self._unread, _ = parent.scan(*self._unread)
+            if source.unread is not None:
+                rows, source.unread, _ = parent.scan(*source.unread)
                 records = [(key, Record._make(fields)) for key, *fields in rows]
-            elif self._changed:
-                key, _ = self._changed.popitem()
+            elif source.changed:
+                key, _ = source.changed.popitem()
                 records = [(key, parent.record(key))]
             else:
                 return
             for key, record in records:
-                self._restore(key, record)
+                self._restore(key, _shifted(record, source.shift_ms))
                 keys_left -= 1
                 bytes_left -= len(record.value) if record else 0
 
@@ -226,6 +256,12 @@ class StateCopy(Generic[S_co]):
                     if expiry:
                         index_key = expiry_key(expiry, SHARD_SPACE_ID, key)
                         keyspaces[INDEX_DATABASE].restore(index_key, row)
+
+
+def _shifted(record: Record | None, shift_ms: int) -> Record | None:
+    if record and record.deadline_ms:
+        return record._replace(expiry=-(record.deadline_ms + shift_ms))
+    return record
 
 
 def finish(state: CopyableState, initial: InitialState) -> None:

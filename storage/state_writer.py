@@ -2,7 +2,7 @@
 
 The writer flushes memtables, reads snapshot chunks for followers, and stores and installs snapshots
 from leaders. It also creates and deletes the data of region replicas. Between these tasks, it
-copies the keys of regions that are splitting, and checks stored data for damage.
+copies the keys of regions that split or merge, and checks stored data for damage.
 
 It uses no sockets, so the simulator can run the same code.
 """
@@ -130,7 +130,7 @@ class StateWriter(Generic[StateT]):
         self.verification = Verification(self._states, verify_interval_s, clock, log_event)
         self.flushes = Durations()
         self._peers = peers
-        self._copies: dict[int, StateCopy[StateT]] = {}  # by the parent's region
+        self._copies: dict[int, StateCopy[StateT]] = {}  # by the first parent's region
         self._held_creations: dict[int, CreateState] = {}  # by peer; they wait for disk space
         self._damaged: set[int] = set()  # damaged regions that the KVServer has yet to stop
         self._open_reader = open_reader
@@ -170,7 +170,7 @@ class StateWriter(Generic[StateT]):
         if not waiting:
             return []
         copy = max(waiting, key=lambda each: each.is_final)
-        return self._guarded(copy.region, self._advance_copy, copy)
+        return self._guarded(copy.next_parent, self._advance_copy, copy)
 
     def verify_step(self) -> list[FromStateWriter]:
         """Check a few more stored rows for damage, if a verification is due."""
@@ -248,16 +248,21 @@ class StateWriter(Generic[StateT]):
         self._stagers.pop(region, None)
         self._held_installs.pop(region, None)
         self.verification.forget(region)
-        if copy := self._copies.pop(region, None):
-            copy.abandon()
+        for copy in self._copies_from(region):
+            self._copies.pop(copy.region).abandon()
+
+    def _copies_from(self, region: int) -> list[StateCopy[StateT]]:
+        return [copy for copy in self._copies.values() if region in dict(copy.parents)]
 
     def _set_copy(self, request: CopyState) -> list[FromStateWriter]:
-        region, children = request
+        region, children, parents = request
         copy = self._copies.get(region)
-        if copy and copy.peers != tuple(child.peer for child in children):
+        if copy and (copy.parents, copy.peers) != (parents, tuple(each.peer for each in children)):
             self._copies.pop(region).abandon()
+        if any(parent.region in self._damaged for parent in parents):
+            return []
         if children and region not in self._copies:
-            self._copies[region] = StateCopy(region, self._states[region], self._peers, children)
+            self._copies[region] = StateCopy(parents, self._states, self._peers, children)
         elif children:
             self._copies[region].update(children)
         return []
@@ -291,8 +296,8 @@ class StateWriter(Generic[StateT]):
 
     def _flush(self, region: int) -> StateFlushed | FlushFailed:
         started = self._clock()
-        if copy := self._copies.get(region):
-            copy.before_flush()
+        for copy in self._copies_from(region):
+            copy.before_flush(region)
         try:
             self._states[region].flush()
         except OutOfSpace:
@@ -383,7 +388,7 @@ class StateWriter(Generic[StateT]):
             return []
         del self._stagers[region]
         self.verification.restart(region)
-        if copy := self._copies.get(region):
+        for copy in self._copies_from(region):
             copy.restart()
         self._log_event("snapshot_installed", index=snapshot.last_included_index, region=region)
         return [StateInstalled(region, snapshot.last_included_index)]

@@ -10,6 +10,7 @@ import shutil
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from functools import partial
+from itertools import pairwise
 from pathlib import Path
 from random import Random
 from typing import BinaryIO, NamedTuple
@@ -185,6 +186,15 @@ async def split(nemesis: Nemesis) -> str:
     return await _attempt(admin.split_region(SHARDED_SPACE, key), f"at {key}")
 
 
+async def merge(nemesis: Nemesis) -> str:
+    admin = nemesis.testbed.admin
+    pairs = list(pairwise(region.id for region in await admin.regions(SHARDED_SPACE)))
+    if not pairs:
+        return ""
+    left, right = nemesis.rng.choice(pairs)
+    return await _attempt(admin.merge_regions(left, right), f"regions {left} and {right}")
+
+
 async def move(nemesis: Nemesis) -> str:
     testbed, rng = nemesis.testbed, nemesis.rng
     region = rng.choice(await testbed.admin.regions())
@@ -281,8 +291,10 @@ FAULTS = {
     "transfer": FaultKind(transfer),
     "compact": FaultKind(compact),
     "split": FaultKind(split, "sharded"),
+    "merge": FaultKind(merge, "sharded"),
     "move": FaultKind(move, "sharded"),
     "disrupt-split": FaultKind(partial(disrupt, split), "sharded"),
+    "disrupt-merge": FaultKind(partial(disrupt, merge), "sharded"),
     "disrupt-move": FaultKind(partial(disrupt, move), "sharded"),
     "permissions": FaultKind(permissions, "auth"),
 }

@@ -1,4 +1,4 @@
-"""`kvorum region`: list, split, move and recover the regions of sharded spaces."""
+"""`kvorum region`: list, split, merge, move and recover the regions of sharded spaces."""
 
 import os
 import time
@@ -113,7 +113,7 @@ def with_regions(command: Callable[..., None]) -> Callable[..., None]:
 
 @click.group(cls=Group)
 def region() -> None:
-    """List, split and move the regions of sharded spaces."""
+    """List, split, merge and move the regions of sharded spaces."""
 
 
 @region.command(
@@ -147,7 +147,7 @@ def split(cluster: Regions, space: str, key: bytes, timeout: float) -> None:
     """Split a sharded space so that a region starts at KEY.
 
     Keys with the same shard key (the prefix through the space's separator) always stay in one
-    region, so the split is made at that prefix of KEY.
+    region, so the split is made at that prefix of KEY. Automatic merging never undoes it.
     """
     regions = cluster.read_to_change()
     _check_splittable(cluster.clerk, space)
@@ -162,6 +162,33 @@ def split(cluster: Regions, space: str, key: bytes, timeout: float) -> None:
         raise OperationError(f"space {space} was dropped during the split")
     where = f"region {child.id} starts at '{show_key(child.start)}'"
     report(f"split {space}: {where}" if is_new else f"{where} already", region=child.id)
+
+
+@region.command(examples=["kvorum region merge 7 8"], exit_codes=CHANGE_EXIT_CODES)
+@click.argument("first", type=click.IntRange(0), metavar="ID")
+@click.argument("second", type=click.IntRange(0), metavar="ID")
+@timeout_option
+@with_regions
+def merge(cluster: Regions, first: int, second: int, timeout: float) -> None:
+    """Merge two neighboring regions of a space.
+
+    If they are on different nodes, the smaller one is moved first. The merge waits until all of
+    their nodes are running. To cancel it meanwhile, split the space where the two regions meet.
+    """
+    regions = cluster.read_to_change()
+    if not any(sorted(each.parents) == sorted((first, second)) for each in regions.regions):
+        pair = [_serving_region(regions, each, "it cannot be merged") for each in (first, second)]
+        left, right = sorted(pair, key=lambda info: info.start)
+        if left.space != right.space or not left.end or left.end != right.start:
+            raise ConfigError(
+                f"regions {first} and {second} are not neighbors in one space: see `kvorum region"
+                " list`"
+            )
+        _check_has_quorum(left)
+        _check_has_quorum(right)
+    with spinner(f"Merging regions {first} and {second}"):
+        child = cluster.clerk.admin.merge_regions(first, second, timeout=timeout)
+    report(f"merged regions {first} and {second} into region {child}", region=child)
 
 
 @region.command(examples=["kvorum region move 7 node1 node4"], exit_codes=CHANGE_EXIT_CODES)
@@ -268,18 +295,6 @@ def recover(
     report(f"recovered region {region_id} as region {successor} on {name}", region=successor)
 
 
-@region.command(hidden=True, examples=["kvorum region merge 7 8"])
-@click.argument("_regions", nargs=-1, metavar="ID ID")
-@cluster_options
-@connection_options
-def merge(**_: object) -> None:
-    """Refuse to merge regions, which is not supported."""
-    raise ConfigError(
-        "regions cannot be merged. An idle region costs little; to get fewer, copy the keys to a"
-        " new space with `clerk export` and `clerk import`, and drop the old space"
-    )
-
-
 @contextmanager
 def _invalid_arguments() -> Iterator[None]:
     try:
@@ -322,7 +337,7 @@ def _successor(regions: RegionMap, region_id: int) -> int:
     Returns 0 if there is no such region.
     """
     info = regions.find(region_id)
-    if info is None or len(info.children) != 1:  # a split has two
+    if info is None or len(info.children) != 1 or info.is_merged:  # a split has two
         return 0
     return info.children[0] if info.state == "sealed" or survivors(info) else 0
 
@@ -380,7 +395,7 @@ def _system_region(regions: RegionMap) -> RegionInfo:
         load=0,
         is_hot=False,
         is_indivisible=False,
-        parent=0,
+        parents=(),
         children=(),
     )
 

@@ -32,6 +32,7 @@ REJECTED = {
     ErrorCode.REGION_BUSY,
     ErrorCode.INVALID_MOVE,
     ErrorCode.NOT_SPLITTABLE,
+    ErrorCode.NOT_ADJACENT,
     ErrorCode.TOO_MANY_PEERS,
     ErrorCode.QUORUM_AT_RISK,
     ErrorCode.MEMBER_BUSY,

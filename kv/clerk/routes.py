@@ -1,14 +1,14 @@
 """A client's map from the keys of one named space to the regions that hold them."""
 
 from bisect import bisect_right
-from collections.abc import Iterator, Mapping
+from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
 from ...messages.errors import ErrorCode
 from ...messages.history import KeyRange
 from ...messages.peer import SYSTEM_REGION
-from ...messages.regions import RegionRecord, RegionState, ShardedSpace, Sharding, contains
+from ...messages.regions import RegionRecord, RegionState, ShardedSpace, Sharding, intersection
 
 if TYPE_CHECKING:
     from .shards import RoutedCall
@@ -21,8 +21,8 @@ class Route:
     """Maps one key range to the region that serves it.
 
     A route is *closed* once its region is known to have stopped serving the range, such as
-    after a split. New calls are then queued in `held` until the writes in flight have been answered
-    and the client knows which regions now serve the range.
+    after a split or a merge. New calls are then queued in `held` until the writes in flight have
+    been answered and the client knows which regions now serve the range.
     """
 
     region: int
@@ -80,10 +80,11 @@ class Routes:
         later = (each for each in self.all[first + 1 :] if not keys[1] or each.keys[0] < keys[1])
         return [self.all[first], *later]
 
-    def parent_of(self, region: int) -> int:
-        """Return the ID of the region from which `region` was split, or 0 if none is known."""
+    def parents_of(self, region: int) -> dict[int, KeyRange]:
+        """Return the range of each listed region that `region` has replaced, in key order."""
         record = self._records.get(region)
-        return record.parent if record and record.parent in self._records else 0
+        parents = filter(None, map(self._records.get, record.parents if record else ()))
+        return {each.id: (each.start, each.end) for each in parents}
 
     def update(
         self, space: ShardedSpace | None, records: Mapping[int, RegionRecord]
@@ -98,36 +99,37 @@ class Routes:
             return self._replace_all(None, [Route(SYSTEM_REGION, ALL_KEYS)])
         self._records = records
         sealed = {route.region for route in self.all if route.is_closed}
-        sealed |= {records[each.region].parent for each in self.all if each.region in records}
-        roots = [each for each in records.values() if each.parent not in records]
-        leaves = {leaf.id: leaf for root in roots for leaf in _leaves(root, records, sealed)}
+        sealed |= {parent for each in self.all for parent in self.parents_of(each.region)}
         current = sorted(
-            (Route(each.id, (each.start, each.end)) for each in leaves.values() if each.peers),
+            (
+                Route(each.id, (each.start, each.end))
+                for each in _leaves(records, sealed)
+                if each.peers
+            ),
             key=lambda route: route.keys,
         )
         if not _covers_all_keys(current):
             return []  # the space has no peers yet, or it changed between two pages
-        fits = space.sharding == self.sharding and all(map(self._is_inside_a_route, current))
-        if self._is_replacing or not fits:
+        if self._is_replacing or space.sharding != self.sharding:
             return self._replace_all(space.sharding, current)
         replaced, routes = [], []
-        for route in self.all:
-            successors = [each for each in current if contains(route.keys, each.keys)]
-            # A restored cluster reuses region IDs, so a successor's ID need not be higher.
-            record = records.get(route.region)
-            is_gone = record is None or (record.start, record.end) != route.keys
-            route.is_closed |= is_gone and route.is_suspect
-            is_ready = route.is_closed and not route.writes
-            if is_ready and (is_gone or all(each.region > route.region for each in successors)):
-                replaced.append(route)
-                routes += successors
+        shared = set(self._starts).intersection(route.keys[0] for route in current)
+        for old, new in zip(_cut(self.all, shared), _cut(current, shared), strict=True):
+            is_outdated = all(self._is_gone(each) or _precedes(each, new) for each in old)
+            for route in old:
+                route.is_closed |= self._is_gone(route) and route.is_suspect
+                route.is_closed |= is_outdated and len(old) > 1  # merged routes must all drain
+            if is_outdated and all(route.is_closed and not route.writes for route in old):
+                replaced += old
+                routes += new
             else:
-                routes.append(route)
+                routes += old
         self._set(routes)
         return replaced
 
-    def _is_inside_a_route(self, new: Route) -> bool:
-        return contains(self.of_key(new.keys[0]).keys, new.keys)
+    def _is_gone(self, route: Route) -> bool:
+        record = self._records.get(route.region)  # a restored cluster reuses region IDs
+        return record is None or (record.start, record.end) != route.keys
 
     def _replace_all(self, sharding: Sharding | None, routes: list[Route]) -> list[Route]:
         """Replace all routes after the space was created or dropped, and return the old ones.
@@ -149,20 +151,35 @@ class Routes:
         self.all, self._starts = routes, [route.keys[0] for route in routes]
 
 
-def _leaves(
-    record: RegionRecord, records: Mapping[int, RegionRecord], sealed: set[int]
-) -> Iterator[RegionRecord]:
-    """Yield the regions that now serve `record`'s keys: itself, or those it was split into.
+def _leaves(records: Mapping[int, RegionRecord], sealed: set[int]) -> list[RegionRecord]:
+    """Return the regions that now serve the keys.
 
-    `sealed` has the IDs of regions that the client knows have stopped accepting writes for a split,
-    even if `records` does not show that yet.
+    `sealed` has the IDs of regions that the client knows have stopped accepting writes, even if
+    `records` does not show that yet.
     """
-    is_sealing = record.state is RegionState.SEALING
-    if record.state is RegionState.SEALED or (is_sealing and record.id in sealed):
-        for child in filter(None, map(records.get, record.children)):
-            yield from _leaves(child, records, sealed)
-    else:
-        yield record
+    serving = {
+        each.id
+        for each in records.values()
+        if each.state is not RegionState.SEALED
+        if not (each.state is RegionState.SEALING and each.id in sealed)
+    }
+    started = [each for each in records.values() if serving.isdisjoint(each.parents)]
+    replaced = {parent for each in started for parent in each.parents}
+    return [e for e in started if e.id not in replaced and e.state is not RegionState.SEALED]
+
+
+def _cut(routes: list[Route], starts: set[bytes]) -> list[list[Route]]:
+    """Divide routes into runs, each of which begins at one of `starts`."""
+    runs: list[list[Route]] = []
+    for route in routes:
+        if route.keys[0] in starts:
+            runs.append([])
+        runs[-1].append(route)
+    return runs
+
+
+def _precedes(route: Route, others: list[Route]) -> bool:
+    return all(each.region > route.region for each in others if intersection(each.keys, route.keys))
 
 
 def _covers_all_keys(routes: list[Route]) -> bool:

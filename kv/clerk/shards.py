@@ -29,6 +29,7 @@ from ...messages.regions import (
     RegionState,
     ShardedSpace,
     Sharding,
+    contains,
     decode_record,
     decode_space,
     intersection,
@@ -477,18 +478,16 @@ class ShardRouter:
             value = (*outcome.value, call.scope) if call.scope else outcome.value
             self._finish(call, Ok(value, outcome.revision) if call.scope else outcome)
             return
-        routes = self._spaces[call.space]
-        parent = routes.parent_of(call.region) if call.consistency is not None else 0
+        is_read = call.consistency is not None
         has_advanced = call.stream and call.stream.position != call.position
         if has_advanced and call.token is not None and outcome.code in _REROUTED | _MISROUTED:
             call.was_misrouted = False
             self._dispatch(call)  # another region may have the history from its new position
-        elif outcome.code is ErrorCode.COMPACTED and parent and isinstance(outcome, Failed):
-            call.compacted = outcome
-            self._read(call, parent)
+        elif outcome.code is ErrorCode.COMPACTED and is_read and isinstance(outcome, Failed):
+            self._ask_parent(call, outcome)
         elif outcome.code is ErrorCode.SHARDED and len(_named_spaces(call)) > 1:
             self._find_sharded_spaces(call)
-        elif outcome.code is ErrorCode.LOCKED and call.consistency is not None:
+        elif outcome.code is ErrorCode.LOCKED and is_read:
             self._on_locked_read(call, route)
         elif outcome.code in _MISROUTED and route.region and not call.was_misrouted:
             self._on_misrouted(call, route, outcome)
@@ -502,6 +501,27 @@ class ShardRouter:
                 self._dispatch(call)
             else:
                 self._finish(call, outcome)
+
+    def _ask_parent(self, call: RoutedCall, compacted: Failed) -> None:
+        """Send a read whose revision is too old for a region to the parent that held its keys."""
+        call.compacted = compacted
+        parents = self._spaces[call.space].parents_of(call.region)
+        ranges = [call.scope] if call.scope else [span.keys for span in spans_of(call.operation)]
+        for parent, keys in parents.items():
+            if all(contains(keys, each) for each in ranges):
+                self._read(call, parent)
+                return
+        if len(parents) <= 1 or call.scope is None:
+            self._finish(call, compacted)
+            return
+        # The revision is from before a split that a merge has undone. Read one side at a time.
+        command: Any = decode(call.operation)
+        left, right = (intersection(call.scope, keys) for keys in parents.values())
+        if isinstance(command, Changes):
+            self._finish(call, Ok((command.after, (), (), 0, left), 0))
+        else:
+            call.scope = right if command.options & REVERSE else left
+            self._ask_parent(call, compacted)
 
     def _on_misrouted(self, call: RoutedCall, route: Route, outcome: Failed | Unknown) -> None:
         """Retry once with fresh routes. After a restore, the region's ID may be another's."""
@@ -563,7 +583,7 @@ class ShardRouter:
         held = [call for route in replaced for call in route.held]
         held += [call for call, _ in routes.unconfirmed_errors]
         routes.unconfirmed_errors = []
-        for call in sorted(held, key=attrgetter("number")):
+        for call in _rejoin_parts(sorted(held, key=attrgetter("number"))):
             if call.token is not None:
                 self._dispatch(call)
 
@@ -579,6 +599,21 @@ class ShardRouter:
                 if call.deadline <= now:
                     self._finish(call, Failed(code))
             route.held = [call for call in route.held if call.token is not None]
+
+
+def _rejoin_parts(calls: list[RoutedCall]) -> list[RoutedCall]:
+    """Join the adjacent parts of each call, so that a merged region executes them as one."""
+    joined: list[RoutedCall] = []
+    for call in calls:
+        if joined and type(call.token) is _FanOut and call.token is joined[-1].token:
+            start, middle = _keys_of(joined[-1].operation)
+            next_start, end = _keys_of(call.operation)
+            if middle and middle == next_start:
+                joined[-1].operation = _with_range(call.operation, (start, end))
+                call.token.parts -= 1
+                continue
+        joined.append(call)
+    return joined
 
 
 def _named_spaces(call: RoutedCall) -> list[bytes]:
@@ -599,8 +634,8 @@ def _write_for(call: RoutedCall, route: Route) -> Operation:
 
     A range deletion that spans regions is split into one part per region. Each region is still sent
     the whole range, so that all of them refuse it if the user may not delete some of the keys. A
-    region whose keys overlap another part (possible after the space is recreated) is sent only its
-    own part, so that no key is deleted twice.
+    region whose keys overlap another part (after a merge, or in a recreated space) is sent only
+    its own part, so that no key is deleted twice.
     """
     whole = call.whole_range
     if whole and intersection(whole, route.keys) == _keys_of(call.operation):

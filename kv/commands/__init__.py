@@ -30,6 +30,7 @@ from .regions import (
     DropPeer,
     DropRegion,
     ListRegions,
+    MergeRegions,
     MovePeer,
     PlaceRegion,
     RecoverRegion,
@@ -37,6 +38,7 @@ from .regions import (
     SetRegionLeader,
     SetSpaceFull,
     SplitRegion,
+    StartMerge,
 )
 from .scan import Count, Scan
 from .spaces import CreateSpace, DropSpace, ListSpaces
@@ -153,6 +155,8 @@ COMMANDS: dict[int, Spec] = {
     63: Spec(RecordRegionRestore, Kind.WRITE),
     64: Spec(RecordRecovery, Kind.WRITE, needs_admin=True),
     65: Spec(RecordDenial, Kind.READ, on_full_disk=True),
+    66: Spec(MergeRegions, Kind.WRITE, needs_admin=True),
+    67: Spec(StartMerge, Kind.WRITE, needs_admin=True),
     70: Spec(Prepare, Kind.WRITE, Cost.HEAVY),  # its other properties follow from its part
     71: Spec(Decide, Kind.WRITE, Cost.HEAVY),  # likewise
     72: Spec(Finish, Kind.WRITE, Cost.LARGE_RESULT, on_full_disk=True),

@@ -13,11 +13,12 @@ from ...messages.errors import ErrorCode
 from ...messages.regions import (
     REPLICAS_MAX,
     SEPARATOR_BYTES_MAX,
+    Lag,
     RegionRecord,
     ShardedSpace,
     Sharding,
 )
-from .command import Bound, Key, Name, Rejected, Txn, View
+from .command import Bound, Key, Name, Rejected, Signed, Txn, View
 
 PAGE_REGIONS, PAGE_BYTES = 1_000, 524_288
 """The limits of one ListRegions page: its regions, and the bytes of their start and end keys."""
@@ -80,10 +81,42 @@ class SplitRegion(NamedTuple):
     name: Name
     key: Key
     generation: int = 0
+    is_automatic: int = 0  # 1 lets an automatic merge undo the split
 
     def apply(self, txn: Txn) -> bool:
         with txn.admin().edit_regions() as catalog:
             return catalog.split(*self)
+
+
+class MergeRegions(NamedTuple):
+    """Ask the controller to merge two neighboring regions. Returns the key at which they meet."""
+
+    first: int
+    second: int
+
+    def apply(self, txn: Txn) -> bytes:
+        with txn.admin().edit_regions() as catalog:
+            return catalog.request_merge(*self)
+
+
+class StartMerge(NamedTuple):
+    """Start copying two neighboring regions, which are on the same stores, to one child."""
+
+    left: int
+    left_generation: int
+    right: int
+    right_generation: int
+    revisions_ahead: Signed  # the left region's revision minus the right one's
+    ms_ahead: Signed  # likewise for their clocks
+
+    def apply(self, txn: Txn) -> None:
+        left_lag = Lag(max(0, -self.revisions_ahead), max(0, -self.ms_ahead))
+        right_lag = Lag(max(0, self.revisions_ahead), max(0, self.ms_ahead))
+        with txn.admin().edit_regions() as catalog:
+            catalog.merge(
+                (self.left, self.left_generation, left_lag),
+                (self.right, self.right_generation, right_lag),
+            )
 
 
 class MovePeer(NamedTuple):
@@ -162,7 +195,7 @@ class PlaceRegion(NamedTuple):
 
 
 class AdvanceRegion(NamedTuple):
-    """Record in the cluster's catalog of regions that a split or deletion has reached `state`.
+    """Record in the catalog that a split, a merge or a deletion has reached `state`.
 
     `state` is a `RegionState`.
     """
@@ -188,7 +221,7 @@ class DropPeer(NamedTuple):
 
 
 class DropRegion(NamedTuple):
-    """Remove a split or dropped region from the catalog, so that nodes delete its replicas."""
+    """Remove a sealed region from the catalog, so that nodes delete its replicas."""
 
     region: int
 
@@ -209,7 +242,7 @@ class SetSpaceFull(NamedTuple):
 
 
 class Seal(NamedTuple):
-    """Seal a region, so that it executes no more writes, before it is split or dropped.
+    """Seal a region, so that it executes no more writes, before it is replaced or dropped.
 
     The region's leader appends this command to the region's own log.
     """

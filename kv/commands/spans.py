@@ -92,7 +92,7 @@ def region_error(operation: Operation, shard: Shard) -> ErrorCode | None:
     it. Each region can then check the user's permission for the whole range before it deletes its
     own part.
     """
-    space, start, end, sharding, _ = shard
+    space, start, end, sharding, _, _ = shard
     opcode = operation[OPCODE]
     if opcode in SINGLE_KEY_OPCODES and opcode != _PUT_WITH_OPTIONS:  # the common case
         _, key, *_, its_space = operation

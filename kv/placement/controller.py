@@ -1,4 +1,4 @@
-"""Decides which regions to place, repair, split, move and drop.
+"""Decides which regions to place, repair, split, merge, move and drop.
 
 The controller runs on the leader of the system region, the Raft group that stores the catalog of
 all regions. It reads that catalog and the nodes' status reports, and returns commands that change
@@ -11,7 +11,7 @@ of the catalog record that it was based on, and has no effect if that record has
 
 from collections import Counter, defaultdict
 from collections.abc import Collection, Iterator, Mapping
-from itertools import filterfalse
+from itertools import filterfalse, pairwise
 from operator import attrgetter
 from typing import NamedTuple
 
@@ -24,6 +24,7 @@ from ...messages.regions import (
     SERVING,
     STORE_PEERS_MAX,
     VOTES,
+    Boundary,
     PeerReport,
     RegionCatalog,
     RegionPeer,
@@ -31,7 +32,7 @@ from ...messages.regions import (
     RegionState,
     StoreStatus,
 )
-from ..commands.command import Command, Key, Name
+from ..commands.command import Command, Key, Name, Signed
 from ..commands.regions import (
     AdvanceRegion,
     CancelMove,
@@ -42,9 +43,10 @@ from ..commands.regions import (
     SetRegionLeader,
     SetSpaceFull,
     SplitRegion,
+    StartMerge,
 )
 from . import balance
-from .settings import PlacementSettings
+from .settings import LOAD_MAX_DEFAULT, PlacementSettings
 
 DOWN_REPORTS = 4
 """A store counts as down after this many missed reports, and gets no new peers or leaders."""
@@ -52,8 +54,14 @@ DOWN_REPORTS = 4
 SPLIT_PEERS_MAX = STORE_PEERS_MAX * 3 // 4
 """Automatic splits stop at this many peers on a store, which leaves room for repairs."""
 
+SEALED_PEERS_MAX = 16
+"""Beyond SPLIT_PEERS_MAX, merges pause while a store has this many sealed peers."""
+
+SMALL_SHARE, IDLE_SHARE = 1 / 4, 1 / 100
+"""Neighbors merge if together they stay within these shares of the size and load limits."""
+
 CHANGES_PER_STORE_MAX = 2
-"""The maximum number of concurrent splits and incoming peers on one store."""
+"""The maximum number of concurrent splits, merges and incoming peers on one store."""
 
 PREPARE_REPORTS = 60
 """How many report intervals a split waits for slow peers once a majority has copied its keys."""
@@ -72,6 +80,7 @@ class Cluster(NamedTuple):
     history_ms: int = 0  # how long sealed regions stay readable
     space_bytes_max: int = 0  # 0 for no quota
     reserved: Collection[int] = ()  # the servers that are about to be restarted or wiped
+    is_restoring: bool = False  # empty regions are about to be filled from a backup
 
 
 class Controller:
@@ -81,6 +90,7 @@ class Controller:
         self.settings = settings
         self.statuses: dict[int, tuple[StoreStatus, int]] = {}  # by store, with the arrival time
         self._since_ms: dict[tuple[object, ...], int] = {}
+        self.merging: set[int] = set()  # the regions that the last decision wanted to merge
 
     def on_report(self, store: int, status: StoreStatus, now_ms: int) -> bool:
         """Record a store's report, and return whether it changed enough to run `decide` now."""
@@ -93,7 +103,7 @@ class Controller:
         self.statuses = {key: each for key, each in self.statuses.items() if key in cluster.servers}
         decision = _Decision(self, cluster, self._since_ms, now_ms)
         commands = list(decision.commands())
-        self._since_ms = decision.since_ms
+        self._since_ms, self.merging = decision.since_ms, decision.merging
         return commands
 
 
@@ -123,6 +133,7 @@ class _Decision:
         now_ms: int,
     ) -> None:
         self.since_ms: dict[tuple[object, ...], int] = {}  # when each current condition began
+        self.merging: set[int] = set()
         self._earlier_since_ms = since_ms
         self._settings = settings = controller.settings
         self._cluster = cluster
@@ -160,10 +171,13 @@ class _Decision:
             if not commands and self._is_settled(record):
                 settled.append(record)
         yield from self._check_quotas()
-        splits = [command for record in settled for command in self._split(record)]
-        yield from splits
-        if self._settings.balance and is_quiet and not splits and not self._awaits_reports():
-            yield from self._balance(settled)
+        pairs = self._pairs_to_merge()
+        self.merging = {record.id for pair in pairs for record in pair}
+        changes = [command for pair in pairs for command in self._merge(*pair)]
+        changes += [command for record in settled for command in self._split(record)]
+        yield from changes
+        if self._settings.balance and is_quiet and not changes and not self._awaits_reports():
+            yield from self._balance([each for each in settled if each.id not in self.merging])
 
     # What the stores report
 
@@ -222,6 +236,7 @@ class _Decision:
         for record in self._records.values():
             peers.update(peer.node for peer in record.peers)
             is_splitting = record.state in (RegionState.SPLITTING, RegionState.SEALING)
+            is_splitting = is_splitting and self._acts_for_partners(record)
             if record.state is not RegionState.PENDING:
                 # A change that cannot finish must not block repairs on its node.
                 can_finish = self._leaders[record.id] is not None
@@ -237,6 +252,10 @@ class _Decision:
             if store not in self._cluster.reserved
         }
 
+    def _acts_for_partners(self, record: RegionRecord) -> bool:
+        """Return False for one parent of a merge, because a single command advances both."""
+        return record.id == min(each.id for each in self._cluster.catalog.partners(record))
+
     def _weight(self, record: RegionRecord) -> int:
         return self._sizes[record.id] + self._settings.peer_overhead_bytes
 
@@ -250,18 +269,26 @@ class _Decision:
         if departed and not record.is_recovering:  # a recovery may start from a removed peer
             yield from (DropPeer(region, peer.id) for peer in departed)
         elif record.state is RegionState.PENDING:
-            if not record.peers:
+            if not (record.peers or record.parents):
                 yield from [DropRegion(region)] if is_dropping else self._place(record)
         elif record.state is RegionState.ACTIVE:
             seal = AdvanceRegion(region, generation, RegionState.SEALING)
             yield from [seal] if is_dropping else self._repair(record)
-        elif record.state is RegionState.SPLITTING:
-            if state := RegionState.ACTIVE if is_dropping else self._after_preparing(record):
-                yield AdvanceRegion(region, generation, state)
         elif record.state is RegionState.SEALED:
             yield from self._retire(record, is_dropping=is_dropping)
-        elif any(self._has_flag(peer, SEALED) for peer in record.peers):
-            yield AdvanceRegion(region, generation, RegionState.SEALED)
+        elif state := self._next_state(record, is_dropping=is_dropping):
+            yield AdvanceRegion(region, generation, state)
+
+    def _next_state(self, record: RegionRecord, *, is_dropping: bool) -> RegionState | None:
+        if not self._acts_for_partners(record):
+            return None
+        if record.state is RegionState.SPLITTING:
+            return RegionState.ACTIVE if is_dropping else self._after_preparing(record)
+        are_sealed = all(
+            any(self._has_flag(peer, SEALED) for peer in parent.peers)
+            for parent in self._cluster.catalog.partners(record)
+        )
+        return RegionState.SEALED if are_sealed else None
 
     def _place(self, record: RegionRecord) -> Iterator[Command]:
         if self._awaits_reports():
@@ -375,31 +402,32 @@ class _Decision:
         return None
 
     def _after_preparing(self, record: RegionRecord) -> RegionState | None:
-        """Return the next state of a region whose replicas are copying their data for a split.
+        """Return the next state of a region whose replicas are copying their keys to children.
 
-        The result is SEALING to stop writes and finish the split, ACTIVE to abandon the split, or
+        The result is SEALING to stop writes and finish the change, ACTIVE to abandon it, or
         None to keep waiting for the copies.
         """
-        if any(map(self._must_leave, record.peers)):
-            return RegionState.ACTIVE  # its peers cannot change during a split
-        waiting = [peer for peer in record.peers if not self._has_flag(peer, PREPARED)]
+        parents = self._cluster.catalog.partners(record)
+        peers = [peer for parent in parents for peer in parent.peers]
+        if any(map(self._must_leave, peers)):
+            return RegionState.ACTIVE  # its peers cannot change during the copy
+        waiting = {peer.store for peer in peers if not self._has_flag(peer, PREPARED)}
         wait_ms = PREPARE_REPORTS * self._settings.report_ms
         if 2 * len(waiting) >= len(record.peers):
-            free_bytes = [self._free_bytes.get(peer.store) for peer in waiting]
-            is_full = any(
-                each is not None and each <= self._sizes[record.id] for each in free_bytes
-            )
+            size = sum(self._sizes[parent.id] for parent in parents)
+            free_bytes = map(self._free_bytes.get, waiting)
+            is_full = any(each is not None and each <= size for each in free_bytes)
             is_stuck = (
                 is_full and self._duration_ms("full", record.id, record.generation) >= wait_ms
             )
             return RegionState.ACTIVE if is_stuck else None
         waited_ms = self._duration_ms("prepared", record.id, record.generation)
         is_overdue = waited_ms >= wait_ms
-        is_ready = is_overdue or all(not self._free_bytes.get(peer.store) for peer in waiting)
+        is_ready = is_overdue or not any(map(self._free_bytes.get, waiting))
         return RegionState.SEALING if is_ready else None
 
     def _retire(self, record: RegionRecord, *, is_dropping: bool) -> Iterator[Command]:
-        """Yield the commands that clean up a region that was split, or whose space was dropped.
+        """Yield the commands that clean up a sealed region.
 
         The region is deleted once the regions that replace it no longer need its data and, unless
         the space is being dropped, its history has expired. While only its history is needed, it is
@@ -411,7 +439,7 @@ class _Decision:
         children = filter(None, map(self._records.get, record.children))
         is_needed = not all(map(self._is_established, children))
         is_expired = is_dropping or age_ms >= history_ms
-        if is_expired and not is_needed and record.parent not in self._records:
+        if is_expired and not is_needed and not self._cluster.catalog.has_older_history(record):
             yield DropRegion(record.id)
         elif gone := list(filter(self._is_gone, record.peers)):
             yield from (DropPeer(record.id, peer.id) for peer in gone)
@@ -464,7 +492,74 @@ class _Decision:
         is_busy = any(self._changes[node] >= CHANGES_PER_STORE_MAX for node in nodes)
         if not is_busy and not any(self._is_short_of_room(record, peer) for peer in record.peers):
             self._changes.update(nodes)
-            yield SplitRegion(Name(record.space), Key(leader.split_key), record.generation)
+            yield SplitRegion(
+                Name(record.space), Key(leader.split_key), record.generation, is_automatic=1
+            )
+
+    def _pairs_to_merge(self) -> list[tuple[RegionRecord, RegionRecord]]:
+        """Return the neighbors that should merge next. No region is in two pairs."""
+        serving = [each for each in self._records.values() if each.state in SERVING]
+        serving.sort(key=attrgetter("space", "start"))
+        wanted = [pair for pair in pairwise(serving) if self._should_merge(*pair)]
+        # The oldest go first, or one region would be copied again for each of its neighbors.
+        wanted.sort(key=lambda pair: max(each.id for each in pair))
+        pairs, free = [], {each.id for each in serving if each.state is RegionState.ACTIVE}
+        for left, right in wanted:
+            if {left.id, right.id} <= free:
+                free -= {left.id, right.id}
+                pairs.append((left, right))
+        return pairs
+
+    def _should_merge(self, left: RegionRecord, right: RegionRecord) -> bool:
+        settings, cluster = self._settings, self._cluster
+        if left.space != right.space or cluster.catalog.spaces[left.space].is_dropping:
+            return False
+        if right.boundary is not Boundary.AUTOMATIC:
+            return right.boundary is Boundary.UNWANTED
+        reports = [self._region_reports[each.id] for each in (left, right)]
+        load = sum(max((each.load for each in own), default=0) for own in reports)
+        is_idle = load <= IDLE_SHARE * (settings.region_load_max or LOAD_MAX_DEFAULT)
+        is_small = sum(map(_size, reports)) < SMALL_SHARE * settings.region_bytes_max
+        if not (is_idle and is_small) or cluster.is_restoring:
+            return False
+        # The timer belongs to the boundary: a split starts it, and other merges do not reset it.
+        idle_ms = self._duration_ms("idle", right.space, right.start)
+        return 0 < settings.merge_idle_ms <= idle_ms and self._held.isdisjoint((left.id, right.id))
+
+    def _merge(self, left: RegionRecord, right: RegionRecord) -> Iterator[Command]:
+        """Move one peer of the smaller region to the larger one's stores, or start the merge."""
+        if not (self._is_settled(left) and self._is_settled(right)):
+            return
+        smaller, larger = sorted((right, left), key=lambda each: self._sizes[each.id])
+        sources, targets = ({peer.node for peer in each.peers} for each in (smaller, larger))
+        size = self._sizes[left.id] + self._sizes[right.id]
+        if len(sources) != len(targets) or not all(self._can_merge(n, size) for n in targets):
+            return
+        if sources != targets:
+            target = min(targets - sources)
+            self._changes[target] += 1
+            yield MovePeer(smaller.id, smaller.generation, min(sources - targets), target)
+            return
+        self._changes.update(targets)
+        (left_revision, left_ms), (right_revision, right_ms) = map(self._progress, (left, right))
+        lead = Signed(left_revision - right_revision), Signed(left_ms - right_ms)
+        yield StartMerge(left.id, left.generation, right.id, right.generation, *lead)
+
+    def _can_merge(self, node: int, size: int) -> bool:
+        store = self._stores[node]
+        if self._changes[node] >= CHANGES_PER_STORE_MAX or store.free_bytes <= 2 * size:
+            return False
+        # A merge adds a peer until its parents are dropped, but a crowded store needs it most.
+        sealed = (each for each in self._records.values() if each.state is RegionState.SEALED)
+        count = sum(peer.node == node for each in sealed for peer in each.peers)
+        return store.peers < (STORE_PEERS_MAX if count < SEALED_PEERS_MAX else SPLIT_PEERS_MAX)
+
+    def _progress(self, record: RegionRecord) -> tuple[int, int]:
+        """Estimate the current revision and clock of a settled region."""
+        leader = self._leaders[record.id]
+        assert leader is not None
+        age_ms = self._now_ms - self._reported_at_ms[node_of(leader.peer)]
+        return leader.revision, leader.clock_ms + age_ms
 
     def _leader_counts(self) -> dict[int, int]:
         counts = Counter(

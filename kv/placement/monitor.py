@@ -15,6 +15,7 @@ from ...messages.regions import (
     SEALED,
     SERVING,
     VOTES,
+    Boundary,
     PeerReport,
     RegionRecord,
     RegionState,
@@ -30,6 +31,7 @@ from ..commands.regions import (
     SetRegionLeader,
     SetSpaceFull,
     SplitRegion,
+    StartMerge,
 )
 from .controller import DOWN_REPORTS, Cluster, Controller
 
@@ -63,6 +65,7 @@ class ClusterReports:
     def __init__(self, controller: Controller, cluster: Cluster, now_ms: int) -> None:
         self._cluster = cluster
         self._settings = controller.settings
+        self._merging = controller.merging
         oldest_ms = now_ms - DOWN_REPORTS * controller.settings.report_ms
         up = {store: each for store, (each, ms) in controller.statuses.items() if ms > oldest_ms}
         self._up = set(up)
@@ -108,6 +111,10 @@ class ClusterReports:
             return None, change, f"it {size} quotas.bytes_per_space"
         if isinstance(command, SplitRegion):
             return self._describe_split(command)
+        if isinstance(command, StartMerge):
+            is_asked = self._cluster.catalog.regions[command.right].boundary is Boundary.UNWANTED
+            reason = "an operator asked for it" if is_asked else "both are small and idle"
+            return command.left, f"start a merge with region {command.right}", reason
         assert isinstance(
             command,
             PlaceRegion
@@ -121,11 +128,11 @@ class ClusterReports:
         record = self._cluster.catalog.regions[command.region]
         return record.id, *self._describe_step(command, record)
 
-    def completes_split(self, command: Command) -> bool:
-        """Return whether a command replaces a region with its two children."""
+    def replaced_by(self, command: Command) -> list[RegionRecord]:
+        """Return the regions that a command replaces with their children."""
         if not isinstance(command, AdvanceRegion) or command.state != RegionState.SEALED:
-            return False
-        return len(self._cluster.catalog.regions[command.region].children) > 1
+            return []
+        return self._cluster.catalog.partners(self._cluster.catalog.regions[command.region])
 
     def _reports_of(self, record: RegionRecord) -> list[PeerReport]:
         return [self._reports[peer.id] for peer in record.peers if peer.id in self._reports]
@@ -173,7 +180,8 @@ class ClusterReports:
         *_, source, target = command
         if not source:
             return f"add a peer on node {target}", "it is short of replicas"
-        reason = self._failure(record, source) or "that spreads the data more evenly"
+        goal = "prepares a merge" if record.id in self._merging else "spreads the data more evenly"
+        reason = self._failure(record, source) or f"that {goal}"
         if not target:
             return f"remove its peer on node {source}", reason
         if source == target:
@@ -184,15 +192,18 @@ class ClusterReports:
         self, command: AdvanceRegion, record: RegionRecord
     ) -> tuple[str, str | None]:
         is_dropping = self._cluster.catalog.spaces[record.space].is_dropping
+        parents = self._cluster.catalog.partners(record)
+        them = " and ".join(["it", *(f"region {each.id}" for each in parents if each != record)])
         if command.state == RegionState.ACTIVE:
-            failures = filter(None, (self._failure(record, peer.node) for peer in record.peers))
-            return "abandon the split", DROPPING if is_dropping else next(failures, None)
+            failures = (self._failure(each, peer.node) for each in parents for peer in each.peers)
+            reason = DROPPING if is_dropping else next(filter(None, failures), None)
+            return f"abandon the {'merge' if record.merge_lag else 'split'}", reason
         if command.state == RegionState.SEALING:
-            return "seal it", "its keys have been copied" if record.children else DROPPING
+            return f"seal {them}", "its keys have been copied" if record.children else DROPPING
         if not record.children:
             return "mark it as sealed", DROPPING
         noun = "regions" if len(record.children) > 1 else "region"
-        return f"replace it with {noun} {_join(record.children)}", "it has been sealed"
+        return f"replace {them} with {noun} {_join(record.children)}", "it has been sealed"
 
     def _failure(self, record: RegionRecord, node: int) -> str:
         """Return why the region's replica on `node` must be replaced, or "" if it is fine."""
@@ -217,10 +228,11 @@ class ChangeLog:
 
     Attributes:
         splits: The number of region splits completed while the controller ran on this node.
+        merges: Likewise for merges.
     """
 
     def __init__(self, log_event: Callable[..., None]) -> None:
-        self.splits = 0
+        self.splits = self.merges = 0
         self._log_event = log_event
         self._previous: set[tuple[int | None, str]] = set()
 
@@ -233,7 +245,9 @@ class ChangeLog:
             if (region, change) in previous:
                 continue
             self._log_event("region_change", region=region, change=change, because=reason)
-            self.splits += reports.completes_split(command)
+            parents = reports.replaced_by(command)
+            self.splits += any(len(each.children) > 1 for each in parents)
+            self.merges += len(parents) > 1
 
 
 def _join(numbers: Iterable[int]) -> str:

@@ -1,9 +1,9 @@
-"""Creates, splits and deletes this node's region replicas (peers) to match the catalog.
+"""Creates, copies and deletes this node's region replicas (peers) to match the catalog.
 
 The catalog is the replicated list of regions and the nodes that host them. A peer is in one of
 these phases:
 
-    CREATING   its data is being created: empty, or copied from the region that it replaces
+    CREATING   its data is being created: empty, or copied from the regions that it replaces
     RUNNING    it takes part in its Raft group
     STOPPING   its Raft server is being stopped, and its log deleted unless the peer is damaged
     DELETING   its data is being deleted, or set aside if the peer is damaged
@@ -26,6 +26,7 @@ from ...messages.local import (
     CreateState,
     DeleteState,
     DesiredPeers,
+    ParentCopy,
     PeerStopped,
     StartPeer,
     StateCreated,
@@ -48,7 +49,7 @@ from ..region.host import Host
 from ..region.region import Region
 from ..region.replica import DurableState, MachineFactory, RegionSetup
 from ..state.machine import StateMachine
-from ..state.regions import initial_state
+from ..state.regions import align_clocks, initial_state, planned_shifts
 from .reports import PeerMeter
 from .settings import PlacementSettings
 
@@ -86,7 +87,10 @@ class Phase(Enum):
 
 
 class Split(Enum):
-    """How far a running peer has got with copying its keys for its region's children."""
+    """How far a running peer has got with copying its keys for its region's children.
+
+    In a merge, the first parent's peer tracks the copy of both.
+    """
 
     NONE = auto()
     COPYING = auto()  # the StateWriter copies the flushed keys, while the region serves
@@ -98,7 +102,7 @@ class Split(Enum):
 class _LocalPeer:
     region: int
     phase: Phase
-    parent: int = 0  # the peer from which it is being copied
+    parents: tuple[int, ...] = ()  # the peers from which it is being copied
     is_kept: bool = False  # its log and its damaged state stay on disk after it stops
     desired: DesiredPeers | None = None  # as last sent to Raft
     copy: tuple[ChildCopy, ...] = ()  # as last sent to the StateWriter
@@ -191,7 +195,8 @@ class LocalPeers:
                 except self._setup.damage_errors as error:
                     self.quarantine(local.region, str(error))
                 else:
-                    if local.split is Split.PREPARED:
+                    is_second = record is not None and record in catalog.partners(record)[1:]
+                    if local.split is Split.PREPARED or is_second:
                         report = report._replace(flags=report.flags | PREPARED)
                     reports.append(report)
         return reports
@@ -257,19 +262,19 @@ class LocalPeers:
             if not peer or peer in self._peers or record.id in busy:
                 continue
             is_initial = peer in record.initial_peers
-            if record.parent in busy and is_initial:
+            if is_initial and record.parents and busy.issuperset(record.parents):
                 busy.add(record.id)
-                continue  # it will be copied from its parent
+                continue  # it will be copied from its parents
             if record.state is RegionState.PENDING:
-                continue  # its parent is damaged here, and the split may still be abandoned
-            is_first = is_initial and not record.parent
-            initial = initial_state(catalog, record, None) if is_first else None
+                continue  # a parent is damaged here, and the copy may still be abandoned
+            is_first = is_initial and not record.parents
+            initial = initial_state(catalog, record, ()) if is_first else None
             busy.add(record.id)
             self._peers[peer] = _LocalPeer(record.id, Phase.CREATING)
             self._host.outbox.to_state_writer.append(CreateState(record.id, peer, initial))
 
     def _split(self, catalog: RegionCatalog, peer: int, record: RegionRecord) -> Region:
-        """Advance the split of a local replica by one step, and return its `Region`.
+        """Advance the split or merge of a local replica by one step, and return its `Region`.
 
         The steps are to copy its data for the new regions, to stop its writes (seal it), and to
         flush it.
@@ -279,15 +284,17 @@ class LocalPeers:
         sealed_index = shard.sealed_index if shard else 0
         # An older record may list the children of a split that was abandoned before the seal.
         is_decided = record.state >= RegionState.SEALING
-        is_seal_flushed = is_decided and 0 < sealed_index <= region.state.applied_index
+        parents = self._parents_to_copy(catalog, record)
+        is_final = is_decided and all(map(_is_seal_flushed, [region, *parents]))
         # A recovery gives a sealed region a new child, which needs another copy.
         has_same_children = any(child.region in record.children for child in local.copy)
-        if shard and not (local.split is Split.HANDED_OVER and has_same_children):
-            self._copy(catalog, record, local, region.machine if is_seal_flushed else None)
-        if is_seal_flushed or record.state is RegionState.ACTIVE:
+        if not (local.split is Split.HANDED_OVER and has_same_children):
+            self._copy(catalog, record, local, parents, is_final=is_final)
+        is_flush_due = sealed_index or self._now_ms - local.flushed_at_ms >= SPLIT_FLUSH_MS
+        if is_final or record.state is RegionState.ACTIVE:
             del self._splitting[peer]
             self.is_report_due = True
-        elif sealed_index or self._now_ms - local.flushed_at_ms >= SPLIT_FLUSH_MS:
+        elif is_flush_due and not _is_seal_flushed(region):
             local.flushed_at_ms = self._now_ms
             region.flushes.start()
         transactions = region.machine.transactions
@@ -296,27 +303,42 @@ class LocalPeers:
             region.propose_internal([_SEAL])
         return region
 
+    def _parents_to_copy(self, catalog: RegionCatalog, record: RegionRecord) -> list[Region]:
+        """Return the regions whose copy this one tracks, or none if the store lacks one."""
+        ids = [each.id for each in catalog.partners(record)]
+        is_able = ids[0] == record.id and all(each in self._regions for each in ids)
+        return [self._regions[each] for each in ids] if is_able else []
+
     def _copy(
         self,
         catalog: RegionCatalog,
         record: RegionRecord,
         local: _LocalPeer,
-        sealed: StateMachine | None,
+        parents: list[Region],
+        *,
+        is_final: bool,
     ) -> None:
+        machines = [parent.machine for parent in parents]
+        has_keys = bool(machines) and all(machine.shard for machine in machines)
         children: list[ChildCopy] = []
-        for child in filter(None, map(catalog.regions.get, record.children)):
+        sources: tuple[ParentCopy, ...] = ()
+        for child in filter(None, map(catalog.regions.get, record.children if has_keys else ())):
             peer = self._own_peer(child)
-            if peer in child.initial_peers and peer not in self._peers and child.parent:
-                initial = initial_state(catalog, child, sealed) if sealed else None
+            if peer in child.initial_peers and peer not in self._peers and child.parents:
+                initial, shifts = None, planned_shifts(catalog, child)
+                if is_final:
+                    initial = initial_state(catalog, child, machines)
+                    _, shifts = align_clocks(catalog, child, machines)
                 children.append(ChildCopy(child.id, peer, child.start, child.end, initial))
+                sources = tuple(map(ParentCopy, child.parents, shifts))
         if tuple(children) == local.copy:
             return
         local.copy = tuple(children)
-        local.split = (Split.HANDED_OVER if sealed else Split.COPYING) if children else Split.NONE
-        self._host.outbox.to_state_writer.append(CopyState(record.id, local.copy))
-        for region, peer, *_ in children if sealed else ():
-            parent = self._regions[record.id].replica.server_id
-            self._peers[peer] = _LocalPeer(region, Phase.CREATING, parent)
+        local.split = (Split.HANDED_OVER if is_final else Split.COPYING) if children else Split.NONE
+        self._host.outbox.to_state_writer.append(CopyState(record.id, local.copy, sources))
+        for region, peer, *_ in children if is_final else ():
+            peers = tuple(parent.replica.server_id for parent in parents)
+            self._peers[peer] = _LocalPeer(region, Phase.CREATING, peers)
 
     def _own_peer(self, record: RegionRecord) -> int:
         """Return the ID of the region's newest replica on this store, or 0 if there is none."""
@@ -358,8 +380,15 @@ class LocalPeers:
             del self._peers[peer]
             self.deleted += 1
             self._setup.log_event("peer_deleted", region=local.region)
-        for child in [each for each, other in self._peers.items() if other.parent == peer]:
-            del self._peers[child]  # the StateWriter has abandoned the copy
+        for child in [each for each, other in self._peers.items() if peer in other.parents]:
+            # The StateWriter has abandoned the copy.
+            if first := self._peers.get(self._peers.pop(child).parents[0]):
+                first.split = Split.COPYING
+
+
+def _is_seal_flushed(region: Region) -> bool:
+    sealed_index = region.machine.shard.sealed_index if region.machine.shard else 0
+    return 0 < sealed_index <= region.state.applied_index
 
 
 def _desired_peers(record: RegionRecord, dropped: list[int]) -> DesiredPeers:

@@ -120,6 +120,7 @@ class Placement:
             ("regions", sum(record.state in SERVING for record in records)),
             ("region_catalog_version", self.catalog.version),
             ("region_splits", self._changes.splits),
+            ("region_merges", self._changes.merges),
             ("region_peers_created", self.peers.created),
             ("region_peers_deleted", self.peers.deleted),
             *store_gauges(self.reports()),
@@ -294,7 +295,7 @@ class Placement:
 
     def _cluster(self) -> Cluster:
         system, host = self._system, self._host
-        members = system.machine.catalog.members
+        members, backups = system.machine.catalog.members, system.machine.catalog.backups
         now_ms = system.machine.sessions.clock_ms + system.replica.clock.unlogged_ms
         return Cluster(
             self.catalog,
@@ -304,4 +305,5 @@ class Placement:
             host.limits.history_ms,
             host.limits.quotas.bytes_per_space,
             system.machine.catalog.reserved_servers(now_ms),
+            is_restoring=backups.restore_revision > 0 and not backups.is_restore_finished,
         )

@@ -84,6 +84,8 @@ class PeerMeter:
             self._load,
             tuple(peer.id for peer in record.peers if peer.id in gone) if record else (),
             split_key,
+            machine.revision,
+            region.replica.now_ms,
         )
 
     def _measure_load(self, now_ms: int) -> None:

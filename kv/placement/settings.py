@@ -1,15 +1,18 @@
-"""The thresholds that govern splitting, repair and balancing."""
+"""The thresholds that govern splitting, merging, repair and balancing."""
 
 from typing import NamedTuple
+
+LOAD_MAX_DEFAULT = 5_000
 
 
 class PlacementSettings(NamedTuple):
     """The settings for splitting regions and placing their replicas on nodes."""
 
     region_bytes_max: int = 256 * 2**20
-    region_load_max: int = 5_000  # operations per second; 0 disables splitting by load
+    region_load_max: int = LOAD_MAX_DEFAULT  # operations per second; 0 disables splitting by load
     store_timeout_ms: int = 600_000  # the peers of a store that is silent this long are replaced
     balance: bool = True
+    merge_idle_ms: int = 120_000  # small neighbors merge after this long; 0 disables that
     report_ms: int = 1_000  # all other intervals are multiples of this one
     operator_hold_ms: int = 600_000  # how long balancing skips a region after a manual move
     peer_overhead_bytes: int = 2**20  # added to each peer's size, so that empty ones spread too

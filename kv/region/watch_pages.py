@@ -2,11 +2,12 @@
 
 from bisect import bisect_left
 from collections.abc import Sequence
+from contextlib import suppress
 from itertools import zip_longest
 
 from ...messages.client import Change, WatchEvents, WatchUpdate
 from ...messages.history import rows_bytes
-from ..commands.command import STEP_BYTES, Bound
+from ..commands.command import STEP_BYTES, Bound, Rejected
 from ..commands.watch import PAGE_BYTES, Changes
 from ..state.txn import ReadView
 from ..unique import Unique
@@ -49,10 +50,11 @@ class PageReader:
         start, end, after, options, offset, space = command
         everything = Changes(_UNBOUNDED, _UNBOUNDED, after, options, offset, space)
         if everything in self._positions:
-            whole = self._pages.get(everything) or self._read_history(everything)
-            if whole.revision == self.view.keys(space).revision:
-                page = self._pages[command] = self._select(whole, start, end)
-                return page
+            with suppress(Rejected):  # after a merge, only a part of the range may have the history
+                whole = self._pages.get(everything) or self._read_history(everything)
+                if whole.revision == self.view.keys(space).revision:
+                    page = self._pages[command] = self._select(whole, start, end)
+                    return page
         self._positions.add(everything)
         return self._read_history(command)
 

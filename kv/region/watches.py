@@ -26,7 +26,7 @@ from ..commands import decode, encode
 from ..commands.command import Rejected
 from ..commands.scan import PINNED
 from ..commands.watch import ESTABLISHED, Changes
-from ..state.txn import ReadView
+from ..state.txn import LAG_REVISIONS_MAX, ReadView
 from .host import Host
 from .range_index import RangeIndex
 from .replica import Replica
@@ -144,8 +144,9 @@ class Watches:
             self._end(watch, ErrorCode.WATCH_QUOTA_EXCEEDED, quota)
         elif total > WATCHES_MAX or len(connection.watches) > WATCHES_PER_CLIENT_MAX:
             self._end(watch, ErrorCode.OVERLOADED)
-        elif self._is_in_named_space(watch):
-            # A lagging node may lack the space, or still have an older one of the same name.
+        elif self._is_in_named_space(watch) or self._is_far_ahead(watch):
+            # A lagging node may lack the space, still have an older one of the same name, or not
+            # know that the region has merged with one whose revisions are much higher.
             self._scheduler.add_linearizable(self._job(watch))
         else:
             self._scheduler.add(self._job(watch))
@@ -252,6 +253,11 @@ class Watches:
 
     def _is_in_named_space(self, watch: ServedWatch) -> bool:
         return bool(watch.space) and self._replica.id == SYSTEM_REGION
+
+    def _is_far_ahead(self, watch: ServedWatch) -> bool:
+        machine = self._replica.machine
+        is_serving = machine.shard is not None and not machine.is_sealed
+        return is_serving and watch.command.after > machine.revision + LAG_REVISIONS_MAX
 
     def _revision_of(self, space: bytes) -> int:
         machine = self._replica.machine

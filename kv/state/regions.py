@@ -7,6 +7,7 @@ space always cover each key exactly once.
 from collections import Counter
 from collections.abc import Collection, Iterable, Sequence
 from typing import TYPE_CHECKING, Any
+from zlib import crc32
 
 from ...messages.errors import ErrorCode
 from ...messages.hello import node_of
@@ -18,6 +19,8 @@ from ...messages.regions import (
     REGION_DATABASE,
     SHARD_SPACE_ID,
     STORE_PEERS_MAX,
+    Boundary,
+    Lag,
     RegionCatalog,
     RegionPeer,
     RegionRecord,
@@ -46,21 +49,64 @@ RECOVERY_REVISIONS = 10**9
 SKIP_MAX = 2**53
 """The most revisions that a recovery may skip on request."""
 
+DRIFT_MS_MAX = 2_000
+"""The most that a merge may add to a TTL."""
+
 PENDING, ACTIVE, SPLITTING, SEALING, SEALED = RegionState
 
 
+def align_clocks(
+    catalog: RegionCatalog, child: RegionRecord, parents: Sequence["StateMachine"]
+) -> tuple[int, list[int]]:
+    """Return a child's first clock value, and how far to shift each sealed parent's deadlines.
+
+    The keys have already been copied with the shifts in the catalog. The child starts at the
+    earliest shifted clock, so no TTL gets shorter. Only if a fault has let the clocks drift apart
+    are the shifts corrected, which makes the stores copy the keys again.
+    """
+    shifts = planned_shifts(catalog, child)
+    clocks = [parent.sessions.clock_ms for parent in parents]
+    with_ttls = [
+        parent.sessions.clock_ms + shift
+        for parent, shift in zip(parents, shifts, strict=True)
+        if parent.deadlines.earliest_ms is not None
+    ]
+    if not with_ttls:
+        return max(clocks, default=0), shifts
+    if max(with_ttls) - min(with_ttls) <= DRIFT_MS_MAX:
+        return min(with_ttls), shifts
+    return max(clocks), [max(clocks) - clock for clock in clocks]
+
+
+def planned_shifts(catalog: RegionCatalog, child: RegionRecord) -> list[int]:
+    """Return how far to shift each parent's deadlines while the parents still serve."""
+    return [(catalog.regions[parent].merge_lag or Lag()).clock_ms for parent in child.parents]
+
+
 def initial_state(
-    catalog: RegionCatalog, record: RegionRecord, parent: "StateMachine | None"
+    catalog: RegionCatalog, record: RegionRecord, parents: Sequence["StateMachine"]
 ) -> InitialState:
     """Return a new region's initial metadata, which is identical on all of its replicas.
 
-    A region created by a split inherits the revision, clock and state hash of `parent`, the region
-    that was split. It inherits no client sessions.
+    It continues the revisions, clocks and state hashes of its sealed `parents`, if it has any. It
+    inherits no client sessions.
     """
     name, history, value_bytes_max, sharding, *_ = catalog.spaces[record.space]
-    revision = record.revision_offset + (parent.revision if parent else 0)
+    revision = record.revision_offset + max((each.revision for each in parents), default=0)
+    clock_ms, shifts = align_clocks(catalog, record, parents)
+    deadlines = [
+        parent.deadlines.earliest_ms + shift
+        for parent, shift in zip(parents, shifts, strict=True)
+        if parent.deadlines.earliest_ms is not None
+    ]
+    shard = Shard(name, record.start, record.end, sharding)
+    state_hash = parents[0].hashes.value if parents else 0
+    if len(parents) > 1:
+        state_hash = crc32(b" ".join(b"%d" % each.hashes.value for each in parents))
+        ends = [((p.shard.start, p.shard.end), p.revision) for p in parents if p.shard]
+        shard = shard._replace(merged=tuple(ends))
     meta = Meta(
-        feature_level=parent.feature_level if parent else 1,
+        feature_level=max((each.feature_level for each in parents), default=1),
         revisions=(revision, INITIAL_REVISION, INITIAL_REVISION),
         last_positions={
             REGION_DATABASE: position_of(revision, 0),
@@ -68,19 +114,24 @@ def initial_state(
         },
         compacted=revision,
         history_start=revision,
-        state_hash=parent.hashes.value if parent else 0,
+        state_hash=state_hash,
         scrub_position=(name, b""),
         spaces=(Space(name, SHARD_SPACE_ID, REGION_DATABASE, revision, history, value_bytes_max),),
         last_space_id=SHARD_SPACE_ID,
         members={},
         alarms=(),
         leases=NO_LEASES,
-        earliest_deadline_ms=parent.deadlines.earliest_ms if parent else None,
-        sessions=empty_sessions(parent.sessions.clock_ms if parent else 0),
-        shard=Shard(name, record.start, record.end, sharding),
+        earliest_deadline_ms=min(deadlines, default=None),
+        sessions=empty_sessions(clock_ms),
+        shard=shard,
     )
     snapshot = Snapshot(1, 1, Membership(record.initial_peers))
     return InitialState(snapshot, encode_meta(meta), revision)
+
+
+def _check_adjacent(left: RegionRecord, right: RegionRecord) -> None:
+    if left.space != right.space or not left.end or left.end != right.start:
+        raise Rejected(ErrorCode.NOT_ADJACENT)
 
 
 def _mark_leaving(peers: Iterable[RegionPeer], node: int) -> tuple[RegionPeer, ...]:
@@ -173,12 +224,13 @@ class CatalogEditor:
             record, state=ACTIVE, peers=peers, initial_peers=ids, preferred_leader=nodes[0]
         )
 
-    def split(self, name: bytes, key: bytes, generation: int) -> bool:
+    def split(self, name: bytes, key: bytes, generation: int, is_automatic: int = 0) -> bool:
         """Start splitting the region that contains `key` in the sharded space `name`.
 
         The split point is `key`'s shard key: its prefix up to and including the space's first
         separator. Returns False if a region already starts there. `generation` is the expected
-        version of the region's record, or 0 to accept any version.
+        version of the region's record, or 0 to accept any version. Unless `is_automatic` is set,
+        only an operator can remove the boundary, even if it existed before.
         """
         space = self.catalog.spaces.get(name)
         exists = name in self._unsharded if space is None else not space.is_dropping
@@ -188,40 +240,67 @@ class CatalogEditor:
             raise Rejected(ErrorCode.NOT_SPLITTABLE)
         key = space.sharding.shard_key(key)
         records = [each for each in self.catalog.regions.values() if each.space == name]
-        if any(each.start == key for each in records):
+        if any(each.start == key and not each.children for each in records):
+            if not is_automatic:
+                self._set_boundary(name, key, Boundary.CHOSEN)
             return False
         # IDs only grow, so the last record with the key is its current region or a pending child.
         region = max(each.id for each in records if each.start < key < (each.end or key + b"\0"))
         record = self._record(region, generation, ACTIVE)
         if record.peers != tuple(record.desired_peers):
             raise Rejected(ErrorCode.REGION_BUSY)
-        stores = [peer.store for peer in record.peers]
-        children = tuple(
-            self._add(
-                name, start, end, stores, parent=record.id, preferred_leader=record.preferred_leader
-            )
-            for start, end in ((record.start, key), (key, record.end))
-        )
-        self._update(record, state=SPLITTING, children=children)
+        boundary = Boundary.AUTOMATIC if is_automatic else Boundary.CHOSEN
+        left = self._add_child([record], end=key)
+        right = self._add_child([record], start=key, boundary=boundary)
+        self._update(record, state=SPLITTING, children=(left, right))
         return True
 
+    def request_merge(self, first: int, second: int) -> bytes:
+        """Mark the boundary between two regions as unwanted, and return its key."""
+        records = [self._record(region, 0, *RegionState) for region in (first, second)]
+        left, right = sorted(records, key=lambda record: record.start)
+        _check_adjacent(left, right)
+        if self.catalog.partners(left) != [left, right]:
+            self._record(first, 0, ACTIVE)
+            self._record(second, 0, ACTIVE)
+        if right.state is not SEALED:
+            self._set_boundary(right.space, right.start, Boundary.UNWANTED)
+        return right.start
+
+    def merge(self, *parents: tuple[int, int, Lag]) -> None:
+        """Start merging two regions, given in key order as `(ID, generation, lag)`."""
+        left, right = (
+            self._record(region, generation, ACTIVE)._replace(merge_lag=lag)
+            for region, generation, lag in parents
+        )
+        _check_adjacent(left, right)
+        are_together = {peer.store for peer in left.peers} == {peer.store for peer in right.peers}
+        if left.is_changing or right.is_changing or not are_together:
+            raise Rejected(ErrorCode.REGION_BUSY)
+        child = self._add_child([left, right], revision_offset=1)
+        for record in (left, right):
+            self._update(record, state=SPLITTING, children=(child,))
+
     def advance(self, region: int, generation: int, state: int) -> None:
-        """Move a region to `state`, the next step in splitting or dropping it.
+        """Move a region to `state`, the next step in splitting, merging or dropping it.
 
         A split goes from SPLITTING (copying the keys) through SEALING to SEALED (closed to writes).
         Going from SPLITTING back to ACTIVE abandons the split. A drop goes from ACTIVE directly to
-        SEALING.
+        SEALING. The parents of a merge take the steps of a split together.
         """
         record = self._record(region, generation, ACTIVE, SPLITTING, SEALING)
         is_dropping = self.catalog.spaces[record.space].is_dropping
-        step = record.state, state
+        step, partners = (record.state, state), self.catalog.partners(record)
         if step == (SPLITTING, ACTIVE):
             self._remove(record.children)
-            self._update(record, state=ACTIVE, children=())
+            for parent in partners:
+                self._update(parent, state=ACTIVE, children=(), merge_lag=None)
         elif step == (SPLITTING, SEALING) or (step == (ACTIVE, SEALING) and is_dropping):
-            self._update(record, state=SEALING)
+            for parent in partners:
+                self._update(parent, state=SEALING)
         elif step == (SEALING, SEALED):
-            self._update(record, state=SEALED)
+            for parent in partners:
+                self._update(parent, state=SEALED)
             for child in record.children:
                 self._update(self.catalog.regions[child], state=ACTIVE)
         else:
@@ -230,15 +309,15 @@ class CatalogEditor:
     def drop_region(self, region: int) -> None:
         """Remove a region that is no longer in use from the cluster's metadata.
 
-        The region must either be sealed (closed to writes because it was split or its space was
-        dropped), or have no replicas and belong to a space that is being dropped.
+        The region must either be sealed, or have no replicas and belong to a space that is being
+        dropped. The parents of a merge are removed together, because a recovery needs both.
         """
         record = self._record(region, 0, PENDING, SEALED)
         space = self.catalog.spaces[record.space]
         is_unused = space.is_dropping and not record.peers
-        if record.parent in self.catalog.regions or not (record.state is SEALED or is_unused):
+        if self.catalog.has_older_history(record) or not (record.state is SEALED or is_unused):
             raise Rejected(ErrorCode.REGION_BUSY)
-        self._remove([region])
+        self._remove([each.id for each in self.catalog.partners(record)])
         if all(other.space != space.name for other in self.catalog.regions.values()):
             spaces = {name: each for name, each in self.catalog.spaces.items() if each is not space}
             self._change(spaces=spaces)
@@ -319,7 +398,7 @@ class CatalogEditor:
         """Replace a region that has lost its quorum with a new one, and return the new ID.
 
         The new region has one replica, on `node`. It gets the keys of that node's old replica, or
-        no keys if `is_empty` is set. If the region has already been split or recovered, the regions
+        no keys if `is_empty` is set. If the region has already been replaced, the regions
         that resulted from it are discarded, along with their writes.
 
         The old replica must normally be in the node's current data directory. `is_copy` skips
@@ -338,17 +417,21 @@ class CatalogEditor:
             raise Rejected(ErrorCode.REGION_GONE)
         if not (survivors or is_empty):
             raise Rejected(ErrorCode.INVALID_MOVE)
-        discarded = self.catalog.descendants(region)
-        self._remove([each.id for each in discarded])
-        # Earlier recoveries advanced the discarded regions' revisions by up to this much.
-        if skipped := sum(each.revision_offset for each in discarded):
-            self._change(next_revision=self.catalog.next_revision + skipped)
+        if record.state is SPLITTING and record.merge_lag:
+            self.advance(region, 0, ACTIVE)
+        skipped = self._discard_descendants(region)
+        record = self.catalog.regions[region]._replace(merge_lag=None)
         keys = record.space, record.start, record.end
         if is_empty:
             revision = self.catalog.next_revision
             self._change(next_revision=revision + SPACE_REVISIONS)
             child = self._add(
-                *keys, [store], preferred_leader=node, revision_offset=revision, state=ACTIVE
+                *keys,
+                [store],
+                preferred_leader=node,
+                revision_offset=revision,
+                state=ACTIVE,
+                boundary=record.boundary,
             )
             self._update(record, state=SEALED, peers=(), children=(child,))
             return child
@@ -357,7 +440,8 @@ class CatalogEditor:
         child = self._add(
             *keys,
             [store],
-            parent=region,
+            parents=(region,),
+            boundary=record.boundary,
             preferred_leader=node,
             revision_offset=skipped + RECOVERY_REVISIONS + skip,
         )
@@ -370,6 +454,30 @@ class CatalogEditor:
             is_recovering=True,
         )
         return child
+
+    def _discard_descendants(self, region: int) -> int:
+        """Remove a region's descendants, and return by how much their revisions may have jumped."""
+        discarded = self.catalog.descendants(region)
+        lineage = [self.catalog.regions[region], *discarded]
+        related = {each.id: each for one in lineage for each in self.catalog.partners(one)}
+        self._remove([each.id for each in discarded])
+        skipped = sum(each.revision_offset for each in discarded)
+        skipped += sum(each.merge_lag.revisions for each in related.values() if each.merge_lag)
+        if skipped:
+            self._change(next_revision=self.catalog.next_revision + skipped)
+        # The other parent of a discarded merge may be sealed, so it needs a child of its own.
+        for other in (each for each in related.values() if each not in lineage):
+            if other.state is SPLITTING:
+                self._update(other, state=ACTIVE, children=(), merge_lag=None)
+            else:
+                child = self._add_child([other], revision_offset=skipped + RECOVERY_REVISIONS)
+                self._update(other, state=SEALING, children=(child,), merge_lag=Lag())
+        return skipped
+
+    def _set_boundary(self, space: bytes, key: bytes, boundary: Boundary) -> None:
+        for record in self.catalog.regions.values():
+            if (record.space, record.start) == (space, key) and record.boundary is not boundary:
+                self._update(record, boundary=boundary)
 
     def _movable(self, region: int, generation: int) -> RegionRecord:
         """Return a region whose peers may change. Operators cannot change a sealed region."""
@@ -413,12 +521,24 @@ class CatalogEditor:
         self._change(last_serial=self.catalog.last_serial + len(peers))
         return peers
 
+    def _add_child(self, parents: Sequence[RegionRecord], **fields: Any) -> int:  # noqa: ANN401
+        """Add a region with its parents' range, stores and leader, unless `fields` differ."""
+        first = parents[0]
+        inherited = {
+            "parents": tuple(each.id for each in parents),
+            "preferred_leader": first.preferred_leader,
+            "boundary": first.boundary,
+        }
+        stores = [peer.store for peer in first.desired_peers]
+        return self._add(first.space, first.start, parents[-1].end, stores, **inherited | fields)
+
     def _add(
         self,
         space: bytes,
         start: bytes,
         end: bytes,
         stores: Iterable[int],
+        /,
         **fields: Any,  # noqa: ANN401 - those of RegionRecord
     ) -> int:
         region, peers = self.catalog.last_region + 1, self._new_peers(stores)

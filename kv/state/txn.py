@@ -420,6 +420,9 @@ class SpaceReader:
         self._check_range(READ, keys)
         machine = self._view.machine
         oldest = machine.oldest_retained(self._space)
+        first = self._space.create_revision
+        if after < first and machine.shard and machine.shard.follows_merged_history(keys, after):
+            after, offset = first, 0
         # Replicas flush at different times, so a write must not depend on what is still stored.
         if after < oldest and not (
             compacted and type(self._view) is ReadView and machine.has_events(self._space, after)

@@ -18,12 +18,13 @@ from ...kv.commands.two_phase import HandleNotice
 from ...kv.region.replica import MachineFactory
 from ...kv.state.keyspace import Keyspaces
 from ...kv.state.machine import EntryBudget, Response, StateMachine
+from ...kv.state.regions import DRIFT_MS_MAX
 from ...kv.state.sessions import Session
 from ...kv.state.system import Catalog
 from ...messages.client import Operation, Result
 from ...messages.history import KeyRange
 from ...messages.local import StartPeer
-from ...messages.meta import Alarm, Members, Space
+from ...messages.meta import Alarm, Members
 from ...messages.payload import SessionWrite, decode_payload
 from ...messages.peer import (
     COMMAND,
@@ -107,7 +108,7 @@ class ShardInvariants(GroupInvariants):
     def on_load(self, node: int, machine: StateMachine) -> None:
         """Compare a newly loaded state machine with the other replicas and the reference model."""
         if self.model is None:
-            self.model = self._first_model(machine.catalog.spaces[SPACE])
+            self.model = self._first_model(machine)
             self.model.locked_keys = partial(self._system.transactions.locked_keys, self.record.id)
         self.states.check(node, machine, in_full=True)
         self.check_keys(node, machine)
@@ -189,16 +190,31 @@ class ShardInvariants(GroupInvariants):
         keys = intersection(operation[1:3], (self.record.start, self.record.end))
         return (operation[0], *keys, *operation[3:]) if keys else operation
 
-    def _first_model(self, space: Space) -> Model:
-        model, revision = Model(), self.record.revision_offset
+    def _inherit(self, parent: Model, machine: StateMachine) -> State:
+        """Return this region's share of a parent's keys, and check their new deadlines."""
+        inherited = parent.contents.states[SHARD_SPACE_ID]
+        state = {key: inherited[key] for key in self._keys if key in inherited}
+        slack_ms = DRIFT_MS_MAX if len(self.record.parents) > 1 else 0
+        for key, old in state.items():
+            if old.deadline_ms and (new := machine.keyspaces[REGION_DATABASE].record(key)):
+                ttl_ms = new.deadline_ms - machine.sessions.clock_ms
+                added_ms = ttl_ms - (old.deadline_ms - parent.clock_ms)
+                assert 0 <= added_ms <= slack_ms, f"TTL: {key!r} gained {added_ms} ms in a copy"
+                self._stats["deadlines shifted"] += new.expiry != old.expiry
+                state[key] = old._replace(expiry=new.expiry)
+        return state
+
+    def _first_model(self, machine: StateMachine) -> Model:
+        model, revision, space = Model(), self.record.revision_offset, machine.catalog.spaces[SPACE]
         state: State = {}
-        if parent := self._system.shards.get(self.record.parent):
-            is_final = parent.model is not None and parent.is_sealed
+        if parents := [self._system.shards[each] for each in self.record.parents]:
+            finals = [each.model for each in parents if each.model and each.is_sealed]
+            is_final = len(finals) == len(parents)
             assert is_final, f"one owner: region {self.record.id} started before its parent's seal"
-            assert parent.model is not None
-            inherited = parent.model.contents.states[SHARD_SPACE_ID]
-            state = {key: inherited[key] for key in self._keys if key in inherited}
-            model.clock_ms, revision = parent.model.clock_ms, revision + parent.model.revision
+            for final in finals:
+                state |= self._inherit(final, machine)
+            model.clock_ms = machine.sessions.clock_ms
+            revision += max(final.revision for final in finals)
         else:
             self._system.on_space_started(self, revision)
         model.contents.spaces, model.contents.states = {SPACE: space}, {SHARD_SPACE_ID: state}
@@ -300,7 +316,7 @@ class CatalogInvariants(SystemInvariants):
         for shard in self.shards.values():
             model, record = shard.model, self.records.get(shard.record.id)
             if model and model.revision > after and intersection(keys, shard.record[2:4]):
-                oldest = max(after, shard.first_revision if shard.record.parent else 0)
+                oldest = max(after, shard.first_revision if shard.record.parents else 0)
                 if model.history_start > oldest or record is None or not record.peers:
                     return True
         return False
@@ -362,7 +378,7 @@ def is_serving(record: RegionRecord) -> bool:
     A region created by a split owns its range only once the split has finished. The original region
     then no longer does.
     """
-    is_future = record.state is RegionState.PENDING and record.parent != 0
+    is_future = record.state is RegionState.PENDING and bool(record.parents)
     return not is_future and record.state is not RegionState.SEALED
 
 

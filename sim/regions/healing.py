@@ -5,7 +5,7 @@ from collections.abc import Callable, Iterator, Sequence
 from ...kv.clerk import op
 from ...kv.clerk.outcomes import Ok
 from ...messages.peer import SYSTEM_REGION
-from ...messages.regions import RegionRecord, RegionState
+from ...messages.regions import Boundary, RegionRecord, RegionState
 from ..invariants.keys import SPACE, ShardCall
 from ..invariants.shards import CatalogInvariants
 from ..nodes.cluster import NodeCluster
@@ -170,6 +170,8 @@ class RegionHealing:
             yield "the space is missing or forbidden"
         for record in invariants.records.values():
             yield from self._region_problems(record)
+            if record.boundary is Boundary.UNWANTED and not record.children:
+                yield f"region {record.id} has not been merged"
         listed = {peer.id for record in invariants.records.values() for peer in record.peers}
         for number, node in servers.items():
             if stored := {*node.disk.logs, *node.disk.states} - listed - {SYSTEM_REGION}:

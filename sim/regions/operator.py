@@ -4,9 +4,15 @@ from collections.abc import Collection
 
 from ...kv.clerk import op
 from ...kv.commands.command import Key, Name
-from ...kv.commands.regions import CreateShardedSpace, MovePeer, SetRegionLeader, SplitRegion
+from ...kv.commands.regions import (
+    CreateShardedSpace,
+    MergeRegions,
+    MovePeer,
+    SetRegionLeader,
+    SplitRegion,
+)
 from ...messages import access
-from ...messages.hello import node_of, server_of
+from ...messages.hello import server_of
 from ...messages.regions import RegionPeer, RegionRecord, RegionState
 from ..invariants.keys import SPACE
 from ..invariants.shards import USER, CatalogInvariants
@@ -132,7 +138,10 @@ class RegionOperator(Operator):
         active = [record for record in records if record.state is RegionState.ACTIVE]
         if kind == "split":
             key = choice(list(self._invariants.history.versions))
-            self._submit(SplitRegion(Name(SPACE), Key(key)))
+            self._submit(SplitRegion(Name(SPACE), Key(key), is_automatic=choice((0, 1))))
+        elif kind == "merge":
+            if pairs := [(a.id, b.id) for a in active for b in active if b"" < a.end == b.start]:
+                self._submit(MergeRegions(*choice(pairs)))
         elif kind == "drop":
             self._submit(op.drop_space(SPACE).command)
         elif active:
@@ -195,8 +204,8 @@ class RegionOperator(Operator):
             return False
         if peer.id in disk.logs:
             return peer.id in disk.states
-        parent = self._invariants.records.get(record.parent)
-        if parent is None or peer.id not in record.initial_peers:
-            return True
-        sources = (each for each in parent.peers if each.node == node_of(peer.id))
-        return any(self._is_intact(parent, each, lost) for each in sources)
+        parents = filter(None, map(self._invariants.records.get, record.parents))
+        return peer.id not in record.initial_peers or all(
+            any(self._is_intact(parent, p, lost) for p in parent.peers if p.node == peer.node)
+            for parent in parents
+        )

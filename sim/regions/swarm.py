@@ -35,7 +35,7 @@ FAULTS = {
 """Maps each kind of fault to its possible mean intervals in ticks."""
 
 REQUESTS: dict[str, tuple[int, ...]] = {"move": (15, 40), "transfer": (15, 50), "drop": (150, 400)}
-"""Maps each operator command to its possible mean intervals in ticks. Splits are always added."""
+"""The possible mean intervals of operator commands, in ticks. Splits and merges are added."""
 
 UNLIMITED = 2**40
 
@@ -94,7 +94,8 @@ def _draw_swarm(random: Random) -> Swarm:
         save_units=choice((10, 300, 2_000)),
         chunk_bytes=choice((1_000, 100_000)),
         faults=choose_kinds(random, FAULTS, choice((0.15, 0.3, 0.5))),
-        requests=choose_kinds(random, REQUESTS, 0.5) | {"split": choice((10, 20, 60))},
+        requests=choose_kinds(random, REQUESTS, 0.5)
+        | {"split": choice((10, 20, 60)), "merge": choice((5, 15, 60))},
     )
 
 
@@ -105,6 +106,7 @@ def _draw_node_plan(random: Random) -> NodePlan:
         region_load_max=choice((0, 0, 5)),
         store_timeout_ms=choice((300, 1_000, 600_000)),
         balance=random.random() < 0.6,
+        merge_idle_ms=choice((0, 0, 100, 500)),
         report_ms=choice((50, 100, 100)),
         operator_hold_ms=choice((0, 500, 600_000)),
         peer_overhead_bytes=100,

@@ -70,7 +70,7 @@ MESSAGES = [
     StoreRemoved(0, 1, 2),
     local.CreateState(7, 9, None),
     local.CreateState(7, 9, INITIAL),
-    local.CopyState(7, (local.ChildCopy(8, 9, b"a", b"b", INITIAL),)),
+    local.CopyState(7, (local.ChildCopy(8, 9, b"a", b"b", INITIAL),), (local.ParentCopy(7, 5),)),
     local.CopyPrepared(7, (9,)),
     local.StateCreated(7, 9),
     local.DeleteState(7, 9, is_damaged=True),

@@ -113,9 +113,9 @@ def test_a_node_can_send_region_messages_only_for_its_own_peers(source, is_accep
 def test_the_descendants_of_a_region_include_its_grandchildren():
     records = [
         RECORD._replace(id=1, children=(2, 3)),
-        RECORD._replace(id=2, parent=1, children=(4,)),
-        RECORD._replace(id=3, parent=1),
-        RECORD._replace(id=4, parent=2),
+        RECORD._replace(id=2, parents=(1,), children=(4,)),
+        RECORD._replace(id=3, parents=(1,)),
+        RECORD._replace(id=4, parents=(2,)),
     ]
     catalog = RegionCatalog(regions={record.id: record for record in records})
 

@@ -29,6 +29,7 @@ REGION_EVENTS = (
     "parts finished by COMMIT",
     "reads queued for a lock",
     "controller: SplitRegion",
+    "controller: StartMerge",
     "controller: MovePeer",
     "controller: DropRegion",
     "deletions in several regions",

@@ -17,6 +17,7 @@ from kvorum.messages.local import (
     CreateState,
     DeleteState,
     FlushState,
+    ParentCopy,
     StateCreated,
 )
 from kvorum.messages.payload import Payload, encode_payload
@@ -36,8 +37,8 @@ PARENT = RegionRecord(
     1, SPACE, b"", b"", RegionState.ACTIVE, initial_peers=(11,), revision_offset=1
 )
 CHILDREN = (
-    RegionRecord(2, SPACE, b"", b"10000", RegionState.PENDING, initial_peers=(12,)),
-    RegionRecord(3, SPACE, b"10000", b"", RegionState.PENDING, initial_peers=(13,)),
+    RegionRecord(2, SPACE, b"", b"10000", RegionState.PENDING, parents=(1,), initial_peers=(12,)),
+    RegionRecord(3, SPACE, b"10000", b"", RegionState.PENDING, parents=(1,), initial_peers=(13,)),
 )
 
 
@@ -53,7 +54,7 @@ class Store:
         self.writer = StateWriter[StateStore](
             {}, SnapshotReader, SnapshotWriter, float, ignore, 0, self.peers
         )
-        self.writer.handle(CreateState(1, 11, initial_state(CATALOG, PARENT, None)))
+        self.writer.handle(CreateState(1, 11, initial_state(CATALOG, PARENT, ())))
         self.parent = self.machine(11)
         self.write(*(Put(key, Value(key), SPACE) for key in KEYS))
 
@@ -70,14 +71,14 @@ class Store:
         state.release()
 
     def start_copy(self):
-        sealed = self.parent.is_sealed
+        sealed, catalog = self.parent.is_sealed, CATALOG._replace(regions={1: PARENT})
         children = [
             ChildCopy(each.id, each.id + 10, each.start, each.end, None)._replace(
-                initial=initial_state(CATALOG, each, self.parent) if sealed else None
+                initial=initial_state(catalog, each, [self.parent]) if sealed else None
             )
             for each in CHILDREN
         ]
-        self.writer.handle(CopyState(1, tuple(children)))
+        self.writer.handle(CopyState(1, tuple(children), (ParentCopy(1),)))
 
     def finish_copy(self):
         steps = []

@@ -169,7 +169,8 @@ class RegionMap:
             "load": region.load,
             "hot": region.is_hot,
             "indivisible": region.is_indivisible,
-            "parent": region.parent or None,
+            "merged": region.is_merged,
+            "parents": region.parents,
             "children": region.children,
         }
 
@@ -185,10 +186,14 @@ def _problem(region: RegionInfo, members: int) -> str | None:
 
 def _describe_step(region: RegionInfo, before: RegionInfo) -> str:
     children = " and ".join(map(str, region.children))
+    if region.is_merged:
+        step = "" if before.is_merged else f"is merging into {children}"
+        return f"merged into {children}" if region.state == "sealed" else step
     if len(region.children) == 1:
         return f"was recovered as region {children}" if region.state == "sealed" else ""
     if region.state == "sealed":
         return f"split into {children}" if children else "was sealed"
     if region.children and not before.children:
         return f"is splitting into {children}"
-    return "abandoned its split" if before.children and not region.children else ""
+    change = "merge" if before.is_merged else "split"
+    return f"abandoned its {change}" if before.children and not region.children else ""

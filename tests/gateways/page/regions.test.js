@@ -24,7 +24,7 @@ const region = (id, changes = {}) => ({
   leader: "node1",
   peers: [peer(1), peer(2), peer(3)],
   children: [],
-  parent: null,
+  parents: [],
   ...changes,
 });
 const map = (...items) => ({ items });
@@ -60,7 +60,7 @@ test("a fault needs confirmation if any region would lose its quorum", () => {
 
 test("the children of a split follow their parent, and sealed regions are left out", () => {
   const parent = region(2, { state: "splitting", children: [4, 5] });
-  const [low, high] = [4, 5].map((id) => region(id, { state: "pending", parent: 2 }));
+  const [low, high] = [4, 5].map((id) => region(id, { state: "pending", parents: [2] }));
   const [{ regions }] = bySpace(map(region(1, { state: "sealed" }), parent, low, high, region(3)));
   assert.deepEqual(
     regions.map((each) => `${each.id} ${notes(each)}`),

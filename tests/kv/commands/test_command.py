@@ -15,7 +15,7 @@ from kvorum.kv.commands import (
     two_phase,
 )
 from kvorum.kv.commands.backups import Cut
-from kvorum.kv.commands.command import Bound, Key, Name, Noop, Value
+from kvorum.kv.commands.command import Bound, Key, Name, Noop, Signed, Value
 from kvorum.kv.commands.transaction import Transaction
 from kvorum.kv.commands.validate import SizeLimits, UnknownOperation, Validator
 from kvorum.messages.client import Operation
@@ -80,7 +80,9 @@ GOLDEN = [
         (32, b"s", 5, 6, b"/", 3, 1, 0),
     ),
     (op.regions("s", 5), (33, b"s", 5)),
-    (op.Request(regions.SplitRegion(Name(b"s"), Key(b"k"), 5)), (34, b"s", b"k", 5)),
+    (op.Request(regions.SplitRegion(Name(b"s"), Key(b"k"), 5)), (34, b"s", b"k", 5, 0)),
+    (op.Request(regions.MergeRegions(7, 8)), (66, 7, 8)),
+    (op.Request(regions.StartMerge(7, 1, 8, 2, Signed(-3), Signed(4))), (67, 7, 1, 8, 2, -3, 4)),
     (op.Request(regions.MovePeer(7, 5, 1, 2)), (35, 7, 5, 1, 2)),
     (op.Request(regions.SetRegionLeader(7, 5, 1)), (36, 7, 5, 1)),
     (op.Request(regions.RecoverRegion(7, 2, 1)), (37, 7, 2, 1, 0, 0)),

@@ -82,7 +82,7 @@ CATALOG = RegionCatalog(
 def server():
     """Return a server that leads regions 0 and 7."""
     state = SimulatedStore(StateDisk())
-    finish(state, initial_state(CATALOG, RECORD, None))
+    finish(state, initial_state(CATALOG, RECORD, ()))
     base = Snapshot(0, 0, Membership((1, 2, 3)))
     regions = [
         RegionSetup(0, 1, SimulatedStore(StateDisk()), base, 0),

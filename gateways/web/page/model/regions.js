@@ -40,7 +40,8 @@ export function criticalNodes(frame, map) {
 export function activity(region) {
   const nodes = (...states) =>
     joinNames(region.peers.filter((peer) => states.includes(peer.state)).map(({ node }) => node));
-  if (region.state === "pending") return region.parent ? "receiving keys" : "being created";
+  if (region.state === "pending") return region.parents.length ? "receiving keys" : "being created";
+  if (region.merged) return `merging into ${region.children[0]}`;
   if (region.children.length === 1) return `being recovered as ${region.children[0]}`;
   if (region.children.length) return `splitting into ${joinNames(region.children)}`;
   if (region.state === "sealing") return "being dropped";
@@ -60,13 +61,16 @@ export const notes = (region) =>
     region.hot && "busy",
   ].filter(Boolean);
 
-/** The map's rows as [{space, regions}]. The children of a split in progress follow their parent. */
+/** The map's rows as [{space, regions}]. Pending children follow their last parent. */
 export function bySpace(map) {
   const byId = new Map(map.items.map((region) => [region.id, region]));
   const spaces = new Map();
   for (const region of map.items) {
-    if (region.state === "sealed" || (region.state === "pending" && region.parent)) continue;
-    const children = region.children.map((id) => byId.get(id)).filter(Boolean);
+    if (region.state === "sealed") continue;
+    if (region.state === "pending" && region.parents.length) continue;
+    const children = region.children
+      .map((id) => byId.get(id))
+      .filter((child) => child?.parents.at(-1) === region.id);
     if (!spaces.has(region.space)) spaces.set(region.space, []);
     spaces.get(region.space).push(region, ...children);
   }

@@ -42,7 +42,7 @@ export class Selection {
   get status() {
     const [region, frame] = [this.#region, this.live.buffer.latest];
     const status = (headline, rest) => ({ sign: "starting", headline, rest, warning: "" });
-    if (this.#map && !region) return status("No such region.", "It may have been split.");
+    if (this.#map && !region) return status("No such region.", "It may have been replaced.");
     if (region?.state === "sealed") {
       const successors = region.children.length ? `Its keys are in ${names(region.children)}.` : "";
       return status("Sealed.", successors);
@@ -99,7 +99,7 @@ function regionFields(region) {
     ["Keys", count(region.keys)],
     ["Size", bytes(region.size)],
     ["Load", `${count(region.load)} ops/s`],
-    region.parent && ["Parent", region.parent, () => [link(region.parent)]],
+    region.parents.length && ["Parents", region.parents, () => region.parents.map(link)],
     region.children.length && ["Children", region.children, () => region.children.map(link)],
   ].filter(Boolean);
 }

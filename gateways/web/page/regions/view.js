@@ -70,7 +70,7 @@ export class RegionsView {
     rebuild(this.#changes, changes, () => [
       changes.length
         ? el("ol", { className: "events" }, ...changes.map(changeItem))
-        : el("p", { className: "quiet" }, "No splits or moves since this page was opened."),
+        : el("p", { className: "quiet" }, "No changes since this page was opened."),
     ]);
   }
 
