@@ -426,14 +426,11 @@ class CatalogEditor:
             revision = self.catalog.next_revision
             self._change(next_revision=revision + SPACE_REVISIONS)
             child = self._add(
-                *keys,
-                [store],
-                preferred_leader=node,
-                revision_offset=revision,
-                state=ACTIVE,
-                boundary=record.boundary,
+                *keys, [store], preferred_leader=node, revision_offset=revision, state=ACTIVE
             )
             self._update(record, state=SEALED, peers=(), children=(child,))
+            # The region must keep its range until an operator has restored its keys.
+            self._set_boundary(record.space, record.end, Boundary.CHOSEN)
             return child
         # The oldest peer on the node is the one with data, if a replacement was being added.
         peers = (survivors[0]._replace(store=store),)

@@ -86,7 +86,7 @@ def test_a_clerk_notices_that_another_has_replaced_the_space(cluster, clerk):
 
 
 @pytest.mark.parametrize("reverse", [False, True])
-def test_a_scan_keeps_its_revision_when_the_region_splits_between_two_pages(clerk, reverse):
+def test_a_scan_keeps_its_revision_when_regions_split_and_merge_between_two_pages(clerk, reverse):
     space = clerk.space("sharded")
     space.batch(op.put(key, "old") for key in KEYS)
     scan = space.scan(reverse=reverse)
@@ -95,6 +95,8 @@ def test_a_scan_keeps_its_revision_when_the_region_splits_between_two_pages(cler
     space.put(KEYS[1_250], "new")
     for key in (KEYS[1_200], KEYS[1_300]):
         clerk.admin.split_region("sharded", key)
+    for _ in range(2):
+        clerk.admin.merge_regions(*(each.id for each in clerk.admin.regions("sharded")[:2]))
     items += scan
 
     assert [item.key for item in items] == sorted(KEYS, reverse=reverse)

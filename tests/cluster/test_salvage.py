@@ -10,6 +10,7 @@ from kvorum.messages.peer import Membership
 from kvorum.messages.regions import (
     NO_REGIONS,
     STORE_PEERS_MAX,
+    Lag,
     RegionState,
     ShardedSpace,
     Sharding,
@@ -70,6 +71,27 @@ def test_split_is_undone_if_the_node_has_only_the_sealed_parent():
     assert [record.id for record in plan_for(editor, 1, 2).lost] == [4, 5]
     with pytest.raises(Rejected):  # it would discard the children and keep nothing
         editor.recover(1, 1, is_empty=True)
+
+
+@pytest.mark.parametrize("state", list(RegionState)[2:], ids=lambda state: state.name)
+@pytest.mark.parametrize("held", [{2}, {3}, {2, 3}], ids=str)
+def test_merge_is_undone_if_the_node_lacks_the_child(state, held):
+    editor = new_catalog()
+    editor.split(b"1", b"m/", 0)
+    editor.advance(1, 0, RegionState.SEALING)
+    editor.advance(1, 0, RegionState.SEALED)
+    editor.merge((2, 0, Lag(revisions=10**12)), (3, 0, Lag()))
+    for step in range(RegionState.SEALING, state + 1):
+        editor.advance(2, 0, step)
+
+    plan = plan_for(editor, *held)
+
+    assert {record.id for record in plan.kept} == held
+    assert {record.id for record in plan.lost} == {2, 3} - held
+    editor.recover(3, 1, is_empty=False)
+    successor = editor.recover(2, 1, is_empty=False)
+    may_have_served = state >= RegionState.SEALING
+    assert (editor.catalog.regions[successor].revision_offset > 10**12) == may_have_served
 
 
 def test_revisions_increase_through_any_sequence_of_recoveries():

@@ -1,8 +1,10 @@
-"""Mutants in the code that splits, moves and routes to regions."""
+"""Mutants in the code that splits, merges, moves and routes to regions."""
 
 from tests.mutants.mutant import Mutant
 
 TESTS = "tests/sim/test_regions.py::"
+MERGE_TESTS = "tests/sim/test_merges.py::"
+TTL_TEST = f"{MERGE_TESTS}test_ttls_survive_and_are_copied_again_only_after_much_drift"
 SPLIT_TEST = f"{TESTS}test_a_split_under_load_keeps_every_write_until_the_children_have_them"
 
 MUTANTS = (
@@ -86,6 +88,33 @@ MUTANTS = (
         "is_final = ",
         "A store with an outdated catalog starts the children of a split that was abandoned.",
         f"{TESTS}test_a_store_that_missed_the_end_of_one_split_builds_the_children_of_the_next",
+    ),
+    Mutant(
+        "merged-child-starts-after-one-seal",
+        "seal",
+        "kv/placement/peers.py",
+        "all(map(_is_seal_flushed, [region, *parents]))",
+        "_is_seal_flushed(region)",
+        "A child and its second parent both own a key.",
+        f"{MERGE_TESTS}test_a_child_waits_for_the_second_seal",
+    ),
+    Mutant(
+        "merge-does-not-shift-deadlines",
+        "split copy",
+        "storage/split.py",
+        "_shifted(record, source.shift_ms)",
+        "record",
+        "The keys of the parent whose clock is behind expire early.",
+        TTL_TEST,
+    ),
+    Mutant(
+        "merged-child-takes-later-clock",
+        "split copy",
+        "kv/state/regions.py",
+        "return min(with_ttls), shifts",
+        "return max(with_ttls), shifts",
+        "Keys expire early by as much as the parents' clocks drifted during the copy.",
+        TTL_TEST,
     ),
     Mutant(
         "cancelled-move-removes-both-peers",

@@ -242,7 +242,7 @@ def test_regions_appear_with_the_first_sharded_space_and_only_to_users_with_acce
         clerk.put("a", "1")
         clerk.space("plain").put("b", "234")
         assert "is not sharded" in run("region", "split", "plain", "m", code=2)["message"]
-        assert "clerk export" in run("region", "merge", "1", "2", code=2)["message"]
+        assert "no region 1" in run("region", "merge", "1", "2", code=2)["message"]
 
         clerk.create_space("orders", sharded=True, shard_separator="/")
         first, again = (run("region", "split", "orders", "m/7") for _ in range(2))
@@ -257,6 +257,9 @@ def test_regions_appear_with_the_first_sharded_space_and_only_to_users_with_acce
         assert listed[2]["peers"] == [listed[2]["leader"]] == ["node1"]
         assert run("region", "list", "--all")["regions"][1]["state"] == "sealed"
         assert run("status")["nodes"][0]["regions"] == 2
+        assert "not neighbors" in run("region", "merge", "2", "2", code=2)["message"]
+        assert [run("region", "merge", "3", "2")["region"] for _ in range(2)] == [4, 4]
+        assert run("region", "split", "orders", "m/")["region"] == 6
 
         clerk.admin.grant_permission("reader", "read")
         clerk.admin.add_user("ann", "secret", roles=["reader"])

@@ -60,7 +60,8 @@ def test_restore_recreates_options_regions_revisions_and_ttls(make_cluster, tmp_
         clerk.create_space("whole", sharded=True, splittable=False)
         clerk.space("whole").put_many({"a": "1", "b": "2"})
         clerk.space("").put("unsharded", "1")
-        space.split(*map(shard, (1, 2, 3)))  # the first and the third region stay empty
+        space.split(*map(shard, (1, 3)))  # the first and the third region stay empty
+        clerk.admin.split_region(space.name, shard(2), keep=False)
         clerk.put(shard(1) + b"ttl", "1", ttl=600)
         until(lambda: ttls(clerk)[0] < 599, what="one region's clock runs ahead")
         revision = clerk.put(shard(3) + b"ttl", "1", ttl=300)
@@ -81,6 +82,8 @@ def test_restore_recreates_options_regions_revisions_and_ttls(make_cluster, tmp_
         assert restored.spaces() == clerk.spaces()
         starts = [region.start for region in restored.admin.regions(space.name)]
         assert starts == [b"", *map(shard, (1, 2, 3))]
+        kept = [region.is_start_kept for region in restored.admin.regions(space.name)]
+        assert kept == [True, True, False, True]
         for name in ("", "whole", space.name):
             assert contents(restored.space(name)) == contents(clerk.space(name))
         for item, remaining, ttl in zip(orders.scan(), ttls(orders), saved, strict=True):

@@ -68,6 +68,15 @@ test("the children of a split follow their parent, and sealed regions are left o
   );
 });
 
+test("the child of a merge is listed once, after both parents", () => {
+  const [low, high] = [2, 3].map((id) => region(id, { merged: true, children: [4] }));
+  const [{ regions }] = bySpace(map(low, region(4, { state: "pending", parents: [2, 3] }), high));
+  assert.deepEqual(
+    regions.map((each) => `${each.id} ${notes(each)}`),
+    ["2 merging into 4", "3 merging into 4", "4 receiving keys"],
+  );
+});
+
 test("a region's Raft view has only the nodes that host its peers", () => {
   const moving = region(1, { peers: [peer(1), peer(2, "leaving"), peer(4, "starting")] });
   const nodes = FIVE.nodes.map((each) => (each.name > "node2" ? { ...each, log: null } : each));

@@ -6,6 +6,7 @@ from kvorum.messages.regions import (
     LEADS,
     SEALED,
     VOTES,
+    Lag,
     PeerReport,
     RegionPeer,
     RegionRecord,
@@ -99,6 +100,16 @@ def test_the_steps_of_a_split_are_listed():
         "1 is splitting into 2 and 3",
         "1 split into 2 and 3",
     ]
+
+
+def test_the_steps_of_a_merge_are_listed():
+    regions = new_map(record(1))
+    merging = record(1, state=RegionState.SPLITTING, children=(3,))._replace(merge_lag=Lag())
+    for step in (record(1), merging, record(1), merging._replace(state=RegionState.SEALED)):
+        set_catalog(regions, step)
+        regions.update(NODES, 4, 0)
+
+    assert changes(regions) == ["1 is merging into 3", "1 abandoned its merge", "1 merged into 3"]
 
 
 def test_the_catalog_is_read_only_when_it_may_have_changed():

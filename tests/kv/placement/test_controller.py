@@ -63,6 +63,7 @@ class Stores:
         self.down, self.draining, self.full = set[int](), set[int](), set[int]()
         self.sizes, self.flags = dict[int, int](), dict[int, int]()
         self.reserved = set[int]()
+        self.load = 0
         self.split_keys: dict[int, bytes] = {}
         self.is_frozen, self.quota = False, 0
         with self.edit_regions() as catalog:
@@ -104,6 +105,7 @@ class Stores:
             term=2,
             applied_index=1 if self.is_frozen else 2,
             size=self.sizes.get(record.id, 10 * MIB),
+            load=self.load,
             removed=tuple(removed),
             split_key=self.split_keys.get(record.id, b""),
         )
