@@ -234,6 +234,9 @@ class Region:
             self.watches.close(job.client, job.request_id)
             if self.replica.is_leader:  # Raft has too many pending reads, so clients must back off
                 self.replica.refuse(job.client, 0, job.request_id, ErrorCode.OVERLOADED)
+            elif job.lane is Lane.WATCH:
+                # A delayed redirect could arrive after the client has reopened the watch here.
+                self.replica.refuse(job.client, 0, job.request_id, ErrorCode.NOT_LEADER)
             else:
                 self.replica.redirect(job.client, 0, job.request_id)
 

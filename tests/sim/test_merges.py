@@ -132,6 +132,7 @@ def test_watches_cross_a_large_gap_between_the_parents_revisions(monkeypatch):
 
         def poll():
             events.extend(driver.poll())
+            assert driver.failure is None
             return events
 
         scenario.healing.wait("event", poll)
