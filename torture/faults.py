@@ -21,7 +21,10 @@ from .clients import VALUE_PATTERN, Client
 from .testbed import GUEST, SHARDED_SPACE, SHARDS, STUBBORN_NODE, USER, Testbed, until
 
 REGIONS_MAX = 32
-"""Regions never merge, and all of them share one machine."""
+"""All regions share one machine."""
+
+MERGE_REGIONS_MIN = 4
+"""A merge first splits the space into this many regions, so that calls still span several."""
 
 
 class Nemesis(NamedTuple):
@@ -188,7 +191,9 @@ async def split(nemesis: Nemesis) -> str:
 
 async def merge(nemesis: Nemesis) -> str:
     admin = nemesis.testbed.admin
-    pairs = list(pairwise(region.id for region in await admin.regions(SHARDED_SPACE)))
+    for _ in range(MERGE_REGIONS_MIN - len(await admin.regions())):
+        await split(nemesis)
+    pairs = list(pairwise(region.id for region in await admin.regions()))
     if not pairs:
         return ""
     left, right = nemesis.rng.choice(pairs)

@@ -52,7 +52,7 @@ REQUIREMENTS = {"sharded": "--sharded", "auth": "--auth", "etcd": "the kvorum[et
     metavar="N",
     help="Instead of --minutes, run until each fault has had N turns.",
 )
-@click.option("--sharded", is_flag=True, help="Also use a sharded space, with splits and moves.")
+@click.option("--sharded", is_flag=True, help="Also use a sharded space, whose regions change.")
 @click.option("--auth", is_flag=True, help="Enable authentication, and change permissions.")
 @click.option(
     "--consistency",

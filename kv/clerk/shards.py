@@ -605,7 +605,7 @@ def _rejoin_parts(calls: list[RoutedCall]) -> list[RoutedCall]:
     """Join the adjacent parts of each call, so that a merged region executes them as one."""
     joined: list[RoutedCall] = []
     for call in calls:
-        if joined and type(call.token) is _FanOut and call.token is joined[-1].token:
+        if joined and call.token is joined[-1].token and isinstance(call.token, _FanOut):
             start, middle = _keys_of(joined[-1].operation)
             next_start, end = _keys_of(call.operation)
             if middle and middle == next_start:
