@@ -140,8 +140,7 @@ class RegionOperator(Operator):
             key = choice(list(self._invariants.history.versions))
             self._submit(SplitRegion(Name(SPACE), Key(key), is_automatic=choice((0, 1))))
         elif kind == "merge":
-            if pairs := [(a.id, b.id) for a in active for b in active if b"" < a.end == b.start]:
-                self._submit(MergeRegions(*choice(pairs)))
+            self._merge(active)
         elif kind == "drop":
             self._submit(op.drop_space(SPACE).command)
         elif active:
@@ -153,6 +152,18 @@ class RegionOperator(Operator):
             else:
                 self._submit(SetRegionLeader(record.id, 0, choice(nodes)))
         self._schedule(kind)
+
+    def _merge(self, active: list[RegionRecord]) -> None:
+        pairs = [
+            (left, right) for left in active for right in active if b"" < left.end == right.start
+        ]
+        if not pairs:
+            return
+        left, right = self._random.choice(pairs)
+        for record in (left, right):  # few of the workload's TTLs outlast a merge
+            for key in self._invariants.history.keys_in((record.start, record.end))[:1]:
+                self._clerk.write(op.put(key, b"0", ttl=1))
+        self._submit(MergeRegions(left.id, right.id))
 
     def _has_quorum(self, record: RegionRecord, lost: Collection[int]) -> bool:
         shards = self._invariants.shards
