@@ -298,11 +298,12 @@ class Shard(NamedTuple):
         return bool(lasts) and revision >= max(lasts)
 
 
-LEADS, VOTES, SEALED, PREPARED, DAMAGED, HOT, INDIVISIBLE = (1 << bit for bit in range(7))
+LEADS, VOTES, SEALED, PREPARED, DAMAGED, HOT, INDIVISIBLE, SCANNED = (1 << bit for bit in range(8))
 """The flags of a `PeerReport`.
 
 PREPARED means that the peer has copied its keys to the children. HOT means that its load has been
 too high for a while. INDIVISIBLE means that it should split, but holds only one shard key.
+SCANNED means that it is sealed, and a scan or a backup is still reading its history.
 """
 
 

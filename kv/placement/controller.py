@@ -20,6 +20,7 @@ from ...messages.regions import (
     DAMAGED,
     LEADS,
     PREPARED,
+    SCANNED,
     SEALED,
     SERVING,
     STORE_PEERS_MAX,
@@ -433,18 +434,22 @@ class _Decision:
         the space is being dropped, its history has expired. While only its history is needed, it is
         repaired like an active region.
         """
-        age_ms, history_ms = self._duration_ms("sealed", record.id), self._cluster.history_ms
-        if any(self._is_short_of_room(record, peer) for peer in record.peers):
-            history_ms = min(history_ms, FULL_DISK_HISTORY_MS)
         children = filter(None, map(self._records.get, record.children))
         is_needed = not all(map(self._is_established, children))
-        is_expired = is_dropping or age_ms >= history_ms
+        is_expired = is_dropping or self._has_expired(record)
         if is_expired and not is_needed and not self._cluster.catalog.has_older_history(record):
             yield DropRegion(record.id)
         elif gone := list(filter(self._is_gone, record.peers)):
             yield from (DropPeer(record.id, peer.id) for peer in gone)
         elif not is_needed:
             yield from self._repair(record) if self._leaders[record.id] else self._abandon(record)
+
+    def _has_expired(self, record: RegionRecord) -> bool:
+        age_ms, history_ms = self._duration_ms("sealed", record.id), self._cluster.history_ms
+        if any(self._is_short_of_room(record, peer) for peer in record.peers):
+            return age_ms >= min(history_ms, FULL_DISK_HISTORY_MS)
+        peers = (peer for each in self._cluster.catalog.partners(record) for peer in each.peers)
+        return age_ms >= history_ms and not any(self._has_flag(peer, SCANNED) for peer in peers)
 
     def _abandon(self, record: RegionRecord) -> Iterator[Command]:
         """Drop the peers that a sealed region cannot replace or update, for lack of a quorum."""

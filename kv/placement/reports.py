@@ -9,6 +9,7 @@ from ...messages.regions import (
     INDIVISIBLE,
     LEADS,
     REGION_DATABASE,
+    SCANNED,
     SEALED,
     VOTES,
     PeerReport,
@@ -62,6 +63,7 @@ class PeerMeter:
         flags = LEADS * region.replica.is_leader | SEALED * machine.is_sealed
         flags |= VOTES * (self._peer in membership.voters and not membership.outgoing)
         flags |= HOT * (self._hot_intervals >= HOT_REPORTS)
+        flags |= SCANNED * (machine.is_sealed and region.writes.compaction.is_scanned)
         split_key = b""
         if region.replica.is_leader and machine.shard and not machine.is_sealed:
             is_large = keys.live_bytes > self._settings.region_bytes_max

@@ -9,7 +9,7 @@ import pytest
 from kvorum.kv.commands.command import Key, Rejected
 from kvorum.kv.commands.regions import MergeRegions, RecoverRegion, SplitRegion
 from kvorum.messages.errors import ErrorCode
-from kvorum.messages.regions import STORE_PEERS_MAX, RegionState, decode_record
+from kvorum.messages.regions import SCANNED, SEALED, STORE_PEERS_MAX, RegionState, decode_record
 from tests.kv.placement import test_controller
 from tests.kv.placement.test_controller import MIB, SETTINGS, SPACE, Stores
 
@@ -67,6 +67,20 @@ def test_a_region_that_was_recovered_empty_waits_for_its_keys():
     stores.run(2 * IDLE_S)
 
     assert len(stores.serving()) == 3
+
+
+def test_both_parents_outlive_their_history_while_a_backup_reads_one():
+    stores = split_automatically(Stores(), 2)
+    stores.apply(MergeRegions(2, 3))
+    stores.run()
+    stores.flags[stores.catalog.regions[3].peers[-1].id] = SEALED | SCANNED
+
+    stores.run(100)
+    assert list(stores.catalog.regions) == [2, 3, 4]
+
+    stores.flags.clear()
+    stores.run()
+    assert list(stores.catalog.regions) == [4]
 
 
 def test_a_merge_gives_way_to_the_removal_of_a_node_and_then_resumes():
