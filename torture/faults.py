@@ -10,6 +10,7 @@ import shutil
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from functools import partial
+from itertools import pairwise
 from pathlib import Path
 from random import Random
 from typing import BinaryIO, NamedTuple
@@ -23,7 +24,10 @@ from .clients import VALUE_PATTERN, Client
 from .testbed import GUEST, SHARDED_SPACE, SHARDS, STUBBORN_NODE, USER, RunError, Testbed, until
 
 REGIONS_MAX = 32
-"""Regions never merge, and all of them share one machine."""
+"""All regions share one machine."""
+
+MERGE_REGIONS_MIN = 4
+"""A merge first splits the space into this many regions, so that calls still span several."""
 
 
 class Nemesis(NamedTuple):
@@ -188,6 +192,17 @@ async def split(nemesis: Nemesis) -> str:
     return await _attempt(admin.split_region(SHARDED_SPACE, key), f"at {key}")
 
 
+async def merge(nemesis: Nemesis) -> str:
+    admin = nemesis.testbed.admin
+    for _ in range(MERGE_REGIONS_MIN - len(await admin.regions())):
+        await split(nemesis)
+    pairs = list(pairwise(region.id for region in await admin.regions()))
+    if not pairs:
+        return ""
+    left, right = nemesis.rng.choice(pairs)
+    return await _attempt(admin.merge_regions(left, right), f"regions {left} and {right}")
+
+
 async def move(nemesis: Nemesis) -> str:
     testbed, rng = nemesis.testbed, nemesis.rng
     region = rng.choice(await testbed.admin.regions())
@@ -313,8 +328,10 @@ FAULTS = {
     "backup": FaultKind(backup, "sharded"),
     "compact": FaultKind(compact),
     "split": FaultKind(split, "sharded"),
+    "merge": FaultKind(merge, "sharded"),
     "move": FaultKind(move, "sharded"),
     "disrupt-split": FaultKind(partial(disrupt, split), "sharded"),
+    "disrupt-merge": FaultKind(partial(disrupt, merge), "sharded"),
     "disrupt-move": FaultKind(partial(disrupt, move), "sharded"),
     "permissions": FaultKind(permissions, "auth"),
     "rotate-key": FaultKind(rotate_key, "auth"),

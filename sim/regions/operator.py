@@ -4,9 +4,15 @@ from collections.abc import Collection
 
 from ...kv.clerk import op
 from ...kv.commands.command import Key, Name
-from ...kv.commands.regions import CreateShardedSpace, MovePeer, SetRegionLeader, SplitRegion
+from ...kv.commands.regions import (
+    CreateShardedSpace,
+    MergeRegions,
+    MovePeer,
+    SetRegionLeader,
+    SplitRegion,
+)
 from ...messages import access
-from ...messages.hello import node_of, server_of
+from ...messages.hello import server_of
 from ...messages.regions import RegionPeer, RegionRecord, RegionState
 from ..invariants.keys import SPACE
 from ..invariants.shards import USER, CatalogInvariants
@@ -132,7 +138,9 @@ class RegionOperator(Operator):
         active = [record for record in records if record.state is RegionState.ACTIVE]
         if kind == "split":
             key = choice(list(self._invariants.history.versions))
-            self._submit(SplitRegion(Name(SPACE), Key(key)))
+            self._submit(SplitRegion(Name(SPACE), Key(key), is_automatic=choice((0, 1))))
+        elif kind == "merge":
+            self._merge(active)
         elif kind == "drop":
             self._submit(op.drop_space(SPACE).command)
         elif active:
@@ -144,6 +152,18 @@ class RegionOperator(Operator):
             else:
                 self._submit(SetRegionLeader(record.id, 0, choice(nodes)))
         self._schedule(kind)
+
+    def _merge(self, active: list[RegionRecord]) -> None:
+        pairs = [
+            (left, right) for left in active for right in active if b"" < left.end == right.start
+        ]
+        if not pairs:
+            return
+        left, right = self._random.choice(pairs)
+        for record in (left, right):  # few of the workload's TTLs outlast a merge
+            for key in self._invariants.history.keys_in((record.start, record.end))[:1]:
+                self._clerk.write(op.put(key, b"0", ttl=1))
+        self._submit(MergeRegions(left.id, right.id))
 
     def _has_quorum(self, record: RegionRecord, lost: Collection[int]) -> bool:
         shards = self._invariants.shards
@@ -195,8 +215,8 @@ class RegionOperator(Operator):
             return False
         if peer.id in disk.logs:
             return peer.id in disk.states
-        parent = self._invariants.records.get(record.parent)
-        if parent is None or peer.id not in record.initial_peers:
-            return True
-        sources = (each for each in parent.peers if each.node == node_of(peer.id))
-        return any(self._is_intact(parent, each, lost) for each in sources)
+        parents = filter(None, map(self._invariants.records.get, record.parents))
+        return peer.id not in record.initial_peers or all(
+            any(self._is_intact(parent, p, lost) for p in parent.peers if p.node == peer.node)
+            for parent in parents
+        )
