@@ -9,7 +9,9 @@ from ..backup.create import Backup
 from ..backup.file import BackupReader
 from ..backup.restore import Restore
 from ..client import AsyncTransaction, Clerk, KvorumError, Request, Target, op
+from ..client.target import operator_target
 from ..cluster.testing import Cluster
+from ..config import load
 from .clients import Client
 from .history import BANK, RECIPES, Version
 from .recipes import TTL_S
@@ -43,9 +45,11 @@ def _read_restored(source: Target) -> list[str | None]:
     with Clerk(source) as clerk:
         Backup(clerk, fast=True).write(file, lambda _: None)
     file.seek(0)
-    with Cluster(1) as cluster, cluster.clerk(DEADLINE_S) as clerk:
-        Restore(clerk, BackupReader(file)).run(lambda _: None)
-        return clerk.space(SHARDED_SPACE).with_codec("text").get_many(KEYS, None)
+    with Cluster(1) as cluster:
+        operator = operator_target(load(None, data=cluster.directory))
+        with Clerk(operator._replace(endpoints=cluster.endpoints), timeout=DEADLINE_S) as clerk:
+            Restore(clerk, BackupReader(file)).run(lambda _: None)
+            return clerk.space(SHARDED_SPACE).with_codec("text").get_many(KEYS, None)
 
 
 async def _read_accounts(client: Client) -> None:
