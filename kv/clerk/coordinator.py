@@ -3,7 +3,7 @@
 from bisect import bisect_left, insort
 from collections import deque
 from collections.abc import Callable, Collection
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from operator import attrgetter
 from random import Random
 from typing import TYPE_CHECKING, Any, NamedTuple
@@ -153,7 +153,10 @@ class Coordinator:
             task.on_done(stop.value)
             self._update_busy()
             return
-        if isinstance(step, list):
+        if isinstance(step, Send):
+            self._send(StepToken(replace(task, outcomes={}), 0), step)  # no running task waits
+            self._resume(task, None)
+        elif isinstance(step, list):
             self._tasks[task], task.outcomes, task.awaited = NEVER, {}, len(step)
             for position, request in enumerate(step):
                 self._send(StepToken(task, position), request)

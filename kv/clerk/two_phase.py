@@ -1,7 +1,8 @@
 """The clerk's side of a transaction across regions (docs/transactions.md).
 
-The protocol is written as generators. They yield either requests, which are sent in parallel and
-come back as a list of outcomes, or a number of seconds to sleep.
+The protocol is written as generators. They yield a list of requests, which are sent in parallel and
+come back as a list of outcomes; one request, whose outcome is ignored; or a number of seconds to
+sleep.
 """
 
 from collections.abc import Generator, Iterable
@@ -24,7 +25,7 @@ from .writer import SESSION_BITS
 T = TypeVar("T")
 
 CONTACT_S = 1.0
-"""A region that has not responded for this long is probed before any key is locked.
+"""A region is probed before any key is locked, unless it has answered a probe this recently.
 
 Otherwise each transaction with a region that is down would lock keys in the healthy ones.
 """
@@ -50,13 +51,13 @@ class Send(NamedTuple):
 
 
 class Contact(NamedTuple):
-    """A region's epoch, and when the region last responded."""
+    """A region's epoch, and when it reported it."""
 
     epoch: int
     at: float
 
 
-Steps = Generator[list[Send] | float, Any, T]
+Steps = Generator[list[Send] | Send | float, Any, T]
 
 
 class Context(Protocol):
@@ -279,6 +280,8 @@ class TwoPhaseCommit:
             self._is_contended |= is_queued
             if is_queued or is_prepared:
                 self._to_release[region] = None
+            elif isinstance(outcome, Unknown) and type(command) is Prepare:
+                yield Send(region, Finish(self._id, 0), self._context.now + FINISH_S)
         return dict(zip(commands, outcomes, strict=True))
 
     def _pause(self, seconds: float) -> Steps[bool]:
