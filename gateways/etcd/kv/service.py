@@ -86,10 +86,13 @@ class KeyValueService:
             if isinstance(first, Page) and first.rest is not None:
                 clerk, consistency = self._callers.clerk, _consistency(request)
                 scan = RangeScan(self._reader, clerk, request, first, consistency)
+                # Kubernetes stops reading at its limit, so the header must come with the last keys.
+                held: list[Part] = []
                 async for items in scan:
-                    parts: list[Part] = [encode_items(KVS_TAG, items, keys_only=request.keys_only)]
-                    yield _stream_response(Composite(pb.RangeResponse, b"", "kvs", parts))
-                last = RangeResult([], scan.total, scan.more)
+                    if held:
+                        yield _stream_response(Composite(pb.RangeResponse, b"", "kvs", held))
+                    held = [encode_items(KVS_TAG, items, keys_only=request.keys_only)]
+                last = RangeResult(held, scan.total, scan.more)
             else:
                 last = ranges.select(request, first, KVS_TAG)
             yield _stream_response(range_response(self._view.encoded_header(revision), last))

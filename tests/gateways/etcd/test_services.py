@@ -111,8 +111,9 @@ def test_merged_range_stream_equals_the_range():
     async def scenario(gateway: Gateway) -> None:
         await gateway.clerk.batch([op.put(key, "x" * 600_000) for key in "abc"])
         for options, messages in (
-            ({}, 4),
-            ({"limit": 2}, 3),
+            ({}, 3),
+            ({"limit": 2}, 2),
+            ({"limit": 1}, 1),
             ({"count_only": True}, 1),
             ({"keys_only": True}, 1),
         ):
@@ -123,6 +124,7 @@ def test_merged_range_stream_equals_the_range():
                 merged.MergeFrom(part)
             assert merged == await gateway.call(request)
             assert [part.HasField("header") for part in parts] == [False] * (messages - 1) + [True]
+            assert parts[-1].kvs[-1:] == merged.kvs[-1:]
         with pytest.raises(CallFailed) as failure:
             await streamed(gateway, pb.RangeRequest(key=b"a", min_mod_revision=1))
         assert failure.value.code == StatusCode.UNIMPLEMENTED
