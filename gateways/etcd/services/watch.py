@@ -137,6 +137,23 @@ class WatchService:
                 return stale.revision
         return (await clerk.call(op.changes(start, end, after))).revision
 
+    async def lacks_previous_values(self, request: WatchCreateRequest, revision: int) -> bool:
+        """Return whether a watch asks for values from before the compaction revision.
+
+        Kvorum still has those that this revision replaced. etcd does not, and Kubernetes expects
+        a missing `prev_kv` to tell it that its resourceVersion is too old.
+        """
+        if not request.prev_kv or not 1 < request.start_revision <= revision:
+            return False
+        key, _ = watched_range(request)
+        before = request.start_revision - 1
+        read = op.count(start=key, end=key + b"\0", revision=before, consistency="stale")
+        try:
+            await self.callers.clerk.call(read)
+        except KvorumError as error:  # the watch itself reports any other error
+            return isinstance(error, Compacted)
+        return False
+
 
 class WatchStream:
     """The watches that a client has created on one gRPC Watch stream, and their unsent responses.
@@ -292,10 +309,11 @@ class WatchStream:
             if self.callers.login:
                 start, end = watched_range(request)
                 await self._service.read_revision(start, end, revision, allow_stale=allow_stale)
+            lacks_previous = await self._service.lacks_previous_values(request, revision)
             reason = self._reason_to_reject(request)
         except PermissionDenied as error:
             await self.callers.report_denial(self._call, error.code or ErrorCode.PERMISSION_DENIED)
-            reason = _denial_reason(error)
+            reason, lacks_previous = _denial_reason(error), False
         response = WatchResponse(header=self.view.header(revision), created=True)
         if reason:
             response.watch_id, response.canceled = ALL_WATCHES, True
@@ -306,7 +324,9 @@ class WatchStream:
             return
         watch_id = response.watch_id = request.watch_id or self._allocate_id()
         self._send(response)
-        self._watchers[watch_id] = Watcher(self, watch_id, request, revision)
+        self._watchers[watch_id] = Watcher(
+            self, watch_id, request, revision, lacks_previous=lacks_previous
+        )
         self._service.watch_count += 1
 
     def _reason_to_reject(self, request: WatchCreateRequest) -> str:

@@ -53,6 +53,8 @@ class Owner(Protocol):
 class Watcher:
     """One etcd watch of the calling user, created when the store was at `revision`.
 
+    With `lacks_previous`, the events of its start revision have no `prev_kv`.
+
     Attributes:
         id: The watch ID, which is unique within the stream.
         wants_progress: Whether the client asked for periodic progress notifications.
@@ -62,7 +64,13 @@ class Watcher:
     """
 
     def __init__(
-        self, owner: Owner, watch_id: int, request: WatchCreateRequest, revision: int
+        self,
+        owner: Owner,
+        watch_id: int,
+        request: WatchCreateRequest,
+        revision: int,
+        *,
+        lacks_previous: bool,
     ) -> None:
         self.id = watch_id
         self.wants_progress = request.progress_notify
@@ -77,6 +85,7 @@ class Watcher:
             puts=WatchCreateRequest.NOPUT not in request.filters,
             deletes=WatchCreateRequest.NODELETE not in request.filters,
         )
+        self._compacted = start if lacks_previous else 0
         self._allows_fragments = request.fragment
         self._id_field = WatchResponse(watch_id=watch_id).SerializeToString()
         self._created_at = revision
@@ -111,6 +120,8 @@ class Watcher:
 
     def _on_update(self, batch: Batch | None, revision: int, offset: int) -> None:
         if batch is not None and batch.changes:
+            if self.after < self._compacted:
+                batch = _without_previous(batch, self._compacted)
             try:
                 batch.encoded = batch.encoded or self._encode(batch, is_partial=offset > 0)
             except CallFailed as failure:
@@ -156,6 +167,16 @@ class Watcher:
 def watched_range(request: WatchCreateRequest) -> tuple[bytes, bytes]:
     """Return the start and end of the keys that a request watches."""
     return ranges.bounds(request.key or ranges.NO_END, request.range_end)
+
+
+def _without_previous(batch: Batch, revision: int) -> Batch:
+    """Copy a batch, which other watches may share, without the rows that `revision` replaced."""
+    events = make_events(batch.changes)
+    changes = [
+        (row, None if event.revision == revision else previous)
+        for (row, previous), event in zip(batch.changes, events, strict=True)
+    ]
+    return Batch(changes, batch.size)
 
 
 def _fragments(parts: Sequence[Data]) -> Iterator[Sequence[Data]]:

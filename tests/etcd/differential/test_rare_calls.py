@@ -117,7 +117,7 @@ def test_responses_match_etcd(pair, name):
 
 @pytest.mark.parametrize("start", [1, 2])
 def test_watch_can_start_at_the_compaction_revision_but_not_before(pair, start):
-    create = pb.WatchCreateRequest(key=b"a", start_revision=start)
+    create = pb.WatchCreateRequest(key=b"a", start_revision=start, prev_kv=True)
     etcd, kvorum = recorders = [WatchRecorder(connection) for connection in pair]
 
     for one in recorders:

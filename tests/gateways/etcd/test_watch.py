@@ -75,6 +75,21 @@ def test_compacted_watch_is_cancelled_before_progress_is_reported():
     run(scenario)
 
 
+def test_only_events_of_the_compaction_revision_lack_their_previous_value():
+    async def scenario(gateway: Gateway) -> None:
+        async def previous_values(start: int) -> list[bytes]:
+            _, response = await exchange(gateway, create(start_revision=start, prev_kv=True))
+            return [event.prev_kv.value for event in response.events]
+
+        await gateway.clerk.batch([op.put("a", value) for value in "234"])
+        assert await previous_values(3) == [b"2", b"3"]
+        await gateway.clerk.admin.compact(3)
+        assert await previous_values(3) == [b"", b"3"]
+        assert await previous_values(4) == [b"3"]
+
+    run(scenario)
+
+
 def test_backlog_comes_in_one_response_or_in_fragments():
     async def scenario(gateway: Gateway) -> None:
         await gateway.clerk.batch([op.put(key, "x" * 900_000) for key in "abc"])
