@@ -1,6 +1,7 @@
 """Runs a Kubernetes control plane on three Kvorum nodes, fills it, and kills the leader twice.
 
     python -m kvorum.bench.kubernetes [--bin DIRECTORY] [--crds N] [--pods N] [--events N]
+    python -m kvorum.bench.kubernetes [--bin DIRECTORY] --migrate [--crds N] ...
     python -m kvorum.bench.kubernetes [--bin DIRECTORY] --idle SECONDS
 
 It needs openssl, kube-apiserver, kube-controller-manager and kube-scheduler. The last three are in
@@ -8,6 +9,10 @@ conda-forge's package kubernetes-server. Everything listens on loopback.
 
 The run fails if an acknowledged object or its watch event is missing, if a request fails outside a
 failover, or if a component exits.
+
+With --migrate, it fills a control plane on etcd, stops the API server, imports the data and
+restarts the API server on Kvorum. Every object must keep its resourceVersion, and the controllers,
+which are not restarted, must scale a deployment and schedule its pods.
 
 With --idle, it instead compares the CPU time that etcd and Kvorum use under an idle control plane.
 """
@@ -21,6 +26,7 @@ import subprocess
 import sys
 import threading
 import time
+from base64 import b64decode, b64encode
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing, suppress
@@ -35,6 +41,7 @@ from .machine import describe_machine
 from .systems.base import END_WITH_PARENT, SystemFailed, run_command, until
 from .systems.etcd import Etcd
 from .systems.gateway import EtcdGateway
+from .systems.kvorum import CHECKOUT
 
 COMPONENTS = ("kube-apiserver", "kube-controller-manager", "kube-scheduler")
 WRITERS = 16
@@ -49,6 +56,15 @@ DOWNTIME_S = 5.0
 
 SETTLE_S = 10.0
 """How long the controllers get to start before the control plane counts as idle."""
+
+OUTAGE_S = 900
+"""How long the controllers wait for the API server in a migration. By default, it is 10 s."""
+
+REPLICAS = 10
+"""The size of the deployment after a migration. It has half as many pods before."""
+
+INTERNAL_KEYS = ("/registry/ranges/", "/registry/masterleases/", "/registry/peerserverleases/")
+"""What the API server stores for itself, and does not serve as objects."""
 
 METADATA_ONLY = "application/json;as=PartialObjectMetadata{};g=meta.k8s.io;v=v1"
 
@@ -98,6 +114,14 @@ def _event(number: int) -> Json:
     }
 
 
+def _deployment(replicas: int) -> Json:
+    labels = {"app": "web"}
+    template = {"metadata": {"labels": labels}, "spec": _pod(0)["spec"]}
+    spec = {"replicas": replicas, "selector": {"matchLabels": labels}, "template": template}
+    return {"metadata": {"name": "web"}, "spec": spec}
+
+
+DEPLOYMENTS_PATH = "/apis/apps/v1/namespaces/default/deployments"
 CRDS = Resource("CRDs", "/apis/apiextensions.k8s.io/v1/customresourcedefinitions", _crd)
 NODES = Resource("nodes", "/api/v1/nodes", _node)
 PODS = Resource("pods", "/api/v1/namespaces/default/pods", _pod)
@@ -110,13 +134,16 @@ class ControlPlane:
     The processes are stopped when `stack` is closed.
     """
 
-    def __init__(self, store: Store, programs: dict[str, str], stack: ExitStack) -> None:
+    def __init__(
+        self, store: Store, programs: dict[str, str], stack: ExitStack, *controller_options: str
+    ) -> None:
         self._directory, self._programs, self._stack = store.directory, programs, stack
         self._port, self._token = reserve_ports(1, stack), secrets.token_hex()
         self._processes: dict[str, subprocess.Popen[bytes]] = {}
-        self._start_api_server(store)
-        until(self._is_ready, "the API server is ready", TIMEOUT_S)
-        self._start_controllers()
+        self._key = self._directory / "accounts.key"
+        run_command("openssl", "genrsa", "-out", str(self._key), "2048")
+        self.start_api_server(store)
+        self._start_controllers(*controller_options)
 
     def connect(self) -> HTTPSConnection:
         """Return a connection to the API server, which has a self-signed certificate."""
@@ -125,31 +152,48 @@ class ControlPlane:
         return HTTPSConnection("127.0.0.1", self._port, timeout=TIMEOUT_S, context=tls)
 
     def request(
-        self, connection: HTTPConnection, path: str, body: Json | None = None, accept: str = "*/*"
+        self,
+        connection: HTTPConnection,
+        method: str,
+        path: str,
+        body: Json | None = None,
+        accept: str = "*/*",
     ) -> HTTPResponse:
-        """Send a GET request, or a POST request if there is a body."""
-        headers = {"Authorization": f"Bearer {self._token}", "Accept": accept}
-        if body is None:
-            connection.request("GET", path, headers=headers)
-        else:
-            headers["Content-Type"] = "application/json"
-            connection.request("POST", path, json.dumps(body), headers)
+        """Send a request as an administrator."""
+        headers = {
+            "Authorization": f"Bearer {self._token}",
+            "Accept": accept,
+            "Content-Type": "application/json",
+        }
+        connection.request(method, path, None if body is None else json.dumps(body), headers)
         return connection.getresponse()
 
-    def pages(self, resource: Resource) -> Iterator[Json]:
-        """List the metadata of all Kubernetes objects of this type, yielding one page at a time."""
-        token = ""
+    def call(self, method: str, path: str, body: Json | None = None, accept: str = "*/*") -> Json:
+        """Send a request that must succeed, and return the body of the response."""
         with closing(self.connect()) as connection:
-            while True:
-                path = f"{resource.path}?{urlencode({'limit': 5_000, 'continue': token})}"
-                page = json.load(
-                    self.request(connection, path, accept=METADATA_ONLY.format("List"))
-                )
-                if page["kind"] == "Status":
-                    raise SystemFailed(f"cannot list the {resource.name}: {page['message']}")
-                yield page
-                if not (token := page["metadata"].get("continue", "")):
-                    return
+            response = self.request(connection, method, path, body, accept)
+            if response.status >= HTTPStatus.BAD_REQUEST:
+                raise SystemFailed(f"{method} {path} failed: {response.read().decode()}")
+            return dict(json.load(response))
+
+    def pages(self, path: str, revision: str = "") -> Iterator[Json]:
+        """List the metadata of the objects at `path`, now or at a revision, one page at a time."""
+        start = {"resourceVersion": revision, "resourceVersionMatch": "Exact"} if revision else {}
+        while True:
+            query = urlencode({"limit": 5_000, **start})
+            page = self.call("GET", f"{path}?{query}", accept=METADATA_ONLY.format("List"))
+            yield page
+            if not (token := page["metadata"].get("continue")):
+                return
+            start = {"continue": token}
+
+    def resource_paths(self) -> Iterator[str]:
+        """Yield the path of every type of stored object."""
+        groups = (group["preferredVersion"] for group in self.call("GET", "/apis")["groups"])
+        for api in ("/api/v1", *(f"/apis/{group['groupVersion']}" for group in groups)):
+            for resource in self.call("GET", api)["resources"]:
+                if "watch" in resource["verbs"]:
+                    yield f"{api}/{resource['name']}"
 
     def exited(self) -> list[str]:
         """Describe each component that is no longer running."""
@@ -159,9 +203,15 @@ class ControlPlane:
             if process.poll() is not None
         ]
 
-    def _start_api_server(self, store: Store) -> None:
-        key, tokens = self._directory / "accounts.key", self._directory / "tokens.csv"
-        run_command("openssl", "genrsa", "-out", str(key), "2048")
+    def stop_api_server(self) -> None:
+        """Kill the API server, and leave the controllers running."""
+        process = self._processes.pop("kube-apiserver")
+        process.kill()
+        process.wait()
+
+    def start_api_server(self, store: Store) -> None:
+        """Start the API server on `store`, and wait until it is ready."""
+        tokens = self._directory / "tokens.csv"
         tokens.write_text(f"{self._token},admin,1,system:masters\n")
         self._start(
             "kube-apiserver",
@@ -172,15 +222,17 @@ class ControlPlane:
             "--endpoint-reconciler-type=none",
             f"--cert-dir={self._directory / 'certificates'}",
             f"--token-auth-file={tokens}",
-            f"--service-account-key-file={key}",
-            f"--service-account-signing-key-file={key}",
+            f"--service-account-key-file={self._key}",
+            f"--service-account-signing-key-file={self._key}",
             "--service-account-issuer=https://kubernetes.default.svc",
             "--service-cluster-ip-range=10.96.0.0/16",
             "--disable-admission-plugins=ServiceAccount",
             "--event-ttl=24h",
         )
+        until(lambda: self._serves("/readyz"), "the API server is ready", TIMEOUT_S)
+        until(lambda: self._serves("/api/v1/namespaces/default"), "a namespace exists", TIMEOUT_S)
 
-    def _start_controllers(self) -> None:
+    def _start_controllers(self, *options: str) -> None:
         server = {"server": f"https://127.0.0.1:{self._port}", "insecure-skip-tls-verify": True}
         config = {
             "clusters": [{"name": "local", "cluster": server}],
@@ -191,7 +243,7 @@ class ControlPlane:
         path = self._directory / "kubeconfig"
         path.write_text(json.dumps(config))
         for name in COMPONENTS[1:]:
-            self._start(name, f"--kubeconfig={path}", "--secure-port=0")
+            self._start(name, f"--kubeconfig={path}", "--secure-port=0", *options)
 
     def _start(self, name: str, *options: str) -> None:
         command = [*END_WITH_PARENT, self._programs[name], *options]
@@ -200,11 +252,11 @@ class ControlPlane:
         self._processes[name] = self._stack.enter_context(process)
         self._stack.callback(process.kill)
 
-    def _is_ready(self) -> bool:
+    def _serves(self, path: str) -> bool:
         if exited := self.exited():
             raise SystemFailed(exited[0])
         with suppress(OSError, HTTPException), closing(self.connect()) as connection:
-            return self.request(connection, "/api/v1/namespaces/default").status == HTTPStatus.OK
+            return self.request(connection, "GET", path).status == HTTPStatus.OK
         return False
 
 
@@ -226,7 +278,7 @@ class Workload:
         self._plane = plane
         self._watched: set[str] = set()
         self._watch_error = ""
-        version = next(plane.pages(resource))["metadata"]["resourceVersion"]
+        version = next(plane.pages(resource.path))["metadata"]["resourceVersion"]
         threading.Thread(target=self._watch, args=(version,), daemon=True).start()
 
     def create(self, numbers: range) -> None:
@@ -235,7 +287,7 @@ class Workload:
             for number in numbers:
                 body, started = self.resource.build(number), time.monotonic()
                 try:
-                    response = self._plane.request(connection, self.resource.path, body)
+                    response = self._plane.request(connection, "POST", self.resource.path, body)
                     text = response.read().decode()
                     reason = "" if response.status == HTTPStatus.CREATED else text
                 except (OSError, HTTPException) as error:
@@ -253,7 +305,7 @@ class Workload:
         are timestamps.
         """
         name, missing = self.resource.name, set(self.acknowledged)
-        for page in self._plane.pages(self.resource):
+        for page in self._plane.pages(self.resource.path):
             missing -= {item["metadata"]["name"] for item in page["items"]}
         if missing:
             yield f"{len(missing):,} acknowledged {name} are missing"
@@ -274,7 +326,7 @@ class Workload:
             query = {"watch": 1, "resourceVersion": version, "allowWatchBookmarks": "true"}
             path, accept = f"{self.resource.path}?{urlencode(query)}", METADATA_ONLY.format("")
             with suppress(OSError, HTTPException), closing(self._plane.connect()) as connection:
-                for line in self._plane.request(connection, path, accept=accept):
+                for line in self._plane.request(connection, "GET", path, accept=accept):
                     event = json.loads(line)
                     body = event.get("object", event)  # a refused request returns a bare Status
                     if body["kind"] != "Status":
@@ -292,7 +344,9 @@ def main() -> int:
     parser.add_argument("--bin", type=Path, help="where the components are (default: PATH)")
     for name, count in (("crds", 1_000), ("pods", 5_000), ("events", 300_000)):
         parser.add_argument(f"--{name}", type=int, default=count, help="default: %(default)s")
-    parser.add_argument("--idle", type=float, metavar="SECONDS", help="measure idle CPU instead")
+    mode = parser.add_mutually_exclusive_group()
+    mode.add_argument("--migrate", action="store_true", help="fill etcd, then move to Kvorum")
+    mode.add_argument("--idle", type=float, metavar="SECONDS", help="measure idle CPU instead")
     options = parser.parse_args()
     programs = {name: shutil.which(name, path=options.bin) or "" for name in COMPONENTS}
     if not all(programs.values()):
@@ -307,20 +361,115 @@ def main() -> int:
         print(f"Kvorum uses {kvorum / etcd:.1f} times as much as etcd")
         return 0
 
-    with EtcdGateway() as store, ExitStack() as stack:
-        plane, kills = ControlPlane(store, programs, stack), list[float]()
-        workloads = [
-            Workload(plane, CRDS, options.crds),
-            Workload(plane, NODES, options.pods // PODS_PER_NODE + 1),
-            Workload(plane, PODS, options.pods),
-            Workload(plane, EVENTS, options.events),
-        ]
-        for workload in workloads:
-            kills += _run(workload, store if workload.resource in (PODS, EVENTS) else None)
-        problems = [problem for workload in workloads for problem in workload.problems(kills)]
-        problems += plane.exited()
-    print("\n".join(problems) or "nothing was lost, and no request failed outside a failover")
+    counts = {
+        CRDS: options.crds,
+        NODES: (options.pods + REPLICAS) // PODS_PER_NODE + 1,
+        PODS: options.pods,
+        EVENTS: options.events,
+    }
+    if options.migrate:
+        problems = _migrate(programs, counts)
+        success = "every object kept its resourceVersion, and the controllers continued"
+    else:
+        with EtcdGateway() as store, ExitStack() as stack:
+            problems = _fill(ControlPlane(store, programs, stack), counts, victim=store)
+        success = "nothing was lost, and no request failed outside a failover"
+    print("\n".join(problems) or success)
     return int(bool(problems))
+
+
+def _fill(
+    plane: ControlPlane, counts: dict[Resource, int], victim: EtcdGateway | None
+) -> list[str]:
+    """Create the objects, kill the leader of `victim` twice, and return the problems."""
+    workloads = [Workload(plane, resource, count) for resource, count in counts.items()]
+    kills: list[float] = []
+    for workload in workloads:
+        kills += _run(workload, victim if workload.resource in (PODS, EVENTS) else None)
+    problems = [problem for workload in workloads for problem in workload.problems(kills)]
+    return problems + plane.exited()
+
+
+def _migrate(programs: dict[str, str], counts: dict[Resource, int]) -> list[str]:
+    """Fill a control plane on etcd, move it to Kvorum, and return the problems."""
+    print(Etcd.version(), flush=True)
+    # Entering the Kvorum cluster would write a key, and an import needs it empty.
+    with Etcd() as etcd, closing(EtcdGateway()) as kvorum, ExitStack() as stack:
+        kvorum.start_all()
+        plane = ControlPlane(
+            etcd,
+            programs,
+            stack,
+            f"--leader-elect-renew-deadline={OUTAGE_S}s",
+            f"--leader-elect-lease-duration={OUTAGE_S + 5}s",
+        )
+        plane.call("POST", DEPLOYMENTS_PATH, _deployment(REPLICAS // 2))
+        if problems := _fill(plane, counts, victim=None):
+            return [f"on etcd, {problem}" for problem in problems]
+        _wait_for_deployment(plane, REPLICAS // 2)
+
+        plane.stop_api_server()
+        stopped = time.monotonic()
+        _import(etcd, kvorum)
+        revision, stored = _stored_versions(etcd)
+        etcd.kill(*etcd.names)
+        plane.start_api_server(kvorum)
+        print(f"the API server was down for {time.monotonic() - stopped:.0f} s", flush=True)
+
+        # The controllers are writing again, so compare the objects at etcd's last revision.
+        served = _served_versions(plane, revision)
+        print(f"{len(stored & served):,} of {len(stored):,} objects kept their resourceVersion")
+        if differences := stored ^ served:
+            return [f"only one store has these names and versions: {sorted(differences)[:10]}"]
+        plane.call("PUT", f"{DEPLOYMENTS_PATH}/web", _deployment(REPLICAS))
+        _wait_for_deployment(plane, REPLICAS)
+        return plane.exited()
+
+
+def _import(etcd: Etcd, kvorum: EtcdGateway) -> None:
+    command = [sys.executable, str(CHECKOUT / "launcher.py"), "etcd", "import"]
+    endpoints = ",".join(node.client for node in kvorum.nodes)
+    command += [etcd.client_urls()[0], "--endpoints", endpoints]
+    if subprocess.call(command, cwd=kvorum.directory):  # noqa: S603 - our own command
+        raise SystemFailed("the import failed")
+
+
+def _stored_versions(etcd: Etcd) -> tuple[str, set[tuple[str, str]]]:
+    """Return etcd's revision, and the name and resourceVersion of every object in it."""
+    start, end = (b64encode(key).decode() for key in (b"/registry/", b"/registry0"))
+    request = {"key": start, "range_end": end, "keys_only": True}
+    with closing(HTTPConnection(etcd.nodes[0].client, timeout=TIMEOUT_S)) as connection:
+        connection.request("POST", "/v3/kv/range", json.dumps(request))
+        response = json.load(connection.getresponse())
+    versions = set()
+    for item in response["kvs"]:
+        key = b64decode(item["key"]).decode()
+        if not key.startswith(INTERNAL_KEYS):
+            versions.add((key.rpartition("/")[2], item["mod_revision"]))
+    return response["header"]["revision"], versions
+
+
+def _served_versions(plane: ControlPlane, revision: str) -> set[tuple[str, str]]:
+    return {
+        (item["metadata"]["name"], item["metadata"]["resourceVersion"])
+        for path in plane.resource_paths()
+        for page in plane.pages(path, revision)
+        for item in page["items"] or ()
+    }
+
+
+def _wait_for_deployment(plane: ControlPlane, replicas: int) -> None:
+    """Wait until the controller manager has created the pods and the scheduler has placed them."""
+    query = urlencode({"labelSelector": "app=web", "fieldSelector": "spec.nodeName!="})
+
+    def is_scheduled() -> bool:
+        if exited := plane.exited():
+            raise SystemFailed(exited[0])
+        return len(plane.call("GET", f"{PODS.path}?{query}")["items"]) == replicas
+
+    description = f"the deployment has {replicas} scheduled pods"
+    until(is_scheduled, description, 5 * TIMEOUT_S)  # they queue behind all the other pods
+    print(description, flush=True)
 
 
 def _idle_cores(store: Store, programs: dict[str, str], seconds: float) -> float:
