@@ -12,12 +12,14 @@ TESTS ?= tests/cluster
 BIN := .venv/bin
 NODES := .venv/.nodes
 TOOLS := .venv/.tools
+TOOZ := build/compat/tooz
 INSTALL := $(BIN)/python -m pip install --quiet --disable-pip-version-check --editable
 PYTEST := $(BIN)/python -m pytest --numprocesses=$(WORKERS) --dist=worksteal
 NEEDED := Kvorum needs Python 3.11 or newer with its venv module: \
 	install python3.11 and python3.11-venv, or choose another one with make PYTHON=...
 
-.PHONY: help env up test sim lint coverage docs check wheel check-compiled etcd-reference clean
+.PHONY: help env up test sim lint coverage docs check wheel check-compiled clean
+.PHONY: needs-go etcd-reference compat
 
 help:
 	@echo 'make up        Install into .venv and run a three-node cluster'
@@ -31,6 +33,7 @@ help:
 	@echo 'make wheel     Build a compiled wheel into build/wheel; needs a C compiler'
 	@echo 'make check-compiled  Run the torture and the cluster tests on that wheel'
 	@echo 'make etcd-reference  Build etcd 3.7 and its tools into build/reference; needs Go'
+	@echo 'make compat    Run the tests of Kubernetes and tooz on etcd 3.7 and on Kvorum; needs Go'
 	@echo 'make clean     Remove .venv and the caches'
 
 env: $(TOOLS)
@@ -85,10 +88,25 @@ check-compiled: env $(if $(WHEEL),,wheel)
 	@$(BIN)/python -m tests.compiled $(or $(WHEEL),build/wheel/*.whl) \
 		--numprocesses=$(WORKERS) --dist=worksteal $(TESTS)
 
-etcd-reference:
+needs-go:
+	@command -v go >/dev/null \
+		|| { echo 'make $(MAKECMDGOALS) needs Go 1.26: install it from https://go.dev/dl' >&2; exit 1; }
+
+etcd-reference: needs-go
 	go build -C tests/etcd/reference -o '$(CURDIR)/build/reference/etcd' go.etcd.io/etcd/server/v3
 	go build -C tests/etcd/reference -o '$(CURDIR)/build/reference/etcdctl' go.etcd.io/etcd/etcdctl/v3
 	go build -C tests/etcd/reference -o '$(CURDIR)/build/reference/etcdutl' go.etcd.io/etcd/etcdutl/v3
+
+$(TOOZ)/.installed: tests/compat/requirements.txt
+	@echo 'make: installing tooz into $(TOOZ)'
+	@$(PYTHON) -m venv $(TOOZ)
+	@$(TOOZ)/bin/python -m pip install --quiet --disable-pip-version-check --requirement $<
+	@touch $@
+
+# With SUITE=TEXT, runs only the suites that have TEXT in their name.
+compat: etcd-reference env $(TOOZ)/.installed
+	go test -C tests/compat/kubernetes -c -vet=off -o '$(CURDIR)/build/compat/kubernetes.test'
+	@$(BIN)/python -m tests.compat $(SUITE)
 
 clean:
 	rm -rf .venv .coverage .hypothesis .mypy_cache .pytest_cache .ruff_cache build

@@ -1,0 +1,137 @@
+"""Runs one suite against one store, and parses its results."""
+
+import os
+import re
+import shutil
+import subprocess
+from collections.abc import Iterator
+from contextlib import closing, contextmanager
+from http.client import HTTPConnection
+from pathlib import Path
+from typing import NamedTuple
+from xml.etree import ElementTree as ET
+
+from prometheus_client.parser import text_string_to_metric_families
+
+from tests import ROOT
+from tests.compat.report import Outcome, Run
+from tests.etcd.servers import running_etcd
+
+BUILD = ROOT / "build" / "compat"
+HARNESS = ROOT / "tests" / "compat" / "kubernetes"
+TIMEOUT_S = 1200
+GO_OUTCOMES = {"PASS": Outcome.PASSED, "FAIL": Outcome.FAILED, "SKIP": Outcome.SKIPPED}
+
+
+class Kubernetes(NamedTuple):
+    """Kubernetes' storage conformance tests."""
+
+    cached: bool
+    streamed: bool
+
+    @property
+    def name(self) -> str:
+        path = "cached" if self.cached else "direct"
+        return f"kubernetes-{path}-{'streamed' if self.streamed else 'paged'}"
+
+    def run(self, program: Path, directory: Path) -> Run:
+        # Each group starts with a test that needs a new server.
+        first = self._run_group(program, directory / "default", "-test.skip=WithoutSnapshots")
+        second = self._run_group(program, directory / "no-snapshots", "-test.run=WithoutSnapshots")
+        return Run(first.outcomes | second.outcomes, first.error or second.error)
+
+    def _run_group(self, program: Path, directory: Path, selection: str) -> Run:
+        command = [str(BUILD / "kubernetes.test"), "-test.v", "-test.parallel=8", selection]
+        command += [f"-cached={self.cached}", f"-streamed={self.streamed}"]
+        # Frequent notifications would hide that the cache's progress requests go unanswered.
+        flags = [] if self.cached else ["--watch-progress-notify-interval=1s"]
+        with new_server(program, directory, *flags) as endpoint:
+            run_logged([*command, f"-endpoint={endpoint}"], directory)
+            streams = range_streams_served(endpoint)
+        run = parse_go((directory / "output").read_text(errors="replace"))
+        # Kubernetes silently falls back to Range if RangeStream is not implemented.
+        if bool(streams) != self.streamed and not run.error:
+            return run._replace(error=f"the server answered {streams} RangeStream calls")
+        return run
+
+
+class Tooz:
+    """The coordination tests of OpenStack's tooz, whose etcd3gw driver uses JSON over HTTP."""
+
+    name = "tooz"
+
+    def run(self, program: Path, directory: Path) -> Run:
+        report = directory / "junit.xml"
+        settings = directory / "pytest.ini"  # keeps Kvorum's own settings from applying
+        command = [str(BUILD / "tooz" / "bin" / "pytest"), "-v", f"--config-file={settings}"]
+        command += [f"--junit-xml={report}", "--pyargs", "tooz.tests.test_coordination"]
+        with new_server(program, directory) as endpoint:
+            settings.touch()
+            code = run_logged(command, directory, TOOZ_TEST_URL=f"etcd3+http://{endpoint}")
+        if code not in (0, 1):  # 1 means that some tests failed
+            return Run({}, f"pytest exited with code {code}")
+        return parse_junit(report.read_text())
+
+
+@contextmanager
+def new_server(program: Path, directory: Path, *flags: str) -> Iterator[str]:
+    """Run a server and yield its endpoint. Only its log remains in `directory`."""
+    directory.mkdir(parents=True)
+    try:
+        with running_etcd(str(program), directory, *flags) as endpoint:
+            yield endpoint
+    finally:
+        shutil.rmtree(directory / "data", ignore_errors=True)
+
+
+def run_logged(command: list[str], directory: Path, **variables: str) -> int:
+    with (directory / "output").open("w") as output:
+        return subprocess.call(
+            command,
+            cwd=directory,
+            env=os.environ | variables,
+            stdout=output,
+            stderr=output,
+            timeout=TIMEOUT_S,
+        )
+
+
+def parse_go(output: str) -> Run:
+    results = re.findall(r"^--- (PASS|FAIL|SKIP): (\w+) ", output, re.MULTILINE)
+    has_finished = re.search(r"^(PASS|FAIL)$", output, re.MULTILINE)
+    outcomes = {name: GO_OUTCOMES[word] for word, name in results}
+    return Run(outcomes, "" if has_finished else "the tests did not finish")
+
+
+def parse_junit(report: str) -> Run:
+    outcomes = {}
+    for case in ET.fromstring(report).iter("testcase"):
+        name, tags = f"{case.get('classname')}.{case.get('name')}", {child.tag for child in case}
+        if tags & {"failure", "error"}:
+            outcomes[name] = Outcome.FAILED
+        else:
+            outcomes[name] = Outcome.SKIPPED if "skipped" in tags else Outcome.PASSED
+    return Run(outcomes)
+
+
+def range_streams_served(endpoint: str) -> int:
+    with closing(HTTPConnection(endpoint, timeout=60)) as connection:
+        connection.request("GET", "/metrics")
+        metrics = connection.getresponse().read().decode()
+    return sum(
+        int(sample.value)
+        for family in text_string_to_metric_families(metrics)
+        for sample in family.samples
+        if sample.name == "grpc_server_handled_total"
+        and (sample.labels["grpc_method"], sample.labels["grpc_code"]) == ("RangeStream", "OK")
+    )
+
+
+def omitted_kubernetes_tests() -> set[str]:
+    """Return the tests that Kubernetes exports and that the harness does not call."""
+    command = ["go", "doc", "-all", "k8s.io/apiserver/pkg/storage/testing"]
+    declarations = subprocess.check_output(command, cwd=HARNESS, text=True)
+    exported = re.findall(r"^func (Run(?!Benchmark)\w+)", declarations, re.MULTILINE)
+    assert exported, "`go doc` lists no tests"
+    called = re.findall(r"upstream\.(Run\w+)", (HARNESS / "storage_test.go").read_text())
+    return set(exported) - set(called)
