@@ -41,7 +41,7 @@ class Kubernetes(NamedTuple):
         return Run(first.outcomes | second.outcomes, first.error or second.error)
 
     def _run_group(self, program: Path, directory: Path, selection: str) -> Run:
-        command = [str(BUILD / "kubernetes.test"), "-test.v", "-test.parallel=8", selection]
+        command = [str(BUILD / "kubernetes.test"), "-test.v", selection]
         command += [f"-cached={self.cached}", f"-streamed={self.streamed}"]
         # Frequent notifications would hide that the cache's progress requests go unanswered.
         flags = [] if self.cached else ["--watch-progress-notify-interval=1s"]
