@@ -1017,6 +1017,8 @@ class AsyncClerk(AsyncLinked, hints.ClerkHints, Generic[V]):
     async def revoke(self, lease: SupportsIndex, *, timeout: float | None = None) -> bool:
         """Revoke a lease and delete its keys. Return whether the lease existed.
 
+        Keys in sharded spaces are deleted shortly afterwards.
+
         Raises:
             PermissionDenied: Another user owns the lease. Revoking it is then allowed only if it
                 has keys, and the caller may write all of them.
@@ -1203,8 +1205,8 @@ class AsyncClerk(AsyncLinked, hints.ClerkHints, Generic[V]):
                 revision that has not been compacted. With 0, the space cannot be watched.
             value_bytes_max: The size limit for the values in this space, in bytes.
             sharded: Divide the space into regions, which split and spread over the nodes as it
-                grows. Transactions, revisions and the order of events are then limited to one
-                shard key, and keys cannot have a lease. See docs/scaling.md.
+                grows. Revisions and the order of events are then limited to one shard key.
+                See docs/scaling.md.
             shard_separator: The delimiter that ends a key's shard key. With "/", the shard key of
                 "ann/cart" is "ann/". Keys with the same shard key stay in one region. By default,
                 the shard key is the whole key.

@@ -170,7 +170,7 @@ class CrossShard(NotApplied):
 class InvalidRequest(NotApplied):
     """The keyspace or region does not support the operation.
 
-    For example, a key in a sharded keyspace cannot be attached to a lease.
+    For example, a replica cannot move to a node that already has one.
     """
 
 
@@ -251,7 +251,7 @@ EXCEPTIONS: dict[ErrorCode, type[NotApplied]] = {
     ErrorCode.REGION_SEALED: InvalidRequest,
     ErrorCode.REGION_GONE: InvalidRequest,
     ErrorCode.WRONG_REGION: InvalidRequest,
-    ErrorCode.LEASE_UNSUPPORTED: InvalidRequest,
+    ErrorCode.LEASE_NOT_PINNED: InvalidRequest,
     ErrorCode.INVALID_MOVE: InvalidRequest,
     ErrorCode.NOT_SPLITTABLE: InvalidRequest,
     ErrorCode.NOT_ADJACENT: InvalidRequest,

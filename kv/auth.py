@@ -33,6 +33,7 @@ from .commands.command import Command, Rejected
 from .commands.delete import DeleteRange
 from .commands.increment import Increment
 from .commands.move import MoveFirst
+from .commands.pins import ListPinned, PinLease
 from .commands.scan import Count, Scan
 from .commands.transaction import Transaction
 from .commands.ttl import Expire
@@ -89,7 +90,7 @@ class Guard:
         spec = COMMANDS[OPCODES[type(command)]]
         fields: Any = command
         action = WRITE if spec.kind is Kind.WRITE else READ
-        if isinstance(command, DeleteRange | Scan | Count | Cut):
+        if isinstance(command, DeleteRange | Scan | Count | Cut | ListPinned):
             return self.allows(action, command.space or b"", command.start, command.end)
         if type(command) is MoveFirst:
             source = command.space or b"", command.start, command.end
@@ -98,7 +99,10 @@ class Guard:
         if isinstance(command, Prepare | Decide):
             return self.allows_command(command.part)
         if not spec.single_key:
-            return not spec.needs_admin
+            is_pin = type(command) is PinLease
+            return (
+                self.allows_key(WRITE, fields.name, fields.key) if is_pin else not spec.needs_admin
+            )
         space, key = fields.space or b"", fields.key
         also_reads = isinstance(command, Increment | Expire)
         return self.allows_key(action, space, key) and (

@@ -63,10 +63,7 @@ class ErrorCode(IntEnum):
     REGION_GONE = 32, "the region does not exist, or has been split; see `kvorum region list`"
     WRONG_REGION = 33, "the request is for keys that the region does not hold"
     CROSS_SHARD = 34, "in a sharded space, a revision applies to only one shard key"
-    LEASE_UNSUPPORTED = (
-        35,
-        "keys in a sharded space cannot be attached to a lease; use `ttl`, or an unsharded space",
-    )
+    LEASE_NOT_PINNED = 35, "a lease must be pinned before a key of a sharded space is attached"
     REGION_BUSY = 36, "the region or one of its nodes is being changed; retry later"
     INVALID_MOVE = 37, "the region has no peer on the source node, or the target cannot take one"
     NOT_SPLITTABLE = 38, "only a sharded space that was created with splittable=True can be split"

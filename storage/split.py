@@ -214,7 +214,8 @@ class StateCopy(Generic[S_co]):
         for child in self._children[len(self.states) :]:
             self.states[child.region] = self._peers.create(child.region, child.peer)
         with source.state.read_flushed() as databases:
-            self._copy(source, Keyspace(databases(REGION_DATABASE), source.state.layout))
+            parent = Keyspace(databases(REGION_DATABASE), source.state.layout)
+            self._copy(source, parent, Keyspace(databases(INDEX_DATABASE), source.state.layout))
         is_complete = not any(each.is_behind for each in self._sources.values())
         for child in self._children:
             state = self.states[child.region]
@@ -230,7 +231,7 @@ class StateCopy(Generic[S_co]):
             return [CopyPrepared(self.region, self.peers)]
         return []
 
-    def _copy(self, source: _Source, parent: Keyspace) -> None:
+    def _copy(self, source: _Source, parent: Keyspace, index: Keyspace) -> None:
         keys_left, bytes_left = STEP_BATCHES * source.state.layout.batch, STEP_BYTES
         while keys_left > 0 and bytes_left > 0:
             records: list[tuple[bytes, Record | None]]
@@ -243,19 +244,26 @@ class StateCopy(Generic[S_co]):
             else:
                 return
             for key, record in records:
-                self._restore(key, _shifted(record, source.shift_ms))
+                self._restore(
+                    key, _shifted(record, source.shift_ms), _index_row(index, key, record)
+                )
                 keys_left -= 1
                 bytes_left -= len(record.value) if record else 0
 
-    def _restore(self, key: bytes, record: Record | None) -> None:
+    def _restore(self, key: bytes, record: Record | None, index_row: Record) -> None:
         for region, _, start, end, _ in self._children:
             if start <= key and (not end or key < end):
                 keyspaces = self.states[region].keyspaces
                 old_expiry = keyspaces[REGION_DATABASE].restore(key, record)
-                for expiry, row in ((old_expiry, None), (record and record.expiry, _INDEX_ROW)):
+                for expiry, row in ((old_expiry, None), (record and record.expiry, index_row)):
                     if expiry:
                         index_key = expiry_key(expiry, SHARD_SPACE_ID, key)
                         keyspaces[INDEX_DATABASE].restore(index_key, row)
+
+
+def _index_row(index: Keyspace, key: bytes, record: Record | None) -> Record:
+    pin = record and record.lease and index.get(expiry_key(record.lease, SHARD_SPACE_ID, key))
+    return _INDEX_ROW._replace(value=pin) if pin else _INDEX_ROW
 
 
 def _shifted(record: Record | None, shift_ms: int) -> Record | None:

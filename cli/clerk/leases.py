@@ -78,7 +78,7 @@ def timetolive(session: CliSession, lease_id: int, consistency: Consistency, *, 
 def keep_alive(session: CliSession, lease_id: int, *, once: bool) -> None:
     """Keep renewing a lease until Ctrl-C."""
     clerk = session.clerk
-    info = clerk.time_to_live(lease_id)
+    info = clerk.call(op.time_to_live(lease_id, keys=False))
     while info and all(clerk.keep_alive(lease_id, timeout=max(info.ttl, session.timeout))):
         text = b"lease %d renewed for %g s\n" % (lease_id, info.ttl)
         session.finish(Result({"lease": lease_id, "ttl": info.ttl}, text))

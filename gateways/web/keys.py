@@ -105,7 +105,7 @@ class KeyBrowser:
                     )
 
     async def leases(self) -> dict[str, Any]:
-        """Return the first `LEASES_MAX` leases, each with a few of its keys."""
+        """Return the first `LEASES_MAX` leases, each with a few of its unsharded keys."""
         lease_ids = await self._clerk.call(op.leases(consistency=STALE))
         items = [
             {
@@ -116,7 +116,11 @@ class KeyBrowser:
                 "keys": [to_base64(key) for key in lease.keys[:KEYS_PER_LEASE]],
             }
             for lease_id in lease_ids[:LEASES_MAX]
-            if (lease := await self._clerk.time_to_live(lease_id, consistency=STALE))
+            if (
+                lease := await self._clerk.call(
+                    op.time_to_live(lease_id, sharded=False, consistency=STALE)
+                )
+            )
         ]
         return {"items": items}
 

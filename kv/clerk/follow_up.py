@@ -6,6 +6,7 @@ A response has a bounded size. When a result is larger, the client fetches the r
   revision.
 - A range that is too large for the server to sort is read in pages and sorted here.
 - The events of a large revision, and the keys of a large lease, are read in pages.
+- A lease's keys in sharded spaces are read from their regions.
 """
 
 from collections.abc import Generator
@@ -17,7 +18,8 @@ from ...messages.client import Operation
 from ...messages.history import Row
 from ..commands import OPCODE, OPCODES, TRANSACTION, decode
 from ..commands.command import Bound, Command
-from ..commands.leases import TimeToLive
+from ..commands.leases import ALL_KEYS, UNSHARDED_KEYS, TimeToLive
+from ..commands.pins import ListPinned
 from ..commands.scan import (
     KEYS_ONLY,
     PAGE_KEYS,
@@ -102,7 +104,11 @@ def _complete_transaction(transaction: Transaction, result: tuple[Any, ...]) -> 
     for index, revision, offset in deferred[0] if deferred else ():
         results[index] = yield commands[index]._replace(revision=revision, offset=offset)
     for index, command in enumerate(commands):
-        results[index] = yield from _complete(command, results[index])
+        # Keys that were read from other regions now would not be part of the transaction.
+        read = (
+            command._replace(with_keys=UNSHARDED_KEYS) if type(command) is TimeToLive else command
+        )
+        results[index] = yield from _complete(read, results[index])
     return succeeded, tuple(results)
 
 
@@ -145,8 +151,13 @@ def _complete_revision(changes: Changes, result: tuple[Any, ...]) -> FollowUpRea
 def _complete_lease_keys(read: TimeToLive, result: tuple[Any, ...]) -> FollowUpReads:
     keys: list[tuple[bytes, bytes]] = []
     while result is not None:  # None if the lease has expired meanwhile
-        ttl_ms, remaining_ms, page, next_page = result
+        ttl_ms, remaining_ms, page, next_page, *sharded = result
         keys += page
+        for space, first, end, pin in sharded[0] if sharded and read.with_keys == ALL_KEYS else ():
+            start = first
+            while start:
+                page, start = yield ListPinned(start, end, read.lease, pin, space)
+                keys += [(space, key) for key in page]
         if not next_page:
             return ttl_ms, remaining_ms, tuple(keys), ()
         space_id, start = next_page

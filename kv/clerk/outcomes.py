@@ -28,7 +28,7 @@ REJECTED = {
     ErrorCode.REGION_GONE,
     ErrorCode.WRONG_REGION,
     ErrorCode.CROSS_SHARD,
-    ErrorCode.LEASE_UNSUPPORTED,
+    ErrorCode.LEASE_NOT_PINNED,
     ErrorCode.REGION_BUSY,
     ErrorCode.INVALID_MOVE,
     ErrorCode.NOT_SPLITTABLE,

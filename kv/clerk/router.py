@@ -24,6 +24,7 @@ from ...messages.codec import CodecError
 from ...messages.errors import ErrorCode
 from ...messages.peer import SYSTEM_REGION
 from ..commands import OPCODE, SPACE, TWO_PHASE_OPCODES, encode, is_write
+from ..commands.spans import LIST_PINNED
 from ..commands.validate import SizeLimits, Validator
 from .admin import NodeCalls, NodeRequest
 from .follow_up import PARTIAL_OPCODES, FollowedCall, follow_up, is_complete
@@ -398,7 +399,10 @@ class Router:
         if read.idle_timeout_s:
             read.deadline = self._now + read.idle_timeout_s
         self._has_unsent_follow_ups = True
-        self.send_read(call.consistency, read, call.region)
+        if operation[OPCODE] == LIST_PINNED:
+            self.read(call.consistency, read)
+        else:
+            self.send_read(call.consistency, read, call.region)
         return None
 
     def take_unresponsive(self) -> set[str]:

@@ -18,7 +18,7 @@ from dataclasses import dataclass, field, replace
 from functools import partial
 from operator import attrgetter, itemgetter
 from random import Random
-from typing import Any, Protocol
+from typing import Any, NamedTuple, Protocol
 
 from ...messages.client import LINEARIZABLE, STALE, Operation
 from ...messages.errors import ErrorCode
@@ -38,6 +38,7 @@ from ..commands import OPCODE, SPACE, TRANSACTION, decode, encode
 from ..commands.command import Command, Name
 from ..commands.delete import DeleteRange
 from ..commands.move import MoveFirst
+from ..commands.pins import PinLease
 from ..commands.regions import ListRegions
 from ..commands.scan import (
     PINNED,
@@ -49,6 +50,7 @@ from ..commands.scan import (
 )
 from ..commands.spans import (
     COMPACT,
+    LIST_PINNED,
     MOVE_FIRST,
     RANGE_OPCODES,
     SINGLE_KEY_OPCODES,
@@ -61,6 +63,7 @@ from ..commands.watch import Changes
 from .coordinator import Coordinator, ShardKey, StepToken
 from .fan_out import combine_results, for_each_region
 from .outcomes import NEVER, Failed, Ok, Outcome, Token, Unknown
+from .pins import ATTACHING_OPCODES, pins_for, with_pins
 from .reads import ReadCall
 from .routes import Route, Routes
 from .stream import Stream
@@ -79,7 +82,7 @@ LOCKED_READS_MAX = 3
 _REROUTED = {ErrorCode.SHARDED, ErrorCode.REGION_SEALED, ErrorCode.REGION_GONE}
 _MISROUTED = {ErrorCode.WRONG_REGION, ErrorCode.CROSS_SHARD}
 _TRANSIENT = {ErrorCode.UNAVAILABLE, ErrorCode.OVERLOADED, ErrorCode.QUEUE_FULL}
-_SPACE_OPCODES = RANGE_OPCODES | SINGLE_KEY_OPCODES | {COMPACT, MOVE_FIRST}
+_SPACE_OPCODES = RANGE_OPCODES | SINGLE_KEY_OPCODES | {COMPACT, MOVE_FIRST, LIST_PINNED}
 _SPACE = itemgetter(SPACE)
 _REVISION_SORTS = SORT_OPTIONS["create_revision"] | SORT_OPTIONS["mod_revision"]
 
@@ -144,7 +147,16 @@ class _Listing:
     records: dict[int, RegionRecord] = field(default_factory=dict)
 
 
-ROUTED_TOKENS = RoutedCall, _FanOut, _Listing, StepToken
+class _Pinning(NamedTuple):
+    """One of the `total` requests that a write needs before it can be sent."""
+
+    call: RoutedCall
+    request: PinLease
+    total: int
+    pins: dict[PinLease, int]  # the results of all of them so far
+
+
+ROUTED_TOKENS = RoutedCall, _Pinning, _FanOut, _Listing, StepToken
 
 
 class Sessions(Protocol):
@@ -242,6 +254,8 @@ class ShardRouter:
             self._on_result(token, outcome)
         elif type(token) is StepToken:
             self.coordinator.on_completed(token, outcome, now)
+        elif type(token) is _Pinning:
+            self._on_pinned(token, outcome, now)
         elif type(token) is _Listing:
             self._on_page(token, outcome, now)
         else:
@@ -298,7 +312,33 @@ class ShardRouter:
                 keys[shard_key if sharding.is_one_shard(span.keys) else None] = None
         return keys
 
+    def _pin_leases(self, call: RoutedCall) -> bool:
+        """Request the pins that a write lacks, and return whether there are any."""
+        needed = {each: None for each in pins_for(call.operation) if self.sharding_of(each.name)}
+        if needed:
+            self.coordinator.claim(call, self._shard_keys(call.operation))
+        pins: dict[PinLease, int] = {}
+        for request in needed:
+            token = _Pinning(call, request, len(needed), pins)
+            self._sessions.send_write(
+                token, encode(request), call.deadline, SYSTEM_REGION, call.idle_timeout_s
+            )
+        return bool(needed)
+
+    def _on_pinned(self, token: _Pinning, outcome: Outcome, now: float) -> None:
+        call, request, total, pins = token
+        if not isinstance(outcome, Ok):
+            self._finish(call, Failed(outcome.code))  # the write itself has not been sent
+            return
+        pins[request] = outcome.value
+        if len(pins) == total:
+            call.operation = encode(with_pins(decode(call.operation), pins))
+            call.deadline = max(call.deadline, now + call.idle_timeout_s)
+            self._dispatch(call)
+
     def _dispatch(self, call: RoutedCall) -> None:
+        if call.operation[OPCODE] in ATTACHING_OPCODES and self._pin_leases(call):
+            return
         coordinator = self.coordinator
         is_ordered = bool(coordinator.claims) and call.consistency is None
         if is_ordered and coordinator.delays(call, self._shard_keys(call.operation)):

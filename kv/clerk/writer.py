@@ -50,7 +50,7 @@ PERMANENT = {
     ErrorCode.SPACE_QUOTA_EXCEEDED,
     ErrorCode.WRONG_REGION,
     ErrorCode.CROSS_SHARD,
-    ErrorCode.LEASE_UNSUPPORTED,
+    ErrorCode.LEASE_NOT_PINNED,
 }
 """Errors for a single write that a retry would only repeat."""
 

@@ -22,6 +22,7 @@ from .increment import Increment
 from .leases import Grant, ListLeases, Renew, Revoke, TimeToLive
 from .members import MoveLeader, RemoveMember, SetLearner, SetMember, SetOutage
 from .move import MoveFirst
+from .pins import DeletePinned, ListPinned, PinLease, PutPinned
 from .put import Append, Put, PutWithOptions
 from .regions import (
     AdvanceRegion,
@@ -164,6 +165,10 @@ COMMANDS: dict[int, Spec] = {
     74: Spec(GetEpoch, Kind.READ, on_full_disk=True),
     75: Spec(GetFinished, Kind.READ, on_full_disk=True),
     76: Spec(Cut, Kind.READ, Cost.HEAVY, on_full_disk=True),
+    80: Spec(PinLease, Kind.WRITE, adds_data=True),
+    81: Spec(PutPinned, Kind.WRITE, single_key=True, adds_data=True),
+    82: Spec(DeletePinned, Kind.WRITE, Cost.HEAVY, on_full_disk=True, needs_admin=True),
+    83: Spec(ListPinned, Kind.READ, Cost.HEAVY, on_full_disk=True),
 }
 """All commands by opcode. Opcodes are part of the wire and log formats: never reuse one."""
 

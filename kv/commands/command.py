@@ -154,12 +154,12 @@ class Keys(KeyReader, Protocol):
         Write commands use this, so it checks for write permission instead of read permission.
         """
 
-    def put(self, key: bytes, value: bytes, expiry: int = 0) -> None:
+    def put(self, key: bytes, value: bytes, expiry: int = 0, pin: int = 0) -> None:
         """Set a key's value and its expiry.
 
         A positive `expiry` is the ID of the lease to attach the key to. A negative one is a
         deadline in milliseconds, negated to distinguish it from a lease ID. With 0, the key never
-        expires.
+        expires. In a sharded space, a new lease needs its `pin`.
         """
 
     def append(self, key: bytes, value: bytes) -> None:
@@ -294,6 +294,9 @@ class View(Protocol):
 
     def lease_times(self, lease: int) -> tuple[int, int] | None:
         """Return a lease's granted and remaining time in ms, or None if it does not exist."""
+
+    def lease_ranges(self, lease: int) -> tuple[tuple[bytes, bytes, bytes, int], ...]:
+        """Return where a lease may have sharded keys, as `(space, start, end, pin)`."""
 
     def lease_keys(self, lease: int, start: Attachment, limit: int) -> Sliced[list[Attachment]]:
         """Return up to `limit` keys attached to a lease, in ascending order from `start`.

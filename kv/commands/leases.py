@@ -10,6 +10,9 @@ PAGE_LEASES = 1_000
 PAGE_KEYS, PAGE_BYTES = 1_000, 131_072
 """A TimeToLive response lists a lease's keys until it reaches this many keys or bytes."""
 
+ALL_KEYS, UNSHARDED_KEYS = 1, 2
+"""The values of `TimeToLive.with_keys`, besides 0."""
+
 LeaseIds = tuple[int, ...]
 
 
@@ -46,11 +49,12 @@ class TimeToLive(NamedTuple):
     """Return a lease's TTL and one page of its keys, or None if the lease does not exist.
 
     The result is (granted ms, remaining ms, keys, cursor). Each key is a (space, key) pair. The
-    cursor is the `(space_id, start)` to pass for the next page, or () after the last page.
+    cursor is the `(space_id, start)` to pass for the next page, or () after the last page. With
+    ALL_KEYS, the last page has the lease's `View.lease_ranges` as a fifth element, if any.
     """
 
     lease: int
-    with_keys: int = 1
+    with_keys: int = ALL_KEYS
     space_id: int = 0
     start: Bound = Bound(b"")
 
@@ -70,6 +74,8 @@ class TimeToLive(NamedTuple):
             if space_id in names:  # otherwise its space was dropped
                 keys.append((names[space_id], key))
                 size += len(key)
+        if with_keys == ALL_KEYS and (ranges := view.lease_ranges(lease)):
+            return *times, tuple(keys), (), ranges
         return *times, tuple(keys), ()
 
 

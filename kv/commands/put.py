@@ -30,21 +30,21 @@ class PutWithOptions(NamedTuple):
     options: int
     space: SpaceName = None
 
-    def apply(self, txn: Txn) -> None:
+    def apply(self, txn: Txn, pin: int = 0) -> None:
         key, value, lease, ttl_ms, options, space = self
         keys = txn.keys(space)
         record = keys.record_to_replace(key) if options else None
         if record is None and options & (KEEP_VALUE | MUST_EXIST):
-            if lease and not ttl_ms and txn.lease_times(lease) is None:  # etcd reports this first
-                raise Rejected(ErrorCode.LEASE_NOT_FOUND)
+            if lease and not (ttl_ms or pin) and txn.lease_times(lease) is None:
+                raise Rejected(ErrorCode.LEASE_NOT_FOUND)  # etcd reports this first
             raise Rejected(ErrorCode.KEY_NOT_FOUND)
         expiry = expiry_after(txn, ttl_ms) or lease
         if record is not None and options & KEEP_VALUE:
             value = Value(record.value)
             txn.steps += len(value) // REWRITTEN_BYTES_PER_STEP
         if record is not None and options & KEEP_LEASE:
-            expiry = record.expiry
-        keys.put(key, value, expiry)
+            expiry, pin = record.expiry, 0
+        keys.put(key, value, expiry, pin)
 
 
 class Append(NamedTuple):

@@ -13,6 +13,7 @@ from .command import Noop
 from .compact import Compact
 from .delete import DeleteRange
 from .move import MoveFirst
+from .pins import ListPinned
 from .put import PutWithOptions
 from .scan import Count, Scan
 from .ttl import Clock, WallClock
@@ -21,7 +22,7 @@ from .watch import Changes
 
 RANGE_OPCODES = frozenset(OPCODES[command] for command in (DeleteRange, Scan, Count, Changes, Cut))
 SINGLE_KEY_OPCODES = frozenset(opcode for opcode, spec in COMMANDS.items() if spec.single_key)
-COMPACT, MOVE_FIRST = OPCODES[Compact], OPCODES[MoveFirst]
+COMPACT, MOVE_FIRST, LIST_PINNED = OPCODES[Compact], OPCODES[MoveFirst], OPCODES[ListPinned]
 
 _KEYLESS_OPCODES = {
     OPCODES[each] for each in (Noop, Clock, WallClock, Finish, GetEpoch, GetFinished)
@@ -34,7 +35,7 @@ class Span(NamedTuple):
 
     space: bytes | None  # None for a command about the cluster, such as granting a lease
     keys: KeyRange
-    has_lease: bool = False  # it attaches the key to a lease
+    has_lease: bool = False  # it attaches the key to a lease without a pin
 
 
 def spans_of(operation: Operation) -> Iterator[Span]:
@@ -47,8 +48,7 @@ def spans_of(operation: Operation) -> Iterator[Span]:
     opcode = operation[OPCODE]
     if opcode == TRANSACTION:
         _, compares, then, otherwise = operation
-        for _, _, start, end, _, space in compares:
-            yield Span(space or b"", (start, end))
+        yield from [Span(space or b"", (start, end)) for _, _, start, end, _, space in compares]
         for nested in (*then, *otherwise):
             yield from spans_of(nested)
         return
@@ -61,6 +61,8 @@ def spans_of(operation: Operation) -> Iterator[Span]:
     elif opcode == MOVE_FIRST:
         yield Span(command.space or b"", (command.start, command.end))
         yield Span(command.space or b"", (command.target, command.target + b"\0"))
+    elif opcode == LIST_PINNED:
+        yield Span(command.space or b"", (command.start, command.start + b"\0"))
     elif opcode == COMPACT:
         yield Span(command.space or b"", (b"", b""))
     elif opcode not in _KEYLESS_OPCODES:
@@ -70,14 +72,14 @@ def spans_of(operation: Operation) -> Iterator[Span]:
 def sharding_error(operation: Operation, space: bytes, sharding: Sharding) -> ErrorCode | None:
     """Return the error code if an operation is not allowed in a sharded space, or else None.
 
-    Leases are not allowed, and all keys of a compaction or a move must have the same shard key.
+    A lease needs a pin, and all keys of a compaction or a move must have the same shard key.
     Being in the same region is not enough, because a later split could separate them.
     """
     shard: KeyRange | None = None
     needs_one_shard = operation[OPCODE] in (COMPACT, MOVE_FIRST)
     for span in spans_of(operation):
         if span.has_lease:
-            return ErrorCode.LEASE_UNSUPPORTED
+            return ErrorCode.LEASE_NOT_PINNED
         start, _ = span.keys
         shard = shard or sharding.shard_range(start)
         if span.space != space or (needs_one_shard and not contains(shard, span.keys)):

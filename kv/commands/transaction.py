@@ -18,6 +18,7 @@ from .command import (
     execute,
 )
 from .get import Get, Lookup
+from .pins import PutPinned
 from .put import Append, Put, PutWithOptions
 from .scan import Scan
 
@@ -52,7 +53,7 @@ _OPERANDS: dict[int, Callable[[Row], Any]] = {
     LEASE: lambda row: max(0, row[history.EXPIRY]),
 }
 _MISSING = (b"", 0, 0, 0, b"", 0)
-_RETURN_REVISION = (Put, PutWithOptions, Append)
+_RETURN_REVISION = (Put, PutWithOptions, PutPinned, Append)
 
 
 class Compare(NamedTuple):

@@ -198,6 +198,10 @@ class Placement:
         self._now_ms = now_ms
         self._confirm(now_ms)
         self._courier.turn()
+        if ended := self._system.machine.leases.take_ended():
+            for region in self._regions.values():
+                if region.machine.pinned.on_ended(ended):
+                    region.request_turn()
         if self._confirmed_ms is None:
             # The peers already serve, so operators must see them even without a system quorum.
             if self.peers.is_report_due or now_ms - self._reported_ms >= self._interval_ms:

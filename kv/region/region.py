@@ -24,6 +24,7 @@ from .proposals import Pending
 from .reads import Reads
 from .replica import RegionSetup, Replica
 from .scheduler import Lane, Scheduler
+from .sweeper import Sweeper
 from .watches import Watches
 from .writes import Writes
 
@@ -53,6 +54,7 @@ class Region:
         self.applier = Applier(replica, host, self._on_applied)
         self.flushes = Flushes(replica, host, self.applier)
         self.writes = Writes(replica, host)
+        self._sweeper = Sweeper(replica, host, self.writes)
         self._scheduler = Scheduler(replica, host, setup.commit_index)
         self.reads = Reads(replica, host, self._scheduler, self.writes.renewals)
         self.watches = Watches(replica, host, self._scheduler)
@@ -190,7 +192,9 @@ class Region:
         to_raft += self.hash_check.turn(now_ms, machine)
         if self.id == SYSTEM_REGION:
             to_raft += writes.feature_level.turn(now_ms, machine, replica.role.leader_id)
-        self._set_timer(is_active=bool(self._scheduler.size or replica.parked) or writes.is_active)
+        is_sweeping = self.id != SYSTEM_REGION and self._sweeper.turn(now_ms)
+        has_requests = bool(self._scheduler.size or replica.parked)
+        self._set_timer(is_active=has_requests or writes.is_active or is_sweeping)
 
     def _report_progress(self, now_ms: int) -> None:
         self._busy_due_ms = now_ms + BUSY_INTERVAL_MS

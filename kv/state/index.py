@@ -3,7 +3,7 @@
 Each row's key is a one-letter prefix followed by the fields on the left:
 
     l lease                   the lease's TTL, last saved renewal and owner
-    a lease space-id key      the key is attached to the lease
+    a lease space-id key      the key is attached to the lease; in a sharded space, with this pin
     t deadline space-id key   the key expires at the deadline
 
 The index is an ordinary keyspace, so it need not fit in memory, and it is flushed, verified, hashed
@@ -19,6 +19,7 @@ from ..commands.command import Attachment, Sliced
 from .keyspace import Keyspace
 
 LEASES: KeyRange = b"l", b"m"
+ATTACHMENTS: KeyRange = b"a", b"b"
 
 _NUMBER = Struct(">cQ")
 

@@ -16,6 +16,7 @@ from itertools import islice
 from typing import Any
 
 from msgspec import Struct, msgpack
+from msgspec.structs import replace
 
 from ...messages.history import KeyRange
 from .index import LEASES, number_in
@@ -33,6 +34,9 @@ ALLOCATED_ID_MAX = 2**62
 If a client chooses an ID below this bound, the allocator skips past that ID to avoid a collision.
 """
 
+PinnedLease = tuple[int, int]
+"""A lease ID and its pin; see kv/commands/pins.py."""
+
 
 class Lease(Struct, array_like=True, frozen=True, gc=False):
     """The state of one lease."""
@@ -40,12 +44,16 @@ class Lease(Struct, array_like=True, frozen=True, gc=False):
     ttl_ms: int
     renewed_ms: int
     owner: bytes | None  # the user who granted it
+    pin: int = 0
+    ranges: tuple[tuple[bytes, bytes, bytes], ...] = ()  # per sharded space: its first and last key
 
 
 def encode_lease(lease: Lease) -> bytes:
     """Serialize a lease for storage in the internal index of leases and TTLs."""
-    return msgpack.encode(lease)
+    return msgpack.encode(lease if lease.pin else (lease.ttl_ms, lease.renewed_ms, lease.owner))
 
+
+_decode_lease = msgpack.Decoder(Lease).decode
 
 NO_LEASES = ()
 """The serialized form of a new, empty lease table."""
@@ -74,8 +82,10 @@ class LeaseTable:
         while rest is not None:
             rows, rest, _ = index.scan(*rest)
             for key, _, _, _, value, _ in rows:
-                lease, (ttl_ms, renewed_ms, owner) = number_in(key), msgpack.decode(value)
-                self._leases[lease] = Lease(ttl_ms, self._unsaved.get(lease, renewed_ms), owner)
+                lease, state = number_in(key), _decode_lease(value)
+                renewed_ms = self._unsaved.get(lease, state.renewed_ms)
+                self._leases[lease] = replace(state, renewed_ms=renewed_ms)
+        self._ended: list[PinnedLease] = []
         self.owned = Counter([state.owner for state in self._leases.values()])
         self.get = self._leases.get
         self._scheduled = {lease: self.deadline(state) for lease, state in self._leases.items()}
@@ -104,6 +114,8 @@ class LeaseTable:
             self._unsaved.pop(lease, None)
             if previous := self._leases.get(lease):
                 self.owned[previous.owner] -= 1
+                if previous.pin and (state is None or state.pin != previous.pin):
+                    self._ended.append((lease, previous.pin))
             if state is None:
                 self._leases.pop(lease, None)
                 self._scheduled.pop(lease, None)
@@ -123,8 +135,13 @@ class LeaseTable:
     def renew(self, leases: Iterable[int], now_ms: int) -> None:
         """Restart the TTLs of these leases. Those that no longer exist are ignored."""
         states = {lease: state for lease in leases if (state := self.get(lease))}
-        renewed = {lease: Lease(old.ttl_ms, now_ms, old.owner) for lease, old in states.items()}
+        renewed = {lease: replace(old, renewed_ms=now_ms) for lease, old in states.items()}
         self.commit(renewed, self.last_id)
+
+    def take_ended(self) -> list[PinnedLease]:
+        """Return the pinned leases that have ended since the last call."""
+        ended, self._ended = self._ended, []
+        return ended
 
     def take_unsaved(self, limit: int) -> dict[int, Lease]:
         """Return up to `limit` renewed leases for the caller to store, and mark them as stored.

@@ -61,6 +61,7 @@ from . import index
 from .hash import SCRUB_INTERVAL_MS, HashChain
 from .keyspace import Keyspaces
 from .leases import LeaseTable, encode_lease
+from .pinned import PinnedKeys
 from .sessions import SESSION_IDLE_MS, Session, Sessions
 from .system import Catalog, Revisions
 from .transactions import Transactions
@@ -173,6 +174,7 @@ class StateMachine:
         self.deadlines = index.DeadlineBounds()
         self.sessions = Sessions(session_idle_ms)
         self.transactions = Transactions()
+        self.pinned = PinnedKeys()
         self.hashes = HashChain(scrub_interval_ms, self.applied_index)
         self.operations_executed = 0
         self.trail = AuditTrail()

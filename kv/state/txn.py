@@ -10,6 +10,9 @@ from contextlib import contextmanager
 from functools import partial
 from typing import TYPE_CHECKING
 
+from msgspec import msgpack
+from msgspec.structs import replace
+
 from ...messages.access import OPERATOR, READ, USERS, WRITE
 from ...messages.errors import ErrorCode
 from ...messages.history import (
@@ -108,6 +111,15 @@ class ReadView:
     def regions(self) -> RegionCatalog:
         return self.catalog.regions
 
+    @property
+    def next_pin(self) -> int:
+        """A number above every pin so far.
+
+        Pinning advances the index's revision. The keys' revision jumps when a cluster is recovered,
+        so the pins that it has lost count as ended, and are not used again.
+        """
+        return self.machine.revision + self.machine.index_revision + 1
+
     def sharded_spaces(self, name: bytes) -> Mapping[bytes, ShardedSpace]:
         guard = self.guard
         if name and guard is not None and not guard.has_access_to(name):
@@ -154,6 +166,35 @@ class ReadView:
         self.check_attachments(READ, attachments)
         return attachments
 
+    def lease_ranges(self, lease: int) -> tuple[tuple[bytes, bytes, bytes, int], ...]:
+        if (state := self.lease(lease)) is None:
+            return ()
+        ranges = self.sharded_keys(state)
+        for name, first, last in ranges:
+            self.check_readable(name, first)
+            self.check_readable(name, last)
+        return tuple((name, first, last + b"\0", state.pin) for name, first, last in ranges)
+
+    def sharded_keys(self, state: Lease) -> list[tuple[bytes, bytes, bytes]]:
+        """Return a lease's `ranges`, without those of dropped spaces."""
+        spaces = self.regions.spaces
+        return [
+            (name, first, last)
+            for name, first, last in state.ranges
+            if name in spaces and not spaces[name].is_dropping
+        ]
+
+    def check_readable(self, space: bytes, key: bytes) -> None:
+        """Reject the command unless the user may read a key."""
+        if self.guard is not None:
+            self.guard.check_key(READ, space, key)
+
+    def check_sharded_keys(self, state: Lease) -> None:
+        """Reject the command unless the user may write every sharded key that a lease may have."""
+        if self.guard is not None:
+            for name, first, last in self.sharded_keys(state):
+                self.guard.check(WRITE, name, first, last + b"\0")
+
     def may_renew(self, lease: int, user: bytes | None) -> bool:
         """Return whether `user` owns a lease, is an administrator, or may write its keys."""
         state = self.lease(lease)
@@ -163,9 +204,11 @@ class ReadView:
         self.steps += len(keys)
         try:
             self.check_attachments(WRITE, list(map(index.attachment_in, keys)))
+            self.check_sharded_keys(state)
         except Rejected:
             return False
-        return state.owner is None or 0 < len(keys) <= RENEWAL_KEYS_MAX
+        has_keys = bool(keys or self.sharded_keys(state))
+        return state.owner is None or (has_keys and len(keys) <= RENEWAL_KEYS_MAX)
 
     def may_revoke(self, lease: int, user: bytes) -> bool:
         """Quickly check whether `user` may revoke a lease.
@@ -198,6 +241,10 @@ class ReadView:
         """Return the first `limit` row keys in a range of the internal index of leases and TTLs."""
         keyspace = self.machine.keyspaces[INDEX_DATABASE]
         return index.first_keys(keyspace, keys, limit, self._index_position)
+
+    def index_chunk(self, keys: KeyRange) -> Chunk:
+        """Read a bounded number of rows from the start of a range of that index."""
+        return self.machine.keyspaces[INDEX_DATABASE].scan(*keys, self._index_position())
 
     def check_not_importing(self) -> None:
         """Reject the command if an import has begun and not finished."""
@@ -490,7 +537,7 @@ class SpaceWriter(SpaceReader):
         self._check_writable(key)
         return self._keyspace.size(key)
 
-    def put(self, key: bytes, value: bytes, expiry: int = 0) -> None:
+    def put(self, key: bytes, value: bytes, expiry: int = 0, pin: int = 0) -> None:
         txn = self._txn
         if self._guard is not None or txn.catalog.alarms:
             self._check_may_add_data(key)
@@ -498,6 +545,10 @@ class SpaceWriter(SpaceReader):
             raise Rejected(ErrorCode.TOO_LARGE, self._space.value_bytes_max)
         old_expiry = self._keyspace.put(self.revision + 1, key, value, expiry)
         self._on_written()
+        if pin and expiry > 0 and txn.machine.shard is not None:
+            self._reindex(key, old_expiry, expiry, msgpack.encode(pin))
+            txn.defer(partial(txn.machine.pinned.on_attached, (expiry, pin)))
+            return
         if expiry > 0 and expiry != old_expiry:
             txn.leases().check_may_attach(expiry)
         if expiry != old_expiry:
@@ -536,7 +587,7 @@ class SpaceWriter(SpaceReader):
     def _on_written(self) -> None:
         self._txn.written[self._keyspace] = _USERS if self._space.name == USERS else _KEYS
 
-    def _reindex(self, key: bytes, old_expiry: int, expiry: int) -> None:
+    def _reindex(self, key: bytes, old_expiry: int, expiry: int, row: bytes = b"") -> None:
         """Update the internal index of leases and TTLs after a key's lease or TTL has changed.
 
         An expiry is a lease ID if positive, a negated deadline if negative, and 0 for neither.
@@ -545,7 +596,7 @@ class SpaceWriter(SpaceReader):
         if old_expiry:
             txn.write_index(expiry_key(old_expiry, self._space.id, key), None)
         if expiry:
-            txn.write_index(expiry_key(expiry, self._space.id, key), b"")
+            txn.write_index(expiry_key(expiry, self._space.id, key), row)
         if expiry < 0:
             txn.machine.deadlines.on_added(-expiry)
 
@@ -604,14 +655,34 @@ class LeaseWriter:
             return 0
         if not self._txn.may_renew(lease, self._txn.user):
             raise Rejected(ErrorCode.PERMISSION_DENIED)
-        self.changes[lease] = Lease(state.ttl_ms, self._txn.now_ms, state.owner)
+        self.changes[lease] = replace(state, renewed_ms=self._txn.now_ms)
         return state.ttl_ms
+
+    def pin(self, lease: int, space: bytes, key: bytes) -> int:
+        """Record that a lease may get a sharded key. Return its pin, or 0 if it does not exist."""
+        txn = self._txn
+        if txn.guard is not None:
+            txn.guard.check_key(WRITE, space, key)
+        if (state := txn.lease(lease)) is None:
+            return 0
+        txn.check_quota()
+        self.check_may_attach(lease)
+        ranges = {name: (name, first, last) for name, first, last in txn.sharded_keys(state)}
+        _, first, last = ranges.get(space, (space, key, key))
+        ranges[space] = space, min(first, key), max(last, key)
+        pinned = replace(state, pin=state.pin or txn.next_pin, ranges=tuple(ranges.values()))
+        if pinned != state:
+            self.changes[lease] = pinned
+            txn.write_index(index.lease_key(lease), encode_lease(pinned))
+        return pinned.pin
 
     def revoke(self, lease: int) -> Sliced[bool]:
         txn = self._txn
         state = txn.lease(lease)
         if state is None:
             return False
+        if not self._controls(state):
+            txn.check_sharded_keys(state)
         keyspace, count = txn.machine.keyspaces[INDEX_DATABASE], 0
         spaces = {space.id: SpaceWriter(txn, space) for space in txn.catalog.spaces.values()}
         rest: KeyRange | None = index.attachments(lease)
@@ -626,7 +697,8 @@ class LeaseWriter:
                 else:  # the space was dropped, and only the index row is left
                     txn.write_index(expiry_key(lease, space_id, key), None)
             yield work + 8 * len(rows)
-        if not count and state.owner is not None and not self._controls(state):
+        is_foreign = state.owner is not None and not self._controls(state)
+        if is_foreign and not (count or txn.sharded_keys(state)):
             raise Rejected(ErrorCode.PERMISSION_DENIED)
         txn.steps += count
         self._gained -= state.owner == txn.user
@@ -645,7 +717,9 @@ class LeaseWriter:
         state = txn.lease(lease)
         if state is None:
             raise Rejected(ErrorCode.LEASE_NOT_FOUND)
-        if not self._controls(state):
+        if txn.guard is not None and not self._controls(state):
+            for name, key, _ in txn.sharded_keys(state):
+                txn.guard.check_key(WRITE, name, key)
             first = complete(txn.index_keys(index.attachments(lease), 1))
             txn.check_attachments(WRITE, list(map(index.attachment_in, first)))
 

@@ -91,6 +91,7 @@ class Model:
         self.deadlines_added = 0  # in the current entry, including rejected writes
         self.write: _Write | None = None  # set while a write is executing
         self.locked_keys: Callable[[], set[bytes]] = set  # their expiry is postponed
+        self.pins: dict[tuple[bytes, int], int] = {}  # by key and the revision of its write
         self._all_renewed_ms = 0
 
     @property
@@ -294,6 +295,9 @@ class Model:
             return None
         return self.contents.leases[lease][0], max(0, self._deadline(lease) - self.clock_ms)
 
+    def lease_ranges(self, _lease: int) -> tuple[()]:
+        return ()
+
     def lease_keys(self, lease: int, start: Attachment, limit: int) -> Sliced[list[Attachment]]:
         yield 1
         return [each[1:] for each in self.expiries() if each[0] == lease and each[1:] >= start][
@@ -489,12 +493,16 @@ class ModelKeys:
                     befores.append((key, *old[key]) if key in old else None)
         return EventChunk(rows, befores if previous else [], None, 1)
 
-    def put(self, key: bytes, value: bytes, expiry: int = 0) -> None:
+    def put(self, key: bytes, value: bytes, expiry: int = 0, pin: int = 0) -> None:
         model, old, lease = self._model, self._state.get(key), max(0, expiry)
         model.check_quota()
         if len(value) > self._space.value_bytes_max:
             raise Rejected(ErrorCode.TOO_LARGE, self._space.value_bytes_max)
-        if lease and lease not in model.contents.leases:
+        if lease and pin:
+            model.pins[key, model.revision + 1] = pin
+        elif lease and old and old.lease == lease:
+            model.pins[key, model.revision + 1] = model.pins.get((key, old.mod_revision), 0)
+        elif lease and lease not in model.contents.leases:
             raise Rejected(ErrorCode.LEASE_NOT_FOUND)
         model.deadlines_added += expiry < 0 and (old is None or old.expiry != expiry)
         revision = model.revision + 1

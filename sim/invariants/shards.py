@@ -14,6 +14,7 @@ from zlib import crc32
 from ...kv.commands import OPCODE, TWO_PHASE_OPCODES, decode
 from ...kv.commands.command import Sliced, complete
 from ...kv.commands.delete import DeleteRange
+from ...kv.commands.pins import DeletePinned
 from ...kv.commands.two_phase import HandleNotice
 from ...kv.region.replica import MachineFactory
 from ...kv.state.keyspace import Keyspaces
@@ -49,6 +50,7 @@ from ..nodes.disk import LogDisk
 from ..timeline import Timeline
 from .group import GroupInvariants, MachineOptions, SystemInvariants
 from .keys import SPACE, Execution, KeyHistory, ShardCalls
+from .leases import LeaseInvariants
 from .model import Model, State
 from .region import executed_writes
 from .transactions import TransactionInvariants
@@ -110,6 +112,7 @@ class ShardInvariants(GroupInvariants):
         if self.model is None:
             self.model = self._first_model(machine)
             self.model.locked_keys = partial(self._system.transactions.locked_keys, self.record.id)
+            self.model.pins = self._system.leases.pins
         self.states.check(node, machine, in_full=True)
         self.check_keys(node, machine)
 
@@ -168,6 +171,8 @@ class ShardInvariants(GroupInvariants):
         for command in map(decode, operations):
             if isinstance(command, HandleNotice):
                 self._system.transactions.on_notice(self.record.id, command)
+            elif isinstance(command, DeletePinned):
+                self._system.leases.on_deletion(command, self.model)
         self.model.deadlines_added = 0
 
     def publish(self, time: int | None = None) -> None:
@@ -244,6 +249,7 @@ class CatalogInvariants(SystemInvariants):
         self.catalog = Catalog()
         self.shards: dict[int, ShardInvariants] = {}
         self.transactions = TransactionInvariants(self.shards, history, self.calls, timeline.stats)
+        self.leases = LeaseInvariants(history, timeline.stats)
         self.is_auth_enabled = False
         self.denied_since: int | None = None
         self.dropped_at = 0
@@ -286,7 +292,8 @@ class CatalogInvariants(SystemInvariants):
         result: Result,
         region: int = SYSTEM_REGION,
     ) -> None:
-        """Check a write if it belongs to a transaction across regions."""
+        """Check a write if it belongs to a lease, or to a transaction across regions."""
+        self.leases.on_executed(decode(operation), result)
         if operation[OPCODE] in TWO_PHASE_OPCODES:
             call = self.calls.find(session, sequence)
             self.transactions.on_executed(region, call, operation, result)
@@ -338,6 +345,7 @@ class CatalogInvariants(SystemInvariants):
 
         Also record whether the sharded space exists, and whether the test user may access it.
         """
+        self.leases.after_entry(machine.leases)
         before, had_space, self.catalog = self.catalog.regions, self.has_space, machine.catalog
         if not (had_space and self.has_space):
             self.dropped_at = self.timeline.now

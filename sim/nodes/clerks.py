@@ -17,7 +17,7 @@ from ...kv.commands import COMMANDS, Kind
 from ...kv.commands import encode as encode_operation
 from ...kv.commands.alarms import ListAlarms, SetAlarm
 from ...kv.commands.audit import RecordDenial, RecordExport, RecordRecovery, RecordRegionRestore
-from ...kv.commands.backups import GetBackupRecord, RecordBackup, RecordRestore
+from ...kv.commands.backups import Cut, GetBackupRecord, RecordBackup, RecordRestore
 from ...kv.commands.command import Bound, Command, Key, Name, Noop, Signed, SpaceName, Value
 from ...kv.commands.delete import Delete
 from ...kv.commands.get import Get
@@ -25,11 +25,13 @@ from ...kv.commands.imports import IMPORT_COMMANDS
 from ...kv.commands.increment import Increment
 from ...kv.commands.leases import Grant, LeaseIds, ListLeases, Renew, TimeToLive
 from ...kv.commands.members import MoveLeader, RemoveMember, SetLearner, SetMember, SetOutage
+from ...kv.commands.pins import PinLease
 from ...kv.commands.put import Append, Put
 from ...kv.commands.regions import ListRegions
 from ...kv.commands.scan import Scan
 from ...kv.commands.transaction import MOD_REVISION, UNCHANGED, VALUE, VERSION, Compare, Transaction
 from ...kv.commands.ttl import Clock, Ttl, WallClock
+from ...kv.commands.two_phase import Prepare
 from ...kv.commands.watch import Changes
 from ...kv.state.sessions import SESSION_IDLE_MS
 from ...messages.client import (
@@ -67,8 +69,12 @@ OPERATOR_COMMANDS = (
     *IMPORT_COMMANDS,
 )
 
+_SHARDED_MODULES = {each.__module__ for each in (ListRegions, PinLease, Prepare)}
+
 UNSHARDED_COMMANDS = [
-    spec for spec in COMMANDS.values() if spec.command.__module__ != ListRegions.__module__
+    spec
+    for spec in COMMANDS.values()
+    if spec.command.__module__ not in _SHARDED_MODULES and spec.command is not Cut
 ]
 """The commands that work without a sharded space. sim/regions/ covers the other commands."""
 
@@ -94,7 +100,7 @@ TRANSACTION_COMMANDS = [
     for spec in UNSHARDED_COMMANDS
     if spec.command not in (Noop, Transaction, Changes, WallClock, *OPERATOR_COMMANDS)
 ]
-SINGLE_KEY_COMMANDS = [spec.command for spec in COMMANDS.values() if spec.single_key]
+SINGLE_KEY_COMMANDS = [spec.command for spec in UNSHARDED_COMMANDS if spec.single_key]
 """The commands that access one key. Clients batch a transaction that uses only these commands."""
 
 SPACES = (b"one", b"two")

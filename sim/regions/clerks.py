@@ -12,9 +12,10 @@ from ...kv.clerk.reads import ReadCall
 from ...kv.clerk.router import Router
 from ...kv.clerk.shards import RoutedCall
 from ...kv.clerk.watch import WatchCall
-from ...kv.commands import OPCODE, PART_OPCODES, is_write
+from ...kv.commands import OPCODE, PART_OPCODES, TRANSACTION, is_write
 from ...kv.commands.backups import Cut
 from ...kv.commands.command import Bound, Command
+from ...kv.commands.leases import Grant, Revoke
 from ...kv.placement.placement import FRESH_REPORTS
 from ...messages.client import LINEARIZABLE, Operation, WriteRequest
 from ...messages.errors import ErrorCode
@@ -36,6 +37,9 @@ USER_LOGIN = Credentials(USER.decode(), secret=USER_SECRET)
 
 TTL_S_MAX = 0.6
 """The longest TTL: long enough to span a split, and short enough to expire in a run."""
+
+LEASES = 1, 2
+"""The lease IDs, which are granted again and again."""
 
 
 def shard_keys(count: int) -> list[bytes]:
@@ -64,6 +68,9 @@ class _TracingRouter(Router):
     ) -> None:
         owner: Any = token.task if type(token) is StepToken else token
         while type(owner) is not _Token:
+            if type(owner) is RoutedCall and owner.operation[OPCODE] == TRANSACTION:
+                traced: Any = owner.token
+                traced.call.operation = owner.operation  # which has the pins of its leases
             owner = owner.token if type(owner) is RoutedCall else owner.call
         self.calls.on_routed(owner.call, operation)
         super().send_write(token, operation, deadline, region, idle_timeout_s)
@@ -201,7 +208,7 @@ class ShardClerk(ClientProcess):
         if not isinstance(outcome, Ok) and outcome.code is ErrorCode.SPACE_NOT_FOUND:
             was_missing = not self._invariants.has_space or self._invariants.dropped_at >= called_at
             assert was_missing, f"routing: the space exists, but was not found: {call}"
-        if self._credentials == USER_LOGIN:
+        if self._credentials == USER_LOGIN and not isinstance(call.command, Grant | Revoke):
             self._check_permission(call, called_at)
         if on_outcome is not None:
             on_outcome(outcome)
@@ -234,6 +241,8 @@ class Workload:
         self._random = env.timeline.random
         self._values = 0
         self.transaction_chance = self._random.choice((0, 0, 0.2, 0.5))
+        self._lease_chance = self._random.choice((0, 0.15, 0.4))
+        self._leases = invariants.leases
         self._is_stopped = False
 
     def start(self) -> None:
@@ -268,6 +277,8 @@ class Workload:
             shard = favorite if random.random() < 0.7 else random.choice(self.shards)
             if random.random() < plan.reads:
                 self._read(clerk, shard)
+            elif random.random() < self._lease_chance:
+                self._use_lease(clerk, shard)
             elif random.random() < self.transaction_chance:
                 clerk.write(self._draw_transaction(shard, may_use_system=clerk.number > 1))
             else:
@@ -288,6 +299,18 @@ class Workload:
         else:
             key = shard + random.choice((LOG, COUNTER))
             clerk.get(key, "lease" if kind == "lease" else "linearizable")
+
+    def _use_lease(self, clerk: ShardClerk, shard: bytes) -> None:
+        random, owner = self._random, self.clerks[-1]
+        lease, other = random.choice(LEASES), random.choice(self.shards)
+        if lease not in self._leases.alive or random.random() < 0.2:
+            owner.write(op.revoke(lease))
+            owner.write(op.grant(random.uniform(0.05, TTL_S_MAX), lease=lease))
+        self._values += 1
+        put = op.put(shard + LOG, b"l%d " % self._values, lease=lease)
+        both = op.txn([op.lease(other + LOG) != lease], [put, op.increment(other + COUNTER)])
+        writes: list[op.Request[Any]] = [put, both, op.attach(shard + COUNTER, lease)]
+        clerk.write(random.choice(writes))
 
     def _draw_transaction(self, shard: bytes, *, may_use_system: bool) -> op.Request[Any]:
         """Return a transaction over several shard keys, and sometimes the default space."""

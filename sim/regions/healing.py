@@ -48,6 +48,7 @@ class RegionHealing:
         self.wait("completion of all calls", lambda: not calls.pending)
         self.settle()
         self.wait("end of all transactions", self._is_drained)
+        self.wait("deletion of the keys of ended leases", self._invariants.leases.is_swept)
         self._use_all_keys()
         for watcher in watchers:
             watcher.finish()

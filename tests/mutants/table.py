@@ -3,6 +3,7 @@
 from tests.mutants import (
     durability,
     elections,
+    leases,
     membership,
     reads,
     regions,
@@ -18,6 +19,7 @@ MUTANTS = (
     *elections.MUTANTS,
     *replication.MUTANTS,
     *membership.MUTANTS,
+    *leases.MUTANTS,
     *reads.MUTANTS,
     *regions.MUTANTS,
     *slices.MUTANTS,

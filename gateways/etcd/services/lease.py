@@ -177,7 +177,9 @@ class LeaseService:
     ) -> pb.LeaseTimeToLiveResponse:
         """Return a lease's remaining TTL, or -1 if it does not exist."""
         timeout_s = self._view.long_read_timeout_s if request.keys else None
-        read = op.time_to_live(max(0, request.ID), keys=request.keys, timeout=timeout_s)
+        read = op.time_to_live(
+            max(0, request.ID), keys=request.keys, sharded=False, timeout=timeout_s
+        )
         revision, info = await self._callers.clerk.call(op.with_revision(read))
         header = self._view.header(revision)
         if info is None:
@@ -197,7 +199,7 @@ class LeaseService:
         try:
             await self._callers.require_admin()
         except PermissionDenied:
-            await clerk.batch(op.time_to_live(lease, keys=True) for lease in ids)
+            await clerk.batch(op.time_to_live(lease, sharded=False) for lease in ids)
         deadlines_ms: dict[int, int] = {}
         for start in range(0, len(ids), LEASES_PER_REQUEST_MAX):
             deadlines_ms |= await _deadlines_ms(clerk, ids[start : start + LEASES_PER_REQUEST_MAX])

@@ -14,7 +14,7 @@ from ...commands.compact import RaiseRevision
 from ...commands.delete import Delete, DeleteRange
 from ...commands.get import Get, Lookup
 from ...commands.increment import Increment
-from ...commands.leases import Grant, ListLeases, Renew, Revoke, TimeToLive
+from ...commands.leases import UNSHARDED_KEYS, Grant, ListLeases, Renew, Revoke, TimeToLive
 from ...commands.move import MoveFirst
 from ...commands.put import KEEP_LEASE, KEEP_VALUE, MUST_EXIST, Append, Put, PutWithOptions
 from ...commands.scan import KEYS_ONLY, PAGE_KEYS, REVERSE, SORT_OPTIONS, Count, Scan, SortOrder
@@ -569,10 +569,14 @@ def time_to_live(
     lease: SupportsIndex,
     *,
     keys: bool = True,
+    sharded: bool = True,
     consistency: Consistency = "linearizable",
     timeout: float | None = None,
 ) -> Request[LeaseInfo | None]:
-    """Read a lease's remaining time and, with `keys`, its keys. A missing lease yields None."""
+    """Read a lease's remaining time and, with `keys`, its keys. A missing lease yields None.
+
+    The keys in sharded spaces are left out if `sharded` is False, and inside a transaction.
+    """
 
     def parse(raw: "tuple[Any, ...] | None", _: "Codec[Any]") -> "LeaseInfo | None":
         if raw is None:
@@ -581,8 +585,9 @@ def time_to_live(
         names = [space + b"/" + key if space else key for space, key in sorted(attached)]
         return LeaseInfo(ttl_ms / 1000, remaining_ms / 1000, names)
 
+    with_keys = UNSHARDED_KEYS if keys and not sharded else int(keys)
     return Request(
-        TimeToLive(index(lease), int(keys)), timeout, consistency_code(consistency), parse
+        TimeToLive(index(lease), with_keys), timeout, consistency_code(consistency), parse
     )
 
 

@@ -11,6 +11,7 @@ from kvorum.kv.commands import (
     decode,
     encode,
     imports,
+    pins,
     regions,
     two_phase,
 )
@@ -120,6 +121,13 @@ GOLDEN = [
     (op.Request(two_phase.GetEpoch(), consistency=0), (74,)),
     (op.Request(two_phase.GetFinished(9), consistency=0), (75, 9)),
     (op.Request(Cut(Bound(b"a"), Bound(b""), 5), consistency=0), (76, b"a", b"", 5, 0, None)),
+    (op.Request(pins.PinLease(7, Key(b"k"), Name(b"s"))), (80, 7, b"k", b"s")),
+    (op.Request(pins.PutPinned(Key(b"k"), Value(b"v"), 7, 9, 0)), (81, b"k", b"v", 7, 9, 0, None)),
+    (op.Request(pins.DeletePinned(7, 9)), (82, 7, 9)),
+    (
+        op.Request(pins.ListPinned(Bound(b"a"), Bound(b"b"), 7, 9), consistency=0),
+        (83, b"a", b"b", 7, 9, None),
+    ),
 ]
 """An example of every command. Logs on disk and clients in other languages rely on this format."""
 

@@ -159,7 +159,7 @@ def test_requests_for_a_region_that_is_not_hosted_are_refused(server, region, co
     [
         (Put(Key(b"y"), Value(b""), SPACE), ErrorCode.WRONG_REGION),
         (DeleteRange(Bound(b"x"), Bound(b""), SPACE), ErrorCode.WRONG_REGION),
-        (PutWithOptions(KEY, Value(b""), 5, 0, 0, SPACE), ErrorCode.LEASE_UNSUPPORTED),
+        (PutWithOptions(KEY, Value(b""), 5, 0, 0, SPACE), ErrorCode.LEASE_NOT_PINNED),
         (
             Transaction((), (Delete(Key(b"a/"), SPACE), Delete(Key(b"y/"), SPACE)), ()),
             ErrorCode.WRONG_REGION,

@@ -12,6 +12,8 @@ from kvorum.kv.auth import Guard
 from kvorum.kv.clerk import op
 from kvorum.kv.clerk.op import Request
 from kvorum.kv.commands import encode
+from kvorum.kv.commands.command import Key, Name
+from kvorum.kv.commands.pins import PinLease
 from kvorum.kv.state.leases import ALLOCATED_ID_MAX
 from kvorum.kv.state.machine import StateMachine
 from kvorum.messages.access import (
@@ -277,3 +279,19 @@ def test_a_range_is_allowed_exactly_if_the_permissions_together_cover_it(allowed
     if inside and (not end or start < end):
         assert guard.allows(READ, b"", start, end) == expected
     assert not guard.allows(WRITE, b"", start, end) or not inside
+
+
+def test_sharded_keys_protect_their_lease_like_other_keys(cluster):
+    def pin(lease, key):
+        return Request[int](PinLease(lease, Key(key), Name(b"big")))
+
+    role = encode_role((Permission(WRITE, None, b"a", b"b"),))
+    cluster.run(OPERATOR, op.in_space(USERS, op.put(ROLE_PREFIX + b"writer", role)))
+    cluster.run(b"ada", op.create_space("big", sharded=True), *[op.grant(60)] * 3, pin(3, b"c"))
+    assert cluster.run(b"walt", pin(1, b"a1"), pin(1, b"a2"), pin(2, b"a")) == [0, 0, 0]
+    cluster.run(b"ada", pin(2, b"c"))
+
+    for request in pin(1, b"c"), pin(3, b"a"), op.put("a", "", lease=3), op.renew(2), op.revoke(2):
+        assert cluster.run(b"walt", request) == [DENIED]
+    assert cluster.run(b"walt", op.txn(then=[op.time_to_live(1)])) == [DENIED]
+    assert cluster.run(b"walt", op.renew(1), op.revoke(1)) == [0, 0]

@@ -1,0 +1,70 @@
+"""The commands that attach the keys of sharded spaces to leases (docs/regions.md#leases).
+
+A *pin* is a number that the system region gives to a lease before its first such key. It tells one
+grant of a lease ID from another, and whether a replica of the system region has seen that grant.
+"""
+
+from typing import TYPE_CHECKING, NamedTuple
+
+from ...messages.errors import ErrorCode
+from .command import Bound, Key, Name, Rejected, Sliced, SpaceName, Txn, Value
+from .put import PutWithOptions
+
+if TYPE_CHECKING:
+    from ..state.txn import ReadView, WriteTxn
+
+
+class PinLease(NamedTuple):
+    """Announce a sharded key of a lease. Returns the pin, or 0 if the lease does not exist."""
+
+    lease: int
+    key: Key
+    name: Name  # of the key's space
+
+    def apply(self, txn: "WriteTxn") -> int:
+        return txn.leases().pin(self.lease, self.name, self.key)
+
+
+class PutPinned(NamedTuple):
+    """A `PutWithOptions` with a lease, and with the result of its `PinLease`."""
+
+    key: Key
+    value: Value
+    lease: int
+    pin: int
+    options: int
+    space: SpaceName = None
+
+    def apply(self, txn: Txn) -> None:
+        key, value, lease, pin, options, space = self
+        if not pin:
+            raise Rejected(ErrorCode.LEASE_NOT_FOUND)
+        PutWithOptions(key, value, lease, 0, options, space).apply(txn, pin)
+
+
+class DeletePinned(NamedTuple):
+    """Delete a region's unlocked keys of an ended lease. Only its leader proposes this command."""
+
+    lease: int
+    pin: int
+
+    def apply(self, txn: "WriteTxn") -> Sliced[None]:
+        txn.admin()
+        return txn.machine.pinned.delete(self, txn)
+
+
+class ListPinned(NamedTuple):
+    """Return one page of a lease's keys in `[start, end)`, from the region that holds `start`.
+
+    The result is (keys, the start of the next page or b"").
+    """
+
+    start: Bound
+    end: Bound
+    lease: int
+    pin: int
+    space: SpaceName = None
+
+    def apply(self, view: "ReadView") -> Sliced[tuple[tuple[bytes, ...], bytes]]:
+        view.keys(self.space)  # the system region must respond that the space is sharded
+        return view.machine.pinned.page(self, view)

@@ -1,0 +1,39 @@
+"""Has the leader of a sharded region delete the keys whose leases have ended."""
+
+from ...messages.access import OPERATOR
+from ..commands import encode
+from ..commands.pins import DeletePinned
+from .host import Host
+from .replica import Replica
+from .writes import Writes
+
+PAUSE_MS = 50
+"""The time between two proposals, in which notices and seals can be proposed instead."""
+
+
+class Sweeper:
+    """Compares a region's leases with the node's replica of the system region."""
+
+    def __init__(self, replica: Replica, host: Host, writes: Writes) -> None:
+        self._replica = replica
+        self._system = host.system
+        self._writes = writes
+        self._has_proposed = False
+        self._resume_at_ms = 0
+
+    def turn(self, now_ms: int) -> bool:
+        """Propose the deletions that are due. Return whether another turn is needed soon."""
+        machine = self._replica.machine
+        if not self._replica.is_leader or machine.is_sealed:
+            machine.pinned.reset()
+            return False
+        if self._writes.has_internal_operations or now_ms < self._resume_at_ms:
+            return True
+        if self._has_proposed:
+            self._has_proposed, self._resume_at_ms = False, now_ms + PAUSE_MS
+            return True
+        views = machine.read_view(OPERATOR), self._system.machine.read_view(OPERATOR)
+        if ended := machine.pinned.find_ended(*views):
+            self._writes.submit_internal([encode(DeletePinned(*each)) for each in ended])
+            self._has_proposed = True
+        return machine.pinned.has_work

@@ -1,0 +1,71 @@
+"""Mutants in the leases of sharded spaces."""
+
+from tests.mutants.mutant import Mutant
+
+TESTS = "tests/sim/test_leases.py::"
+
+MUTANTS = (
+    Mutant(
+        "lagging-replica-ends-lease",
+        "leases",
+        "kv/state/pinned.py",
+        "if pin < system.next_pin:",
+        "if True:",
+        "A leader deletes the keys of a lease that its system replica has not seen yet.",
+        f"{TESTS}test_a_lagging_leader_deletes_only_the_keys_of_the_earlier_grant",
+    ),
+    Mutant(
+        "reused-lease-loses-keys",
+        "leases",
+        "kv/state/pinned.py",
+        "if msgpack.decode(row[VALUE]) != command.pin:",
+        "if False:",
+        "The end of a lease deletes the keys of a later lease with the same ID.",
+        f"{TESTS}test_a_lagging_leader_deletes_only_the_keys_of_the_earlier_grant",
+    ),
+    Mutant(
+        "reused-lease-keeps-keys",
+        "liveness",
+        "kv/state/pinned.py",
+        " and state.pin == pin:",
+        ":",
+        "The keys of an ended lease stay, because its ID has been granted again.",
+        f"{TESTS}test_a_lagging_leader_deletes_only_the_keys_of_the_earlier_grant",
+    ),
+    Mutant(
+        "lease-passes-lock",
+        "locks",
+        "kv/state/pinned.py",
+        "if txn.machine.transactions.delays_expiry(key, txn.now_ms):",
+        "if False:",
+        "The end of a lease deletes a locked key.",
+        f"{TESTS}test_a_locked_key_is_deleted_once_it_is_unlocked",
+    ),
+    Mutant(
+        "locked-key-outlives-lease",
+        "liveness",
+        "kv/state/pinned.py",
+        "if is_complete:",
+        "if True:",
+        "A key that was locked when its lease ended is never deleted.",
+        f"{TESTS}test_a_locked_key_is_deleted_once_it_is_unlocked",
+    ),
+    Mutant(
+        "new-leader-ignores-leases",
+        "liveness",
+        "kv/state/pinned.py",
+        "= index.ATTACHMENTS",
+        "= None",
+        "A leader deletes only the keys that were attached during its term.",
+        f"{TESTS}test_keys_keep_their_lease_across_a_split_and_a_restart",
+    ),
+    Mutant(
+        "write-overtakes-pin",
+        "order",
+        "kv/clerk/shards.py",
+        "if needed:",
+        "if False:",
+        "A write overtakes an earlier one that has a lease.",
+        f"{TESTS}test_a_write_does_not_overtake_one_that_waits_for_its_pin",
+    ),
+)
