@@ -60,8 +60,9 @@ class _Leadership:
     def campaign(self) -> bool:
         """Take the leadership if it is vacant. Otherwise wait briefly for that to change."""
         db = self._connect()
-        if db.exists(self._key):
-            with suppress(Compacted), db.watch(key=self._key, after=db.revision) as watch:
+        revision, is_taken = db.call(op.with_revision(op.contains(self._key)))
+        if is_taken:
+            with suppress(Compacted), db.watch(key=self._key, after=revision) as watch:
                 watch.poll(RETRY_S)
             return False
         lease = db.grant(self._ttl)

@@ -8,6 +8,7 @@ A region's key range never changes. A split closes the region to writes (*seals*
 it with two new regions, its *children*. A merge replaces two *parents* with one child.
 """
 
+import re
 from collections.abc import Iterable, Mapping
 from enum import IntEnum
 from typing import Any, NamedTuple
@@ -33,6 +34,9 @@ REGION_DATABASE = 0
 SHARD_SPACE_ID = 1
 """The ID that a sharded space has inside each of its regions."""
 
+RECIPE_MARK = re.compile(rb"//(?:lock|semaphore|queue|job|history)/")
+"""Follows the name in each key of a recipe. Like a separator, it ends a shard key."""
+
 
 class RegionState(IntEnum):
     """The lifecycle state of a region. The numbers are part of the log and wire formats."""
@@ -56,7 +60,7 @@ class Sharding(NamedTuple):
     """The rule that decides which keys of a sharded keyspace must stay in the same region.
 
     Keys stay together if they have the same *shard key*: the prefix up to and including the first
-    `separator`, such as `user1/`.
+    `separator` or `RECIPE_MARK`, such as `user1/`.
     """
 
     separator: bytes
@@ -66,17 +70,23 @@ class Sharding(NamedTuple):
         """Return a key's prefix through the first separator, or the whole key if it has none."""
         if not self.splittable:
             return b""
-        end = key.find(self.separator) if self.separator else -1
-        return key if end < 0 else key[: end + len(self.separator)]
+        return key[: self._prefix_length(key)]
+
+    def _prefix_length(self, key: bytes) -> int | None:
+        found = key.find(self.separator) if self.separator else -1
+        length = None if found < 0 else found + len(self.separator)
+        mark = RECIPE_MARK.search(key[:length])
+        return mark.end() if mark else length
 
     def shard_range(self, key: bytes) -> KeyRange:
         """Return the range of all keys that have the same shard key as `key`.
 
         The shard key is a key's prefix through the first separator, such as `user1/`.
         """
-        shard = self.shard_key(key)
-        if self.splittable and not (self.separator and shard.endswith(self.separator)):
+        length = self._prefix_length(key) if self.splittable else 0
+        if length is None:
             return key, key + b"\0"
+        shard = key[:length]
         stem = shard.rstrip(b"\xff")
         return shard, stem[:-1] + bytes([stem[-1] + 1]) if stem else b""
 

@@ -11,9 +11,10 @@ from ...actors.clerk.connections import Target
 from ...kv.clerk import op
 from ...kv.clerk.op import Codec, Request, Text, V
 from ...kv.commands.transaction import Compare
+from ...messages.regions import Sharding
 from ..async_admin import AsyncAdmin
 from ..async_link import AsyncLink, AsyncLinked
-from ..errors import Compacted, KvorumError, NotApplied, UsageError
+from ..errors import Compacted, KvorumError, UsageError
 from ..lease import AsyncLease, AsyncLeaseGrant
 from ..watch import AsyncWatch
 
@@ -36,6 +37,7 @@ class AsyncClerkLike(Protocol[V]):
     def codec(self) -> Codec[V]: ...
     @property
     def target(self) -> Target: ...
+    def _sharding_of(self, space: bytes) -> Sharding | None: ...
     def with_codec(self, codec: Literal["bytes"]) -> "AsyncClerkLike[bytes]": ...
     async def call(self, request: Request[T]) -> T: ...
     async def txn(
@@ -50,7 +52,8 @@ class AsyncClerkLike(Protocol[V]):
         *,
         start: Text = b"",
         end: Text = b"",
-        after: int,
+        after: int | None = None,
+        cursor: str | None = None,
         puts: bool = True,
     ) -> AsyncWatch[V]: ...
 
@@ -118,37 +121,16 @@ def check_clerk(clerk: object, recipe: str) -> None:
         )
 
 
-class AsyncSpaceCheck:
-    """Checks that a recipe is not used in a sharded keyspace.
-
-    These recipes need leases or a single revision counter. A sharded keyspace is spread over
-    several Raft groups, and has neither.
-    """
-
-    def __init__(self, clerk: AsyncClerkLike[Any], recipe: str) -> None:
-        self._clerk = clerk
-        self._recipe = recipe
-        self._has_passed = False
-
-    async def run(self) -> None:
-        """Raise `NotApplied` if the clerk's space is sharded, which the recipes do not support.
-
-        Once the check has passed, later calls do nothing.
-        """
-        space = self._clerk.target.space
-        if not self._has_passed and await self._clerk.admin.is_sharded(space):
-            raise NotApplied(
-                f"this {self._recipe} needs an unsharded space, but"
-                f" {space.decode(errors='replace')!r} is sharded; use the default space, as in"
-                f' clerk.space("").{self._recipe}(...), or another unsharded one'
-            )
-        self._has_passed = True
+def is_sharded(clerk: AsyncClerkLike[Any]) -> bool:
+    """Return whether a clerk's space is sharded. It must have completed a call in that space."""
+    return clerk._sharding_of(clerk.target.space) is not None  # noqa: SLF001
 
 
 def key_prefix(name: Text, kind: bytes) -> bytes:
     """Return the key prefix under which a named recipe stores its keys.
 
-    Different names never share keys, even if one name is a prefix of the other.
+    Different names never share keys, even if one name is a prefix of the other. The keys have one
+    shard key, provided that `RECIPE_MARK` lists the kind.
 
     Raises:
         ValueError: The name contains `//` or ends with `/`.
@@ -200,6 +182,12 @@ async def read_together(clerk: AsyncClerkLike[Any], *reads: Request[Any]) -> tup
     return revision, transaction.results
 
 
+async def read_clock(clerk: AsyncClerkLike[Any], key: bytes) -> tuple[int, int]:
+    """Return the revision and the wall clock of the region that holds a key."""
+    revision, (now_ms, _) = await read_together(clerk, op.wall_clock(), op.contains(key))
+    return revision, now_ms
+
+
 async def wait_for_change(
     clerk: AsyncClerkLike[Any],
     key_range: tuple[bytes, bytes],
@@ -228,3 +216,23 @@ async def abandon(lease: AsyncLease) -> None:
     """Revoke a lease, ignoring errors. If the request fails, the lease expires on its own."""
     with suppress(KvorumError):
         await lease.revoke()
+
+
+class AsyncClaim(AsyncLeaseHolder):
+    """The base class of claimed jobs, which end in a transaction.
+
+    In a sharded space, that transaction only deletes the key, and the lease is revoked afterwards.
+    It would otherwise span regions, and lock keys that all other workers read.
+    """
+
+    def __init__(self, clerk: AsyncClerkLike[Any], key: bytes, lease: AsyncLease) -> None:
+        super().__init__(clerk, key, lease)
+        self._is_sharded = is_sharded(clerk)
+
+    def _end(self) -> Request[bool]:
+        return op.delete(self._key) if self._is_sharded else op.revoke(self.lease)
+
+    async def _on_ended(self) -> None:
+        if self._is_sharded:
+            await abandon(self.lease)
+        self.lease.forget()

@@ -7,10 +7,13 @@ import os
 import threading
 from collections.abc import ItemsView, Iterator, Mapping, ValuesView
 from contextlib import suppress
-from typing import Any, NamedTuple, Self
+from typing import Any, Self
 
 from ...kv.clerk import op
 from ...kv.clerk.op import Event, Text, V
+from ...kv.clerk.watch import Position, encode_cursor
+from ...kv.commands.scan import PINNED, Scan
+from ...kv.commands.watch import NOW, Changes
 from ..errors import (
     ClerkClosed,
     Compacted,
@@ -21,8 +24,9 @@ from ..errors import (
     UsageError,
 )
 from ..watch import AsyncWatch
-from .async_base import AsyncClerkLike, AsyncSpaceCheck, check_clerk
+from .async_base import AsyncClerkLike, check_clerk
 from .background import AsyncGroup
+from .snapshot import Snapshot
 
 logger = logging.getLogger("kvorum")
 
@@ -33,27 +37,11 @@ RETRY_S = 0.1
 """The pause before a cache tries again to follow changes."""
 
 
-class _Snapshot(NamedTuple):
-    """The cached keys at one revision. It is never modified, so readers need no lock."""
-
-    revision: int
-    values: dict[bytes, bytes]
-
-    def apply(self, revision: int, events: list[Event]) -> "_Snapshot":
-        values = dict(self.values) if events else self.values
-        for event in events:
-            if event.value is None:
-                values.pop(event.key, None)
-            else:
-                values[event.key] = event.value
-        return _Snapshot(revision, values)
-
-
 class _Mirror:
     """Keeps a snapshot up to date, in one process and from one cluster."""
 
     def __init__(self, clerk: AsyncClerkLike[bytes], prefix: Text) -> None:
-        self.snapshot = _Snapshot(0, {})
+        self.snapshot = Snapshot([(*op.key_range(prefix), 0)], {})
         self.stop_reason = ""
         self._clerk = clerk
         self._prefix = prefix
@@ -74,13 +62,30 @@ class _Mirror:
         return self
 
     async def refresh(self) -> None:
-        latest, _ = await self._clerk.call(op.changes())
-        while (snapshot := self.snapshot).revision < latest:
-            changes = op.changes(*op.key_range(self._prefix), snapshot.revision)
-            try:
-                self._publish(snapshot.apply(*await self._clerk.call(changes)))
-            except Compacted:
-                await self._load()
+        behind = list(self.snapshot.positions)
+        try:
+            while behind:
+                behind += await self._catch_up(*behind.pop())
+        except Compacted:
+            await self._load()
+
+    async def _catch_up(self, start: bytes, end: bytes, after: int) -> list[Position]:
+        """Apply a range's changes so far. If it spans regions, return its parts instead."""
+        latest = NOW
+        while after < latest:
+            request = op.changes(start, end, NOW if latest == NOW else after)
+            assert isinstance(request.command, Changes)
+            pinned = request.command._replace(options=PINNED)
+            response = await self._clerk.call(request._replace(command=pinned))
+            if isinstance(response, op.ScopedWatchResponse) and response.scope != (start, end):
+                _, middle = response.scope
+                return [(start, middle, after), (middle, end, after)]
+            if latest == NOW:
+                latest = response.revision
+            else:
+                after = response.revision
+                self._publish([(start, end, after)], response.events)
+        return []
 
     def stop(self) -> None:
         self.stop_reason = self.stop_reason or "the cache is closed"
@@ -105,12 +110,11 @@ class _Mirror:
             self.stop_reason = self.stop_reason or "the cache has stopped following changes"
 
     async def _apply_events(self) -> None:
-        snapshot = self.snapshot
-        async with self._clerk.watch(self._prefix, after=snapshot.revision) as watch:
+        cursor = encode_cursor(self._clerk.target.space, self.snapshot.positions)
+        async with self._clerk.watch(self._prefix, cursor=cursor) as watch:
             self._watch = watch
             while not self.stop_reason and (events := await watch.poll_batch()):
-                snapshot = snapshot.apply(watch.revision, events)
-                self._publish(snapshot)
+                self._publish(watch._loop.positions, events)  # noqa: SLF001
 
     async def _load(self, timeout: float | None = None) -> None:
         for _ in range(LOAD_ATTEMPTS - 1):
@@ -120,17 +124,21 @@ class _Mirror:
 
     async def _load_once(self, timeout: float | None) -> None:
         paginator = op.Paginator(self._prefix, timeout=timeout)
-        revision, values = 0, dict[bytes, bytes]()
+        (_, end), values = op.key_range(self._prefix), dict[bytes, bytes]()
+        revisions: dict[bytes, int] = {}  # by the start of each page
         while request := paginator.next():
+            assert isinstance(request.command, Scan)
             page = await self._clerk.call(request)
-            revision = page.revision
+            revisions[request.command.start] = page.revision
             values.update((item.key, item.value) for item in paginator.take(page))
-        self._publish(_Snapshot(revision, values))
+        _, *ends = *revisions, end
+        positions = list(zip(revisions, ends, revisions.values(), strict=True))
+        with self._publishing:
+            self.snapshot = self.snapshot.with_scan(positions, values)
 
-    def _publish(self, snapshot: _Snapshot) -> None:
-        with self._publishing:  # `refresh` runs concurrently with the watch
-            if snapshot.revision > self.snapshot.revision:
-                self.snapshot = snapshot
+    def _publish(self, positions: list[Position], events: list[Event]) -> None:
+        with self._publishing:
+            self.snapshot = self.snapshot.with_events(positions, events)
 
 
 class AsyncCache(Mapping[Any, V]):
@@ -150,7 +158,10 @@ class AsyncCache(Mapping[Any, V]):
 
     @property
     def revision(self) -> int:
-        """The cache reflects every change up to this revision, and none after it."""
+        """The cache reflects every change up to this revision, and none after it.
+
+        It is 0 if the keys are in several regions, which are at different revisions.
+        """
         return self._current().snapshot.revision
 
     async def open(self) -> Self:
@@ -163,7 +174,6 @@ class AsyncCache(Mapping[Any, V]):
         """
         if self._mirror or self._is_closed:
             raise UsageError("a cache can be opened only once")
-        await AsyncSpaceCheck(self._clerk, "cache").run()
         self._mirror = await _Mirror(self._clerk, self._prefix).start()
         if self._is_closed:  # while it was loading
             self._mirror.stop()
@@ -180,11 +190,11 @@ class AsyncCache(Mapping[Any, V]):
             self._mirror.stop()
 
     def items(self) -> ItemsView[bytes, V]:
-        """Return the cached keys and values, all as of the same revision."""
+        """Return the cached keys and values, as of one revision per region."""
         return self._decode_all().items()
 
     def values(self) -> ValuesView[V]:
-        """Return the cached values, all as of the same revision."""
+        """Return the cached values, as of one revision per region."""
         return self._decode_all().values()
 
     def __getitem__(self, key: Text) -> V:
@@ -205,7 +215,7 @@ class AsyncCache(Mapping[Any, V]):
 
     def __repr__(self) -> str:
         mirror = self._mirror
-        revision, values = mirror.snapshot if mirror else _Snapshot(0, {})
+        revision, values = (mirror.snapshot.revision, mirror.snapshot.values) if mirror else (0, {})
         state = " closed" if self._is_closed or (mirror and mirror.stop_reason) else ""
         name = type(self).__name__
         return f"<{name} {self._prefix!r} keys={len(values)} revision={revision}{state}>"

@@ -6,7 +6,7 @@ from typing import Generic
 from ...kv.clerk import op
 from ...kv.clerk.op import Item, Text, V, WithRevision
 from ..errors import LeaseExpired
-from .async_base import AsyncClerkLike, AsyncSpaceCheck, check_clerk, wait_for_change
+from .async_base import AsyncClerkLike, check_clerk, wait_for_change
 from .async_lock import AsyncLock
 
 
@@ -24,7 +24,6 @@ class AsyncElection(AsyncLock, Generic[V]):
     ) -> None:
         check_clerk(clerk, "election")
         super().__init__(clerk, name, ttl=ttl, timeout=timeout)
-        self._space_check = AsyncSpaceCheck(clerk, "election")
         self._codec = clerk.codec
         self._value = self._encode(value)
 
@@ -77,7 +76,6 @@ class AsyncElection(AsyncLock, Generic[V]):
             await wait_for_change(self._clerk, op.key_range(self._prefix), revision)
 
     async def _read_leader(self) -> WithRevision[list[Item]]:
-        await self._space_check.run()
         oldest = op.sort(self._prefix, by="create_revision", limit=1)
         return await self._clerk.call(op.with_revision(oldest))
 

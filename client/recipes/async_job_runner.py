@@ -16,11 +16,12 @@ from ..errors import ClerkClosed, KvorumError, NoSuchSpace, PermissionDenied
 from ..lease import AsyncLease
 from ..watch import AsyncWatch
 from .async_base import (
+    AsyncClaim,
     AsyncClerkLike,
-    AsyncLeaseHolder,
     abandon,
     deadline_after,
     describe_error,
+    read_clock,
     seconds_until,
 )
 from .async_job_store import AsyncJobStore, Draft
@@ -33,7 +34,7 @@ RETRY_S = 1.0
 """The pause after a failed request."""
 
 
-class AsyncRun(AsyncLeaseHolder):
+class AsyncRun(AsyncClaim):
     """One attempt at one firing of a scheduled job, which the job's function receives.
 
     Attributes:
@@ -132,7 +133,8 @@ class AsyncJobRunner:
             self.is_stopping = True
 
     async def _revision(self) -> int:
-        return (await self._clerk.call(op.with_revision(op.wall_clock()))).revision
+        revision, _ = await read_clock(self._clerk, self._store.prefix)
+        return revision
 
     async def _follow(self, watch: AsyncWatch) -> None:
         visit_at: dict[str, float] = {}  # on the monotonic clock
@@ -207,7 +209,8 @@ class AsyncJobRunner:
                     return  # it was lost, or an earlier try was applied
                 outcome: Outcome = "failed" if failure else "succeeded"
                 draft.attempts.append(draft.state.finish(claim, outcome, draft.now_ms, failure))
-                if await self._store.save(draft, [run.fence], [op.revoke(run.lease)]):
+                if await self._store.save(draft, [run.fence], [run._end()]):  # noqa: SLF001
+                    await run._on_ended()  # noqa: SLF001
                     return
             except KvorumError as error:
                 logger.warning("could not record the outcome of %r: %s", run, error)

@@ -14,7 +14,7 @@ from msgspec import json
 from ...kv.clerk import op
 from ...kv.clerk.op import Item, Request, Text
 from ...kv.commands.transaction import Compare
-from .async_base import AsyncClerkLike, key_prefix, read_together
+from .async_base import AsyncClerkLike, key_prefix, read_clock, read_together
 from .firings import Attempt, JobState
 
 HISTORY_MAX = 1_000
@@ -83,7 +83,8 @@ class AsyncJobStore:
 
     async def history(self, job: str) -> list[Attempt]:
         reads = [op.sort(prefix + _directory(job)) for prefix in (self.prefix, self._history)]
-        _, (items, records, now_ms) = await read_together(self.clerk, *reads, op.wall_clock())
+        _, (items, records) = await read_together(self.clerk, *reads)  # perhaps from two regions
+        _, now_ms = await read_clock(self.clerk, self.prefix + _directory(job))
         stored = [json.decode(record.value, type=Attempt) for record in records]
         attempts = {each.number: each for each in stored + Draft(job, items, now_ms).attempts}
         return [attempts[number] for number in sorted(attempts)]

@@ -7,6 +7,7 @@ key before its own, so a release wakes one client instead of all of them.
 
 import threading
 import time
+from contextlib import suppress
 from typing import Any, Self
 
 from ...kv.clerk import op
@@ -16,11 +17,10 @@ from ..lease import AsyncLease
 from .async_base import (
     AsyncClerkLike,
     AsyncLeaseHolder,
-    AsyncSpaceCheck,
-    abandon,
     check_clerk,
     check_count,
     deadline_after,
+    is_sharded,
     key_prefix,
     wait_for_change,
 )
@@ -47,7 +47,6 @@ class AsyncLock(AsyncLeaseHolder):
         check_clerk(clerk, "lock")
         super().__init__(clerk.with_codec("bytes"))
         self.token = 0
-        self._space_check = AsyncSpaceCheck(clerk, "lock")
         self._name = name
         self._prefix = key_prefix(name, b"lock")
         self._value = b""  # the value of this client's key, which an election publishes
@@ -79,15 +78,15 @@ class AsyncLock(AsyncLeaseHolder):
         timeout = self._timeout if timeout is None else timeout
         deadline, lease, token = deadline_after(timeout if blocking else 0), None, 0
         try:
-            await self._space_check.run()
             lease = await self._clerk.lease(self._ttl)
-            key = self._prefix + b"%016x" % lease.id
+            key = self._key_of(lease)
             token = await self._wait_for_turn(key, lease, deadline)
         finally:
             if not token:
                 self._in_use.release()
                 if lease is not None:
-                    await abandon(lease)
+                    with suppress(KvorumError):  # the lease then expires
+                        await self._leave(lease)
         if token:
             self.token, self._key, self._lease, self._is_held = token, key, lease, True
         elif blocking:
@@ -105,12 +104,11 @@ class AsyncLock(AsyncLeaseHolder):
             raise UsageError(f"cannot release {self!r}, because it is not held")
         key, lease, self._is_held = self._key, self.lease, False
         self._in_use.release()
-        if not await lease.revoke():
+        if not await self._leave(lease):
             raise LeaseExpired("the lock was lost before it was released", key=key)
 
     async def locked(self) -> bool:
         """Return whether a new `acquire` would have to wait, for this client or any other."""
-        await self._space_check.run()
         return await self._clerk.call(op.count(self._prefix)) >= self._holders_max
 
     async def __aenter__(self) -> Self:
@@ -131,6 +129,17 @@ class AsyncLock(AsyncLeaseHolder):
         if self._is_held:
             state = f"{'lost' if self.is_lost else 'held'} token={self.token}"
         return f"<{type(self).__name__} {self._name!r} {state}>"
+
+    def _key_of(self, lease: AsyncLease) -> bytes:
+        return self._prefix + b"%016x" % lease.id
+
+    async def _leave(self, lease: AsyncLease) -> bool:
+        """Leave the queue of waiters, and return whether the lease was still alive."""
+        was_alive = await lease.revoke()
+        if was_alive and is_sharded(self._clerk):
+            with suppress(KvorumError):  # its region deletes the key too, but only a little later
+                await self._clerk.call(op.delete(self._key_of(lease)))
+        return was_alive
 
     async def _wait_for_turn(self, key: bytes, lease: AsyncLease, deadline: float) -> int:
         """Join the queue of waiters, and wait until this client holds the lock.
@@ -182,6 +191,5 @@ class AsyncSemaphore(AsyncLock):
     ) -> None:
         check_clerk(clerk, "semaphore")
         super().__init__(clerk, name, ttl=ttl, timeout=timeout)
-        self._space_check = AsyncSpaceCheck(clerk, "semaphore")
         self._prefix = key_prefix(name, b"semaphore")
         self._holders_max = check_count(limit, "limit")

@@ -22,15 +22,15 @@ from ..errors import (
 from ..hints import AttributeHints
 from ..lease import AsyncLease
 from .async_base import (
+    AsyncClaim,
     AsyncClerkLike,
-    AsyncLeaseHolder,
-    AsyncSpaceCheck,
     abandon,
     check_clerk,
     check_limits,
     deadline_after,
     describe_error,
     key_prefix,
+    read_clock,
     read_together,
     seconds_until,
     wait_for_change,
@@ -52,7 +52,7 @@ QUEUE_METHODS = {
 """Maps method names from other queue libraries to the hint shown in the `AttributeError`."""
 
 
-class AsyncJob(AsyncLeaseHolder, Generic[V]):
+class AsyncJob(AsyncClaim, Generic[V]):
     """A job that this worker has claimed from a queue.
 
     Use it in an `async with` block. The job is completed if the block ends normally. The attempt
@@ -117,7 +117,7 @@ class AsyncJob(AsyncLeaseHolder, Generic[V]):
         if not result.succeeded:
             raise LeaseExpired("the claim on the job has expired", key=self._job_key)
         self._is_finished = True
-        self.lease.forget()
+        await self._on_ended()
 
     async def requeue(self, *, delay: op.Duration = 0) -> None:
         """Return the job to the queue without counting this attempt.
@@ -166,13 +166,14 @@ class AsyncJob(AsyncLeaseHolder, Generic[V]):
         self._check_unfinished()
         self._is_finished = True
         try:
-            store = store_ticket(await self._clerk.call(op.wall_clock()))
-            await self._clerk.txn(when=[self.fence], then=[store, *self._end_claim()])
+            _, now_ms = await read_clock(self._clerk, self._key)
+            await self._clerk.txn([self.fence], [store_ticket(now_ms), *self._end_claim()])
+            await self._on_ended()
         finally:
             self.lease.forget()
 
     def _end_claim(self) -> list[Request[Any]]:
-        return [op.delete(self._tickets.taken_key(self._key)), op.revoke(self.lease)]
+        return [op.delete(self._tickets.taken_key(self._key)), self._end()]
 
     def _check_unfinished(self) -> None:
         if self._is_finished:
@@ -211,7 +212,7 @@ class AsyncQueue(AttributeHints, Generic[V]):
         check_limits(ttl, max_attempts, time_limit)
         self._clerk = clerk
         self._raw_clerk = clerk.with_codec("bytes")
-        self._space_check = AsyncSpaceCheck(clerk, "queue")
+        self._is_sharded: bool | None = None
         self._name = name
         self._tickets = Tickets(key_prefix(name, b"queue"), max_attempts, backoff)
         self._ttl = ttl
@@ -226,8 +227,12 @@ class AsyncQueue(AttributeHints, Generic[V]):
             TooLarge: The value exceeds the cluster's limit.
         """
         tickets, wait_ms = self._tickets, delay_ms(delay)
-        await self._space_check.run()
-        revision, now_ms = await self._clerk.call(op.with_revision(op.wall_clock()))
+        if self._is_sharded is None:
+            self._is_sharded = await self._clerk.admin.is_sharded(self._clerk.target.space)
+        if self._is_sharded:
+            revision, now_ms = await read_clock(self._clerk, tickets.live)
+        else:  # this needs no permission to read the queue
+            revision, now_ms = await self._clerk.call(op.with_revision(op.wall_clock()))
         job = f"{revision:016x}-{secrets.token_hex(8)}"
         enqueue = tickets.enqueue(Ticket(job, now_ms), now_ms, wait_ms)
         await self._clerk.txn(then=[op.put(tickets.value_key(job), value), enqueue])
@@ -243,7 +248,6 @@ class AsyncQueue(AttributeHints, Generic[V]):
             QuotaExceeded: The user owns too many leases, or a NOSPACE alarm is active.
         """
         deadline, live = deadline_after(timeout), op.key_range(self._tickets.live)
-        await self._space_check.run()
         while True:
             survey = None
             with suppress(Compacted):  # a slow read has outlasted the history
@@ -271,8 +275,8 @@ class AsyncQueue(AttributeHints, Generic[V]):
     async def counts(self) -> QueueCounts:
         """Return the number of jobs in each state, all at one revision."""
         tickets = self._tickets
-        await self._space_check.run()
-        start, end = tickets.due_range(await self._clerk.call(op.wall_clock()))
+        _, now_ms = await read_clock(self._clerk, tickets.live)
+        start, end = tickets.due_range(now_ms)
         prefixes = tickets.ready, tickets.delayed, tickets.taken, tickets.claims, tickets.dead
         _, counts = await read_together(
             self._raw_clerk, op.count(start=start, end=end), *map(op.count, prefixes)

@@ -11,7 +11,7 @@ from typing import Any, Self, TypeVar
 from ...kv.clerk import op
 from ...kv.clerk.op import Text
 from ..errors import KeyNotFound, OutcomeUnknown, Overloaded, Unavailable, UsageError
-from .async_base import AsyncClerkLike, AsyncSpaceCheck, check_clerk, check_limits, key_prefix
+from .async_base import AsyncClerkLike, check_clerk, check_limits, key_prefix
 from .async_job_runner import AsyncJobRunner
 from .async_job_store import AsyncJobStore
 from .firings import Attempt, Definition, Options, ScheduledJob
@@ -34,7 +34,6 @@ class AsyncScheduler:
         check_clerk(clerk, "scheduler")
         op.to_milliseconds(ttl)
         self._store = AsyncJobStore(clerk, name)
-        self._space_check = AsyncSpaceCheck(clerk, "scheduler")
         self._name = name
         self._ttl = ttl
         self._jobs: dict[str, Definition] = {}
@@ -110,7 +109,6 @@ class AsyncScheduler:
             raise UsageError(f"{self!r} is already running")
         runner = self._latest_runner = AsyncJobRunner(self._store, self._jobs, self._ttl)
         try:
-            await self._space_check.run()
             for job in list(self._jobs.values()):
                 await runner.register(job)
         except (OutcomeUnknown, Overloaded, Unavailable) as error:

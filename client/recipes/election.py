@@ -7,7 +7,7 @@ from typing import Generic
 from ...kv.clerk import op
 from ...kv.clerk.op import Item, Text, V, WithRevision
 from ..errors import LeaseExpired
-from .base import ClerkLike, SpaceCheck, check_clerk, wait_for_change
+from .base import ClerkLike, check_clerk, wait_for_change
 from .lock import Lock
 
 
@@ -25,7 +25,6 @@ class Election(Lock, Generic[V]):
     ) -> None:
         check_clerk(clerk, "election")
         super().__init__(clerk, name, ttl=ttl, timeout=timeout)
-        self._space_check = SpaceCheck(clerk, "election")
         self._codec = clerk.codec
         self._value = self._encode(value)
 
@@ -78,7 +77,6 @@ class Election(Lock, Generic[V]):
             wait_for_change(self._clerk, op.key_range(self._prefix), revision)
 
     def _read_leader(self) -> WithRevision[list[Item]]:
-        self._space_check.run()
         oldest = op.sort(self._prefix, by="create_revision", limit=1)
         return self._clerk.call(op.with_revision(oldest))
 

@@ -17,11 +17,12 @@ from ..lease import Lease
 from ..watch import Watch
 from .background import Group
 from .base import (
+    Claim,
     ClerkLike,
-    LeaseHolder,
     abandon,
     deadline_after,
     describe_error,
+    read_clock,
     seconds_until,
 )
 from .firings import Attempt, Definition, Outcome
@@ -33,7 +34,7 @@ RETRY_S = 1.0
 """The pause after a failed request."""
 
 
-class Run(LeaseHolder):
+class Run(Claim):
     """One attempt at one firing of a scheduled job, which the job's function receives.
 
     Attributes:
@@ -128,7 +129,8 @@ class JobRunner:
             self.is_stopping = True
 
     def _revision(self) -> int:
-        return (self._clerk.call(op.with_revision(op.wall_clock()))).revision
+        revision, _ = read_clock(self._clerk, self._store.prefix)
+        return revision
 
     def _follow(self, watch: Watch) -> None:
         visit_at: dict[str, float] = {}  # on the monotonic clock
@@ -201,7 +203,8 @@ class JobRunner:
                     return  # it was lost, or an earlier try was applied
                 outcome: Outcome = "failed" if failure else "succeeded"
                 draft.attempts.append(draft.state.finish(claim, outcome, draft.now_ms, failure))
-                if self._store.save(draft, [run.fence], [op.revoke(run.lease)]):
+                if self._store.save(draft, [run.fence], [run._end()]):  # noqa: SLF001
+                    run._on_ended()  # noqa: SLF001
                     return
             except KvorumError as error:
                 logger.warning("could not record the outcome of %r: %s", run, error)

@@ -15,7 +15,7 @@ from msgspec import json
 from ...kv.clerk import op
 from ...kv.clerk.op import Item, Request, Text
 from ...kv.commands.transaction import Compare
-from .base import ClerkLike, key_prefix, read_together
+from .base import ClerkLike, key_prefix, read_clock, read_together
 from .firings import Attempt, JobState
 
 HISTORY_MAX = 1_000
@@ -84,7 +84,8 @@ class JobStore:
 
     def history(self, job: str) -> list[Attempt]:
         reads = [op.sort(prefix + _directory(job)) for prefix in (self.prefix, self._history)]
-        _, (items, records, now_ms) = read_together(self.clerk, *reads, op.wall_clock())
+        _, (items, records) = read_together(self.clerk, *reads)  # perhaps from two regions
+        _, now_ms = read_clock(self.clerk, self.prefix + _directory(job))
         stored = [json.decode(record.value, type=Attempt) for record in records]
         attempts = {each.number: each for each in stored + Draft(job, items, now_ms).attempts}
         return [attempts[number] for number in sorted(attempts)]

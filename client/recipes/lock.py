@@ -8,6 +8,7 @@ key before its own, so a release wakes one client instead of all of them.
 
 import threading
 import time
+from contextlib import suppress
 from typing import Any, Self
 
 from ...kv.clerk import op
@@ -17,11 +18,10 @@ from ..lease import Lease
 from .base import (
     ClerkLike,
     LeaseHolder,
-    SpaceCheck,
-    abandon,
     check_clerk,
     check_count,
     deadline_after,
+    is_sharded,
     key_prefix,
     wait_for_change,
 )
@@ -48,7 +48,6 @@ class Lock(LeaseHolder):
         check_clerk(clerk, "lock")
         super().__init__(clerk.with_codec("bytes"))
         self.token = 0
-        self._space_check = SpaceCheck(clerk, "lock")
         self._name = name
         self._prefix = key_prefix(name, b"lock")
         self._value = b""  # the value of this client's key, which an election publishes
@@ -80,15 +79,15 @@ class Lock(LeaseHolder):
         timeout = self._timeout if timeout is None else timeout
         deadline, lease, token = deadline_after(timeout if blocking else 0), None, 0
         try:
-            self._space_check.run()
             lease = self._clerk.lease(self._ttl)
-            key = self._prefix + b"%016x" % lease.id
+            key = self._key_of(lease)
             token = self._wait_for_turn(key, lease, deadline)
         finally:
             if not token:
                 self._in_use.release()
                 if lease is not None:
-                    abandon(lease)
+                    with suppress(KvorumError):  # the lease then expires
+                        self._leave(lease)
         if token:
             self.token, self._key, self._lease, self._is_held = token, key, lease, True
         elif blocking:
@@ -106,12 +105,11 @@ class Lock(LeaseHolder):
             raise UsageError(f"cannot release {self!r}, because it is not held")
         key, lease, self._is_held = self._key, self.lease, False
         self._in_use.release()
-        if not lease.revoke():
+        if not self._leave(lease):
             raise LeaseExpired("the lock was lost before it was released", key=key)
 
     def locked(self) -> bool:
         """Return whether a new `acquire` would have to wait, for this client or any other."""
-        self._space_check.run()
         return self._clerk.call(op.count(self._prefix)) >= self._holders_max
 
     def __enter__(self) -> Self:
@@ -132,6 +130,17 @@ class Lock(LeaseHolder):
         if self._is_held:
             state = f"{'lost' if self.is_lost else 'held'} token={self.token}"
         return f"<{type(self).__name__} {self._name!r} {state}>"
+
+    def _key_of(self, lease: Lease) -> bytes:
+        return self._prefix + b"%016x" % lease.id
+
+    def _leave(self, lease: Lease) -> bool:
+        """Leave the queue of waiters, and return whether the lease was still alive."""
+        was_alive = lease.revoke()
+        if was_alive and is_sharded(self._clerk):
+            with suppress(KvorumError):  # its region deletes the key too, but only a little later
+                self._clerk.call(op.delete(self._key_of(lease)))
+        return was_alive
 
     def _wait_for_turn(self, key: bytes, lease: Lease, deadline: float) -> int:
         """Join the queue of waiters, and wait until this client holds the lock.
@@ -183,6 +192,5 @@ class Semaphore(Lock):
     ) -> None:
         check_clerk(clerk, "semaphore")
         super().__init__(clerk, name, ttl=ttl, timeout=timeout)
-        self._space_check = SpaceCheck(clerk, "semaphore")
         self._prefix = key_prefix(name, b"semaphore")
         self._holders_max = check_count(limit, "limit")

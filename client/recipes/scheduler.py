@@ -12,7 +12,7 @@ from typing import Any, Self, TypeVar
 from ...kv.clerk import op
 from ...kv.clerk.op import Text
 from ..errors import KeyNotFound, OutcomeUnknown, Overloaded, Unavailable, UsageError
-from .base import ClerkLike, SpaceCheck, check_clerk, check_limits, key_prefix
+from .base import ClerkLike, check_clerk, check_limits, key_prefix
 from .firings import Attempt, Definition, Options, ScheduledJob
 from .job_runner import JobRunner
 from .job_store import JobStore
@@ -35,7 +35,6 @@ class Scheduler:
         check_clerk(clerk, "scheduler")
         op.to_milliseconds(ttl)
         self._store = JobStore(clerk, name)
-        self._space_check = SpaceCheck(clerk, "scheduler")
         self._name = name
         self._ttl = ttl
         self._jobs: dict[str, Definition] = {}
@@ -111,7 +110,6 @@ class Scheduler:
             raise UsageError(f"{self!r} is already running")
         runner = self._latest_runner = JobRunner(self._store, self._jobs, self._ttl)
         try:
-            self._space_check.run()
             for job in list(self._jobs.values()):
                 runner.register(job)
         except (OutcomeUnknown, Overloaded, Unavailable) as error:

@@ -137,7 +137,7 @@ class WatchLoop:
 
     def cursor(self, space: bytes) -> str:
         """Return a marker of `positions`, for a watch in `space`."""
-        return urlsafe_b64encode(msgpack.packb((space, self.positions, self.is_divided))).decode()
+        return encode_cursor(space, self.positions, is_divided=self.is_divided)
 
     def resume(self, cursor: str, space: bytes) -> None:
         """Continue from the cursor of an earlier watch on the same keys, or raise ValueError."""
@@ -261,6 +261,11 @@ class WatchLoop:
             segment.after = max(segment.after, revision)
             if batch is None:
                 return
+
+
+def encode_cursor(space: bytes, positions: list[Position], *, is_divided: bool = False) -> str:
+    """Return the cursor with which a watch in `space` starts at `positions`."""
+    return urlsafe_b64encode(msgpack.packb((space, positions, is_divided))).decode()
 
 
 def _decode_cursor(cursor: str, space: bytes, keys: KeyRange) -> tuple[list[Position], bool]:

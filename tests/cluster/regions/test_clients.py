@@ -1,4 +1,4 @@
-"""Watches, TTLs, recipes and compaction in a sharded space."""
+"""Watches, TTLs and compaction in a sharded space."""
 
 import asyncio
 
@@ -79,22 +79,9 @@ def test_keys_keep_their_deadlines_across_a_split(make_space):
     assert all(500 < clerk.ttl(key) < 599 for key in lasting)
 
 
-def test_recipes_and_compaction_are_refused_with_an_alternative(make_space):
+def test_compaction_is_refused_with_an_alternative(make_space):
     space = make_space(3)
     clerk, unsharded = space.clerk, space.clerk.space("")
-    calls = [
-        ("lock", clerk.lock("a").acquire),
-        ("election", clerk.election("a").campaign),
-        ("election", clerk.election("a").leader),
-        ("queue", lambda: clerk.queue("a").put("job")),
-        ("queue", lambda: clerk.queue("a").take(timeout=0)),
-        ("cache", lambda: clerk.cache("a/").open()),
-    ]
-    for recipe, call in calls:
-        with pytest.raises(NotApplied, match=rf'is sharded; .* clerk.space\(""\).{recipe}'):
-            call()
-    assert (clerk.count(), unsharded.leases()) == (0, [])
-
     old, new = unsharded.put("key", "old"), unsharded.put("key", "new")
     with pytest.raises(NotApplied, match="history_ms"):
         clerk.admin.compact(new)
