@@ -59,7 +59,7 @@ def revoke(session: CliSession, lease_id: int) -> None:
 @pass_session
 def timetolive(session: CliSession, lease_id: int, consistency: Consistency, *, keys: bool) -> None:
     """Print the remaining time of a lease."""
-    info = session.clerk.time_to_live(lease_id, consistency=consistency)
+    info = session.clerk.call(op.time_to_live(lease_id, keys=keys, consistency=consistency))
     if info is None:
         session.finish(_missing(lease_id))
         return
