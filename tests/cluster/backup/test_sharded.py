@@ -74,6 +74,7 @@ def test_restore_recreates_options_regions_revisions_and_ttls(make_cluster, tmp_
             blocks = [each for each in BackupReader(file).blocks() if each.space == b"orders"]
         saved = [entry[2] / 1000 for block in blocks for entry in block.items]
         assert all(low <= ttl <= high for low, ttl, high in zip(after, saved, before, strict=True))
+        capsys.readouterr()
         assert run("inspect", new, tmp_path, "--json") == 0
         assert json.loads(capsys.readouterr().out)["spaces"][2]["regions"] == 4
 
