@@ -8,9 +8,10 @@ change anything outside her permissions.
 from collections.abc import Iterator, Sequence
 from typing import Any, TypeVar, get_type_hints
 
-from kvorum.kv.commands import COMMANDS, OPCODES, TRANSACTION, is_write
+from kvorum.kv.commands import COMMANDS, OPCODES, PART_OPCODES, TRANSACTION, is_write
 from kvorum.kv.commands.command import Bound, Key, Name, Signed, SpaceName, Value
 from kvorum.kv.commands.leases import Renew
+from kvorum.kv.commands.two_phase import RegionIds
 from kvorum.messages import access
 from kvorum.messages.access import (
     AUTH_ENABLED,
@@ -50,6 +51,7 @@ CHOICES: dict[Any, Sequence[Any]] = {
     Value: (b"", b"1", b"\xff", b"host:1"),
     Name: SPACES,
     tuple[int, ...]: ((), (1,), (1, 2, 3), (1, 1), (9,)),
+    RegionIds: ((), (0,), (1, 2), (-1,)),
     SpaceName: (None, None, *SPACES),
 }
 UNKNOWN = 99  # an opcode from a future version
@@ -150,6 +152,9 @@ def _operation(choices: Iterator[int], depth: int) -> Operation:
         compares = tuple(_compare(choices) for _ in range(_choose(choices, (0, 0, 1, 2))))
         parts = tuple(_operation(choices, depth + 1) for _ in range(_choose(choices, range(6))))
         return number, compares, parts, parts[:1]
+    if number in PART_OPCODES:
+        part = TRANSACTION, (), (_operation(choices, depth + 1),), ()
+        return number, *(_choose(choices, options) for options in FIELDS[number][:-1]), part
     if number == OPCODES[Renew]:
         return number, (_choose(choices, NUMBERS),)
     return number, *(_choose(choices, options) for options in FIELDS[number])

@@ -94,10 +94,10 @@ GOLDEN: list[tuple[PeerMessage, str]] = [
         StateChunk(0, 1, 2, 3, 4, Membership((1,)), 5, b"a", True),
         "9a150001020304 95910190909090 05c40161c3",
     ),
-    (RegionNotices(0, 1, 2, b"a"), "9519000102 c40161"),
     (StoreReport(0, 1, 2, b"a"), "9516000102 c40161"),
     (StoreHeartbeat(0, 1, 2, b"a"), "9517000102 c40161"),
     (StoreRemoved(0, 1, 2), "9418000102"),
+    (RegionNotices(0, 1, 2, b"a"), "9519000102 c40161"),
 ]
 MESSAGES = [message for message, _ in GOLDEN]
 
