@@ -10,7 +10,7 @@ from types import ModuleType
 
 from ...kv.clerk import stream, subscriptions
 from ...kv.commands import scan, transaction, watch
-from ...kv.region import proposals
+from ...kv.region import compaction, proposals
 from ...kv.state import leases, machine, transactions
 from ...raft import replication
 
@@ -27,12 +27,15 @@ TINY_LIMITS: dict[ModuleType, dict[str, int]] = {
     replication: {"PROBE_BYTES_MAX": 100},
 }
 
+SHORT_WAITS: dict[ModuleType, dict[str, int]] = {compaction: {"SCAN_IDLE_MS": 100}}
+"""Otherwise one scan would prevent all compaction for the rest of a simulation."""
+
 
 @contextmanager
-def tiny_limits() -> Iterator[None]:
-    """Override the production size limits with TINY_LIMITS for the duration of a `with` block."""
+def lowered_limits(*, tiny: bool) -> Iterator[None]:
+    """Apply SHORT_WAITS, and with `tiny` also TINY_LIMITS, during a `with` block."""
     with ExitStack() as stack:
-        for module, limits in TINY_LIMITS.items():
+        for module, limits in (SHORT_WAITS | (TINY_LIMITS if tiny else {})).items():
             for name, value in limits.items():
                 stack.callback(setattr, module, name, getattr(module, name))
                 setattr(module, name, value)

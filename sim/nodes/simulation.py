@@ -1,7 +1,6 @@
 """One simulation of whole nodes and their clerks, determined entirely by its seed."""
 
 from collections import Counter
-from contextlib import nullcontext
 from random import Random
 
 from ..invariants.calls import ClientCalls
@@ -11,7 +10,7 @@ from ..transcript import TICK, Transcript
 from .clerks import Workload
 from .cluster import NodeCluster
 from .healing import NodeHealing
-from .limits import tiny_limits
+from .limits import lowered_limits
 from .nemesis import NodeNemesis
 from .operator import Operator
 from .swarm import draw_nodes
@@ -49,7 +48,7 @@ class NodeSimulation:
         Raises:
             AssertionError: An invariant was violated.
         """
-        with tiny_limits() if self.plan.tiny_limits else nullcontext():
+        with lowered_limits(tiny=self.plan.tiny_limits):
             return self._run()
 
     def _run(self) -> Counter[str]:

@@ -1,7 +1,6 @@
 """One simulation of a sharded space, determined entirely by its seed."""
 
 from collections import Counter
-from contextlib import nullcontext
 from random import Random
 
 from ...kv.commands.command import Key, Name
@@ -10,7 +9,7 @@ from ...messages.regions import Sharding
 from ..invariants.keys import SPACE, KeyHistory
 from ..invariants.shards import CatalogInvariants
 from ..nodes.cluster import NodeCluster
-from ..nodes.limits import tiny_limits
+from ..nodes.limits import lowered_limits
 from ..timeline import Timeline
 from ..transcript import TICK, Transcript
 from .clerks import COUNTER, LOG, OPERATOR_LOGIN, SEPARATOR, ShardClerk, Workload, shard_keys
@@ -70,7 +69,7 @@ class RegionSimulation:
         Raises:
             AssertionError: An invariant was violated.
         """
-        with tiny_limits() if self.plan.tiny_limits else nullcontext():
+        with lowered_limits(tiny=self.plan.tiny_limits):
             return self._run()
 
     def set_up(self) -> None:
