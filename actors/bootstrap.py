@@ -42,12 +42,12 @@ class BootstrapActor(Actor):
         transport: PeerTransport,
         save: Callable[[MemberState], None],
     ) -> None:
-        super().__init__()
         """Open the client port.
 
         `save` is called with the node's decision to form or join a cluster, and must write it to
         disk before it returns.
         """
+        super().__init__()
         context, config, address = process.context, process.config, process.address
         self._address = address
         self._process = process
@@ -55,7 +55,7 @@ class BootstrapActor(Actor):
         self._transport = transport
         self._save = save
         self._log = process.log
-        self._port = StandbyPort(process, bootstrap.state.stage)
+        self._port = StandbyPort(process, self.timers, bootstrap.state.stage)
         self._names = {node.node_id: node.name for node in config.nodes}
         others = {node.name: node.client for node in config.nodes if node is not address}
         encryption = process.encryption
@@ -108,7 +108,7 @@ class BootstrapActor(Actor):
     def close(self) -> None:
         """Close the client port, the peer port and all connections."""
         self._transport.close()
-        self._port.listener.close()
+        self._port.close()
         self._probe.close()
         self._connection_probe.close()
 

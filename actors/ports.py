@@ -7,7 +7,10 @@ import time
 from zlib import crc32
 
 from ..config import Config
-from ..messages.access import operator_secret
+from ..kv.audit.auditor import Auditor
+from ..kv.audit.records import Action
+from ..kv.timers import Timers
+from ..messages.access import OPERATOR, operator_secret
 from ..messages.client import (
     BootstrapRequest,
     ClientReply,
@@ -22,6 +25,7 @@ from ..messages.codec import CodecError
 from ..messages.errors import ErrorCode
 from ..messages.hello import MemberState
 from ..raftstore.bootstrap import Bootstrap
+from .host.audit import AuditLog
 from .loop import send
 from .net.curve import port_keys
 from .net.keys import CurveKeys
@@ -46,7 +50,7 @@ class StandbyPort:
         reason: Why the node cannot serve yet, as reported in its status.
     """
 
-    def __init__(self, process: NodeProcess, role: str, reason: str = "") -> None:
+    def __init__(self, process: NodeProcess, timers: Timers, role: str, reason: str = "") -> None:
         self._role = role
         self.reason = self._latest_reason = reason
         address = process.address
@@ -57,6 +61,9 @@ class StandbyPort:
         self._process = process
         self._reason_ticks = 0
         self._permitted_until = 0.0
+        self._auditor = Auditor(timers, time.time)
+        bytes_max = process.config.logging.file_bytes_max
+        self._audit = AuditLog(process.path.parent, address.name, bytes_max, process.log)
 
     @property
     def is_bootstrap_permitted(self) -> bool:
@@ -65,6 +72,7 @@ class StandbyPort:
 
     def tick(self) -> bool:
         """Follow a rotation and enforce the port's limits. Return True if the socket is new."""
+        self._audit.write(self._auditor.take())
         process = self._process
         previous, self._key = self._key, process.key
         if self._key.secret == previous.secret:
@@ -97,12 +105,22 @@ class StandbyPort:
             return
         send(self.listener.router, [frames[0], encode(self._reply(request))])
 
+    def close(self) -> None:
+        """Write the last audit records, and close the port."""
+        self._auditor.finish()
+        self._audit.write(self._auditor.take())
+        self.listener.close()
+
     def _reply(self, request: ClientRequest) -> ClientReply:
         if isinstance(request, StatusRequest):
             return self._status(request.request_id)
         if isinstance(request, BootstrapRequest):
-            secret = operator_secret(self._key.secret).hex()
-            if not hmac.compare_digest(request.secret.encode(), secret.encode()):
+            secret = operator_secret(self._key.secret).hex().encode()
+            offered = request.secret.encode().split(b",", 1)  # two during a key rotation
+            if not any(hmac.compare_digest(each, secret) for each in offered):
+                action: Action = "cluster.bootstrap", {}
+                self._auditor.on_attempt(b"", OPERATOR, action, ErrorCode.INVALID_CREDENTIALS)
+                self._audit.write(self._auditor.take())
                 return ErrorResponse(0, request.request_id, ErrorCode.UNAUTHENTICATED, "")
             self._permitted_until = time.monotonic() + PERMIT_S
             return self._status(request.request_id)

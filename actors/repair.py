@@ -112,7 +112,7 @@ class StateRepairActor(Actor):
         self._damage = f"the state of {process.address.name} is damaged"
         keys = read_member_keys(process.path, member.state.incarnation, process.key)
         self._transport = open_peer_port(process, keys, new_bootstrap(process, member.state))
-        self._port = StandbyPort(process, DAMAGED_ROLE, self._damage)
+        self._port = StandbyPort(process, self.timers, DAMAGED_ROLE, self._damage)
         self._search = MemberSearch(process)
 
     def sockets(self) -> dict[Socket, Handler]:
@@ -135,7 +135,7 @@ class StateRepairActor(Actor):
     def close(self) -> None:
         """Close the client port, the peer port and all connections."""
         self._transport.close()
-        self._port.listener.close()
+        self._port.close()
         self._search.close()
 
     def _progress(self) -> str:
@@ -170,7 +170,7 @@ class LogRepairActor(Actor):
         super().__init__()
         self._process = process
         self._damage = f"the log of {process.address.name} is damaged"
-        self._port = StandbyPort(process, DAMAGED_ROLE, self._damage)
+        self._port = StandbyPort(process, self.timers, DAMAGED_ROLE, self._damage)
         self._endpoints = {node.name: node.client for node in process.config.nodes}
         self._probe = ClusterProbe(process.context, self._endpoints, process.encryption)
 
@@ -199,7 +199,7 @@ class LogRepairActor(Actor):
 
     def close(self) -> None:
         """Close the port and all connections."""
-        self._port.listener.close()
+        self._port.close()
         self._probe.close()
 
 

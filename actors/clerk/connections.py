@@ -28,7 +28,7 @@ from ...kv.clerk.router import Router
 from ...kv.clerk.writer import CALLS_MAX
 from ...kv.commands.command import Command
 from ...kv.commands.validate import SizeLimits
-from ...messages.client import ClientRequest, Forward, Login
+from ...messages.client import BootstrapRequest, ClientRequest, Forward, Login
 from ...messages.client_codec import REPLY_BYTES_MAX, decode_reply, encode
 from ...messages.codec import CodecError
 from ...messages.errors import ErrorCode
@@ -86,7 +86,7 @@ NO_BLOCK, EVENTS = int(zmq.NOBLOCK), int(zmq.EVENTS)
 
 AnyRequest = Request[Any] | NodeRequest[Any]
 
-_WITH_SECRET = frozenset({Login, Forward})
+_WITH_SECRET = frozenset({Login, Forward, BootstrapRequest})
 """These messages are encoded last, because the operator's secret depends on the server's key."""
 
 _Frame = bytes | ClientRequest
@@ -498,8 +498,8 @@ class Connections:
             self.router.on_unreachable(endpoint, time.monotonic())
 
     def _encode_with_secret(self, message: _Frame, connection: Connection) -> bytes:
-        assert isinstance(message, (Login, Forward))
-        credentials = self._credentials if isinstance(message, Login) else self._forwarder
+        assert isinstance(message, (Login, Forward, BootstrapRequest))
+        credentials = self._forwarder if isinstance(message, Forward) else self._credentials
         if credentials and credentials.operator_secrets:
             # An empty secret would ask for a salt, instead of being refused.
             secrets = credentials.operator_secrets(connection.server_key) or (b"\0",)

@@ -1,6 +1,7 @@
 """The generations of cluster.key, and what a client reveals to a server with an old one."""
 
 import json
+from contextlib import closing
 from itertools import accumulate, product
 
 import pytest
@@ -8,15 +9,18 @@ import zmq
 
 from kvorum import Clerk
 from kvorum.actors.net import keys
+from kvorum.actors.net.curve import ALWAYS, Encryption
 from kvorum.actors.net.keys import FILE, follow_key, import_key, make_key, read_key, replace_key
 from kvorum.client import Target
+from kvorum.client.status import StatusPoller
 from kvorum.config import ConfigError
 from kvorum.kv.clerk import op
 from kvorum.kv.clerk.login import Forwarding
 from kvorum.messages.access import operator_secret
-from kvorum.messages.client import ErrorResponse, Forward, Login, ReadRequest
+from kvorum.messages.client import BootstrapRequest, ErrorResponse, Forward, Login, ReadRequest
 from kvorum.messages.client_codec import decode_request, encode
 from kvorum.messages.errors import ErrorCode
+from tests.cluster.harness.cluster import until
 
 
 @pytest.fixture
@@ -60,25 +64,51 @@ def test_a_running_process_ignores_older_damaged_and_foreign_files(
         assert source.current() == generations[3]
 
 
+@pytest.fixture
+def impostor(generations):
+    """A client port that has the oldest key."""
+    with zmq.Context() as context, context.socket(zmq.ROUTER) as router:
+        router.setsockopt(zmq.CURVE_SERVER, 1)
+        router.setsockopt(zmq.CURVE_SECRETKEY, keys.client_port_keys(generations[0]).secret)
+        router.setsockopt(zmq.RCVTIMEO, 30_000)
+        router.bind("tcp://127.0.0.1:*")
+        yield router
+
+
+def endpoint_of(router):
+    return router.last_endpoint.decode().removeprefix("tcp://")
+
+
 @pytest.mark.parametrize("generation", [1, 2, 3])
-def test_an_impostor_with_the_old_key_never_receives_the_new_login(generations, generation):
+def test_an_impostor_with_the_old_key_never_receives_the_new_login(
+    generations, generation, impostor
+):
     old, login = generations[0], keys.KeySource(generations[generation]).operator()
     both = keys.format_public_keys(generations[1].public_keys)
-    with zmq.Context() as context, context.socket(zmq.ROUTER) as impostor:
-        impostor.setsockopt(zmq.CURVE_SERVER, 1)
-        impostor.setsockopt(zmq.CURVE_SECRETKEY, keys.client_port_keys(old).secret)
-        impostor.setsockopt(zmq.RCVTIMEO, 30_000)
-        port = impostor.bind_to_random_port("tcp://127.0.0.1")
-        gateway = Target([f"127.0.0.1:{port}"], login, forwarding=Forwarding(login))
-        with Clerk(gateway, public_key=both, timeout=30) as clerk:
-            clerk.submit(op.get("key"))
-            request, secrets = None, set()
-            while not isinstance(request, Login):
-                client, frame = impostor.recv_multipart()
-                if isinstance(request := decode_request(frame), ReadRequest):
-                    demand = ErrorResponse(0, request.request_id, ErrorCode.UNAUTHENTICATED, "")
-                    impostor.send_multipart([client, encode(demand)])
-                elif isinstance(request, (Login, Forward)):
-                    secrets.add(request.secret)
+    gateway = Target([endpoint_of(impostor)], login, forwarding=Forwarding(login))
+    with Clerk(gateway, public_key=both, timeout=30) as clerk:
+        clerk.submit(op.get("key"))
+        request, secrets = None, set()
+        while not isinstance(request, Login):
+            client, frame = impostor.recv_multipart()
+            if isinstance(request := decode_request(frame), ReadRequest):
+                demand = ErrorResponse(0, request.request_id, ErrorCode.UNAUTHENTICATED, "")
+                impostor.send_multipart([client, encode(demand)])
+            elif isinstance(request, (Login, Forward)):
+                secrets.add(request.secret)
 
     assert secrets == {"00" if generation == 3 else operator_secret(old.secret).hex()}
+
+
+def test_an_impostor_that_awaits_a_bootstrap_never_receives_the_new_login(generations, impostor):
+    switched, nodes = keys.KeySource(generations[2]), {"node1": endpoint_of(impostor)}
+    poller = StatusPoller(nodes, 0.1, Encryption(ALWAYS, switched), switched.operator())
+
+    def offered_secret():
+        poller.turn(0.1)
+        poller.permit_bootstrap("node1")
+        request = impostor.poll(0) and decode_request(impostor.recv_multipart()[1])
+        return isinstance(request, BootstrapRequest) and request.secret
+
+    with closing(poller):
+        assert until(offered_secret) == operator_secret(generations[0].secret).hex()

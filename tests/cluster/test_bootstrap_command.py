@@ -8,6 +8,7 @@ import pytest
 
 from kvorum import Clerk, PermissionDenied
 from kvorum.actors.bootstrap import AWAITING_BOOTSTRAP
+from kvorum.actors.host.audit import AuditReader
 from kvorum.actors.net.keys import FILE, KeySource, install_key
 from kvorum.cli.kvorum.main import main
 from kvorum.client.status import StatusPoller
@@ -60,6 +61,8 @@ def test_a_single_node_needs_the_cluster_secret_to_bootstrap(make_cluster, tmp_p
     assert bootstrap(cluster, data=tmp_path) == 2
     assert "node1 has a different cluster.key" in capsys.readouterr().err
     assert are_waiting(cluster, 1)
+    record, *_ = AuditReader(cluster.directory).new_records()
+    assert (record["action"], record["outcome"]) == ("cluster.bootstrap", "invalid_credentials")
 
 
 def test_an_interrupted_bootstrap_leaves_no_permission(make_cluster):
