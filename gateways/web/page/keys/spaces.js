@@ -1,4 +1,4 @@
-/* The key browser's space selector. It appears once a sharded space exists. */
+/* The key browser's space selector. It appears once a named space exists. */
 
 import { el } from "../dom.js";
 import { getJson } from "../api.js";
@@ -22,7 +22,7 @@ export class SpaceSelector {
   async load() {
     const { items } = await getJson("spaces").catch(() => ({ items: this.#spaces }));
     const before = this.selected.name;
-    this.#spaces = items.some((space) => space.sharded) ? items : [];
+    this.#spaces = items;
     this.element.hidden = !this.#spaces.length;
     this.element.replaceChildren(
       el("option", { value: "" }, "default space"),
