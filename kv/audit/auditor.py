@@ -31,7 +31,11 @@ AWAITED_LOGINS_MAX, GATEWAY_CONNECTIONS_MAX = 4_096, 65_536
 VARIOUS = "*"
 
 _UNVERIFIED = ErrorCode.INVALID_CREDENTIALS, ErrorCode.INVALID_KEY, ErrorCode.OVERLOADED
-_DENIALS = *_UNVERIFIED, ErrorCode.PERMISSION_DENIED, ErrorCode.UNAUTHENTICATED
+_REPORTED_BY_GATEWAYS = (
+    ErrorCode.INVALID_CREDENTIALS,
+    ErrorCode.PERMISSION_DENIED,
+    ErrorCode.UNAUTHENTICATED,
+)
 
 
 class _Kind(NamedTuple):
@@ -93,7 +97,7 @@ class Auditor:
 
     def on_attempt(self, client: bytes, user: bytes | None, action: Action, code: int) -> None:
         """Record a request and its outcome, subject to the rate limit."""
-        if code not in _DENIALS or client not in self._forwarded:  # a gateway reports its own
+        if code not in _REPORTED_BY_GATEWAYS or client not in self._forwarded:
             self._count(user, self._source_of(client), action, code)
 
     def on_rejected(

@@ -266,9 +266,12 @@ class Admission:
     def _require_login(
         self, replica: Replica, client: bytes, request: ReadRequest | OpenWatch | OpenSession
     ) -> None:
-        replica.refuse(client, 0, request.request_id, ErrorCode.UNAUTHENTICATED)
-        # Except for stale reads, a client leaves a follower and logs in at the leader.
-        if replica.is_leader or (isinstance(request, ReadRequest) and request.consistency == STALE):
+        is_stale = isinstance(request, ReadRequest) and request.consistency == STALE
+        if replica.leader_endpoint and not (replica.is_leader or is_stale):
+            # The client will log in at the leader, so this node could not tell if it has a login.
+            replica.redirect(client, 0, request.request_id)
+        else:
+            replica.refuse(client, 0, request.request_id, ErrorCode.UNAUTHENTICATED)
             self._audit.on_unauthenticated(client, _ACTIONS[type(request)])
 
     def _validator_for(self, request: ReadRequest | OpenWatch) -> Validator:

@@ -44,8 +44,6 @@ class AuthService:
         """Exchange a user name and password for a token."""
         if not await self._is_enabled():
             raise failed(errors.AUTH_NOT_ENABLED)
-        if not request.name:
-            raise failed(errors.AUTH_FAILED)
         token = await self._callers.authenticate(request.name, request.password)
         return pb.AuthenticateResponse(header=self._header(), token=token)
 

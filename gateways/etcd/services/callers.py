@@ -242,6 +242,9 @@ class Callers:
         Raises:
             CallFailed: The user does not exist or the password is wrong.
         """
+        if not 0 < len(name.encode()) <= TEXT_BYTES_MAX:
+            await self.report_denial(self.call._replace(user=name), ErrorCode.INVALID_CREDENTIALS)
+            raise failed(AUTH_FAILED)
         # Hashing a password takes 50 ms, so it gets a thread and an event loop of its own.
         login = await asyncio.to_thread(asyncio.run, self._verify(name, password))
         self._follow_rotation()
@@ -286,7 +289,8 @@ class Callers:
         return login
 
     async def _log_in(self, name: str, password: str) -> str | None:
-        async with self._new_clerk(Credentials(name, password)) as clerk:
+        source, _ = split_endpoint(self.call.peer)  # only the nodes know if a login was throttled
+        async with self._new_clerk(Credentials(name, password), source) as clerk:
             try:
                 await clerk.spaces()
             except PermissionDenied:

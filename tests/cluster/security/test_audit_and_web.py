@@ -46,7 +46,9 @@ class Secured:
         admin.add_user("root", PASSWORD, roles=["root"])
         admin.add_user("ann", PASSWORD, roles=["reader"])
         admin.enable_auth()
-        self.operator.create_space("orders", sharded=True)
+        self.operator.create_space("team")
+        self.operator.space("team").put("plan", "launch")
+        admin.grant_permission("reader", "read", space="team")
         self.operator.put("app/colour", "green")
         self.operator.put("private", VALUE)
 
@@ -94,6 +96,7 @@ def secured(tmp_path_factory):
 
 
 def test_native_failures_are_recorded_and_a_successful_login_is_not(secured):
+    secured.operator.create_space("orders", sharded=True)
     actions = "get", "put", "scan", "watch", "delete"
     with (
         secured.recording(
@@ -116,18 +119,22 @@ def test_native_failures_are_recorded_and_a_successful_login_is_not(secured):
         ):
             with pytest.raises(PermissionDenied):
                 attempt()
+    secured.operator.drop_space("orders")
 
 
 def test_json_calls_are_attributed_to_the_client_instead_of_the_gateway(secured):
     with secured.recording(
         ("user:root", REMOTE, "login", "invalid_credentials"),
+        ("anonymous", REMOTE, "login", "invalid_credentials"),
+        (f"user:{128 * 'x'}... (1024 bytes)", REMOTE, "login", "invalid_credentials"),
         ("user:root", REMOTE, "user.add", "ok"),
         ("user:ann", REMOTE, "etcd.UserAdd", "permission_denied"),
         ("user:ann", REMOTE, "etcd.Watch", "permission_denied"),
         ("anonymous", REMOTE, "etcd.Range", "invalid_credentials"),
         ("anonymous", REMOTE, "etcd.Put", "unauthenticated"),
     ):
-        secured.post("auth/authenticate", name="root", password=VALUE)
+        for name in ("root", "", 2_000 * "x"):
+            secured.post("auth/authenticate", name=name, password=VALUE)
         root, ann = (
             secured.post("auth/authenticate", name=name, password=PASSWORD)["token"]
             for name in ("root", "ann")
@@ -218,6 +225,8 @@ def test_the_page_has_the_permissions_of_its_user(secured, link):
             assert time.monotonic() < deadline
             secured.operator.put("app/colour", "blue")
 
+        page.get_by_label("Space").select_option("team")
+        expect(page.locator("ol.keys")).to_contain_text("launch")
         assert (errors, referrers, page.context.cookies()) == ([], {""}, [])
 
 

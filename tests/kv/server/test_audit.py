@@ -7,12 +7,13 @@ from kvorum.kv.clerk import op
 from kvorum.kv.commands import encode
 from kvorum.kv.commands.audit import RecordDenial
 from kvorum.kv.commands.command import Name, Value
+from kvorum.kv.server.admission import FAILED_LOGINS_MAX
 from kvorum.messages.access import AUTH_ENABLED, USERS
 from kvorum.messages.client import STALE, Forward, Login, ReadRequest, WriteRequest
 from kvorum.messages.errors import ErrorCode
 from tests.kv.conftest import FOLLOWER, Node, get, open_session, put
 from tests.kv.server import test_admission
-from tests.kv.server.test_admission import ANN, KEY, OPERATOR_SECRET, OTHER, SECRET, change
+from tests.kv.server.test_admission import ANN, GUESS, KEY, OPERATOR_SECRET, OTHER, SECRET, change
 
 secured = test_admission.node
 ADMIN = b"\0admin"
@@ -83,6 +84,26 @@ def test_a_request_without_a_login_is_a_denial_only_if_no_login_follows(leader):
     assert records(leader, LOGIN_GRACE_MS) == [
         ("anonymous", "eve-host", "read", "unauthenticated", 2)
     ]
+
+
+@pytest.mark.parametrize("knows_leader", [True, False])
+def test_a_follower_either_redirects_a_request_without_a_login_or_records_it(leader, knows_leader):
+    follower = leader
+    follower.server.on_raft(FOLLOWER if knows_leader else FOLLOWER._replace(leader_id=0))
+
+    ((_, response),) = follower.send(OTHER, get(1, b"k"))
+
+    denied = ErrorCode.UNAUTHENTICATED, [("anonymous", "eve-host", "read", "unauthenticated", 1)]
+    expected = (ErrorCode.NOT_LEADER, []) if knows_leader else denied
+    assert (response.code, records(follower, LOGIN_GRACE_MS)) == expected
+
+
+def test_a_throttled_login_through_a_gateway_is_recorded(leader):
+    guesses = [Login(2, "ann", GUESS)] * (FAILED_LOGINS_MAX + 1)
+
+    leader.send(OTHER, Forward(1, OPERATOR_SECRET.hex(), "::2"), *guesses)
+
+    assert records(leader) == [("user:ann", "::2", "login", "overloaded", 1)]
 
 
 def test_a_flood_from_many_names_and_sources_is_counted_in_few_records(leader):
