@@ -139,9 +139,15 @@ class KeyValueService:
 
     async def compact(self, request: pb.CompactionRequest, _: Context) -> pb.CompactionResponse:
         """Discard the history before a revision. Fails if that revision is already compacted."""
-        if request.revision <= 0:
+        if request.revision < 0:
             raise failed(COMPACTED)
-        result = await self._callers.clerk.call(op.with_revision(op.compact(request.revision)))
+        try:
+            result = await self._callers.clerk.call(op.with_revision(op.compact(request.revision)))
+        except Compacted as error:
+            if error.limit:
+                raise
+            # etcd accepts revision 0 until the first compaction.
+            return pb.CompactionResponse(header=self._view.header(self._callers.revision))
         return pb.CompactionResponse(header=self._view.header(result.revision))
 
     async def _read_txn(self, txn: Txn) -> WithRevision[TxnResult]:

@@ -26,7 +26,7 @@ from ..calls import (
 from ..composite import Composite, Response, is_large, parsed
 from ..version import CLUSTER_VERSION, SERVER_VERSION
 from .call_metrics import CallMetrics
-from .probes import Probes
+from .probes import CHECKS, Probes
 
 JSON = "application/json"
 
@@ -75,6 +75,9 @@ class JsonApi:
         """Respond to an HTTP request for an etcd API method, `/version` or a health check."""
         if "origin" in request.headers:
             return _text(403, "browser requests (with an Origin header) are not allowed")
+        endpoint, _, _ = request.path.removeprefix("/").partition("/")
+        if request.method != "GET" and endpoint in ("version", "health", *CHECKS):
+            return _text(405, "Method Not Allowed")._replace(headers=(("Allow", "GET"),))
         if request.path == "/version":
             return _json(200, VERSIONS)
         if request.path == "/health":

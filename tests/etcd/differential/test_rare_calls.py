@@ -194,6 +194,7 @@ def fetch(endpoint: str, path: str, body: str | None) -> tuple[int, object]:
     [
         *((path, None) for path in ("/version", "/health", "/health?serializable=true", "/livez")),
         *((path, None) for path in ("/readyz?verbose", "/readyz/other", "/v3/kv/put")),
+        *((path, "{}") for path in ("/version", "/health", "/livez", "/readyz/non_learner")),
         ("/v3/kv/other", "{}"),
         ("/v3/kv/put", "{}"),
         ("/v3/kv/range", '{"key": "YQ==", "revision": 99999}'),

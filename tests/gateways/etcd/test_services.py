@@ -342,3 +342,14 @@ def test_transactions_without_writes_bypass_the_log():
         assert native.results == [value]
 
     run(scenario)
+
+
+def test_compacting_at_revision_zero_fails_only_after_a_compaction():
+    async def scenario(gateway: Gateway) -> None:
+        revision = (await gateway.call(pb.PutRequest(key=b"k"))).header.revision
+        assert "compacted" in await gateway.error(pb.CompactionRequest(revision=-1))
+        assert (await gateway.call(pb.CompactionRequest())).header.revision == revision
+        await gateway.call(pb.CompactionRequest(revision=revision))
+        assert "compacted" in await gateway.error(pb.CompactionRequest())
+
+    run(scenario)
