@@ -113,7 +113,7 @@ def main(introduce: str, finish: str) -> None:
     )
     with ExitStack() as stack:
         stack.callback(context.destroy, linger=0)
-        operator = stack.enter_context(Clerk("config.yaml", timeout=DEADLINE_S))
+        operator = stack.enter_context(Clerk("config.yaml"))
         operator.admin.add_user("ann", "a", roles=["shop"])
         operator.admin.set_member(9, "thief", f"{THIEF}:7101", f"{THIEF}:7201", learner=True)
         etcd, forged = EtcdClient(), Tokens(secret).issue(f"admin.{secret.hex()}", time.time())
@@ -135,7 +135,7 @@ def main(introduce: str, finish: str) -> None:
         with repeating(etcd.put), repeating(partial(operator.increment, "local")) as local:
             shell(introduce)
             with (
-                Clerk(HOSTS, login="shop.key", timeout=DEADLINE_S) as shop,
+                Clerk(HOSTS, login="shop.key") as shop,
                 repeating(partial(shop.increment, "shop/remote")) as remote,
             ):
                 review = shell(finish)

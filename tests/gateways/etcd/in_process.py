@@ -41,7 +41,7 @@ class Gateway:
 
     @asynccontextmanager
     async def stream(
-        self, request_type: type[Message], common_name: str = ""
+        self, request_type: type[Message], common_name: str = "", token: str = ""
     ) -> AsyncIterator[tuple[Callable[[Message], None], AsyncIterator[Any]]]:
         """Open a stream. Yield a function that sends a request, and the responses."""
         queue = asyncio.Queue[Message]()
@@ -56,7 +56,8 @@ class Gateway:
                 yield response
 
         handler: Any = self._methods[StreamMethod, request_type]
-        async with aclosing(handler(requests(), Context({}, "", common_name))) as responses:
+        context = Context({b"token": token.encode()}, "", common_name)
+        async with aclosing(handler(requests(), context)) as responses:
             yield queue.put_nowait, parse(responses)
 
 

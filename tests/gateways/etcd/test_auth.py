@@ -5,11 +5,13 @@ import time
 
 import pytest
 
+from kvorum.actors.net.keys import read_key
 from kvorum.cluster.rotation import advance_unchecked, has_key
 from kvorum.gateways.etcd.protobuf import authpb_pb2
 from kvorum.gateways.etcd.protobuf import etcdserverpb_pb2 as pb
 from kvorum.gateways.etcd.services import callers, tokens
 from kvorum.gateways.etcd.services.tokens import IDLE_S, Tokens
+from kvorum.messages.access import operator_secret
 from tests.cluster.harness.cluster import POLL_INTERVAL_S, pause
 from tests.gateways.etcd.in_process import Gateway, run
 
@@ -120,7 +122,18 @@ async def identify_user(gateway: Gateway) -> None:
         assert await gateway.error(other, **identity) == "permission denied"
     assert await gateway.error(pb.PutRequest(key=b"a1"), common_name="eve") == "invalid auth token"
     assert await gateway.error(pb.PutRequest(key=b"a1")) == "user name is empty"
-    await rotate_key(gateway, ann)
+
+    stolen = operator_secret(read_key(gateway.directory).secret)
+    forged = Tokens(stolen).issue(f"root.{stolen.hex()}", time.time())
+    watch = pb.WatchRequest(create_request=pb.WatchCreateRequest(key=b"secret"))
+    async with gateway.stream(pb.WatchRequest, token=forged) as (send, responses):
+        send(watch)
+        assert not (await anext(responses)).canceled
+        await asyncio.create_task(rotate_key(gateway, ann))  # a task has its own identity
+        await gateway.clerk.put("secret", "value")
+        assert (await anext(responses)).canceled
+        send(watch)
+        assert (await anext(responses)).canceled
 
 
 async def rotate_key(gateway: Gateway, token: str) -> None:
