@@ -29,7 +29,7 @@ from ..messages.errors import ErrorCode
 from ..messages.regions import union
 from .commands import COMMANDS, OPCODES, Kind
 from .commands.backups import Cut
-from .commands.command import Command, Rejected
+from .commands.command import Bound, Command, Rejected
 from .commands.delete import DeleteRange
 from .commands.increment import Increment
 from .commands.move import MoveFirst
@@ -90,6 +90,8 @@ class Guard:
         spec = COMMANDS[OPCODES[type(command)]]
         fields: Any = command
         action = WRITE if spec.kind is Kind.WRITE else READ
+        if type(command) is Cut:  # whatever its range, it pauses transactions on all keys
+            command = command._replace(start=Bound(b""), end=Bound(b""))
         if isinstance(command, DeleteRange | Scan | Count | Cut | ListPinned):
             return self.allows(action, command.space or b"", command.start, command.end)
         if type(command) is MoveFirst:

@@ -5,6 +5,9 @@ from typing import NamedTuple
 from ...messages.meta import BackupRecord
 from .command import Bound, SpaceName, Txn, View
 
+BARRIER_GAP_MS = 500
+"""For how long a region refuses new barriers after one has delayed a transaction."""
+
 
 class Cut(NamedTuple):
     """Return `(start, end, revision, clock)` for each region of a range, and retain the revisions.

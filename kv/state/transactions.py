@@ -11,6 +11,7 @@ from ...messages.client import Operation
 from ...messages.errors import ErrorCode
 from ...messages.notices import Notice, NoticeKind
 from ..commands import OPCODE, TWO_PHASE_OPCODES, decode, encode
+from ..commands.backups import BARRIER_GAP_MS
 from ..commands.command import Rejected, Sliced, approximate_size, execute
 from ..commands.footprint import Footprint, footprint_of, footprint_of_part
 from ..commands.transaction import Transaction
@@ -142,7 +143,7 @@ class Transactions:
     def prepare(self, command: Prepare, txn: WriteTxn) -> Sliced[Vote]:
         """Lock a part's keys if its compares have the expected results."""
         transaction, decider, epoch, expected, part = command
-        if txn.machine.shard is None or transaction in self.locks or not is_repeatable(part):
+        if txn.machine.shard is None or transaction in self.locks or not _is_repeatable(part):
             raise Rejected(ErrorCode.BAD_REQUEST)
         is_full = sum(lock.size for lock in self.locks.values()) >= BYTES_MAX
         if self.is_closing or is_full or len(self.locks) >= LOCKS_MAX:
@@ -203,7 +204,7 @@ class Transactions:
             raise Rejected(ErrorCode.REGION_BUSY)
         others: list[Lock | _Waiter] = [*self.locks.values(), *self.waiters.values()]
         if footprint.writes and any(other.footprint.is_barrier for other in others):
-            self._next_barrier_ms = now_ms + PLACE_MS  # or a series of barriers could starve it
+            self._next_barrier_ms = now_ms + BARRIER_GAP_MS  # or barriers could starve it
             raise Rejected(ErrorCode.REGION_BUSY)
 
     def _await_turn(self, transaction: int, footprint: Footprint, now_ms: int) -> None:
@@ -217,6 +218,8 @@ class Transactions:
         if any(now_ms - lock.since_ms >= STUCK_MS for lock in locks):
             self.waiters.pop(owner, None)
             return WAITERS_MAX
+        if owner in self.waiters and self.waiters[owner].footprint != footprint:
+            del self.waiters[owner]  # or it could stay first forever, by waiting for ever new locks
         ahead, position, size = len(locks), 0, 0
         for other, waiter in self.waiters.items():
             if other == owner:
@@ -285,7 +288,7 @@ class Transactions:
 _EMPTY: tuple[Any, ...] = 1, False, 0, (), (), (), (), ()
 
 
-def is_repeatable(part: Transaction) -> bool:
+def _is_repeatable(part: Transaction) -> bool:
     """Return whether a part depends only on the keys that it locks, and not on their history."""
     return not any(type(each) is Transaction or getattr(each, "revision", 0) for each in part.then)
 
