@@ -9,12 +9,15 @@ from collections.abc import Generator, Iterable
 from random import Random
 from typing import Any, NamedTuple, Protocol, TypeVar
 
+from ...messages.codec import INTEGER_MAX
 from ...messages.errors import ErrorCode
 from ...messages.peer import SYSTEM_REGION
+from ...messages.regions import decode_space
 from ..commands import encode, is_read_only
-from ..commands.command import Command, Key, Name, Noop
+from ..commands.backups import BARRIER_GAP_MS
+from ..commands.command import Command, Name, Noop
 from ..commands.footprint import is_barrier
-from ..commands.get import Get
+from ..commands.regions import ListRegions
 from ..commands.transaction import Transaction
 from ..commands.two_phase import Decide, Finish, GetEpoch, GetFinished, Prepare, RegionIds, Vote
 from .follow_up import follow_up
@@ -71,7 +74,7 @@ class Context(Protocol):
 class Refused(Exception):  # noqa: N818 - an expected outcome
     """A request failed, and the transaction has not committed."""
 
-    def __init__(self, failure: Failed | Unknown, region: int = 0) -> None:
+    def __init__(self, failure: Failed | Unknown, region: int) -> None:
         super().__init__(failure)
         limit = failure.limit if isinstance(failure, Failed) else 0
         self.failure = Failed(failure.code, limit, region)
@@ -114,6 +117,8 @@ class TwoPhaseCommit:
             yield from self._finish(self._to_release, is_committed=False)
             if not isinstance(outcome, Failed) or outcome.code not in _RETRIED:
                 return outcome
+            if is_barrier(self._transaction.then):  # or some region would always be in its gap
+                pause_s = 2 * BARRIER_GAP_MS / 1_000
             if not (yield from self._pause(pause_s)):
                 return Failed(ErrorCode.CONFLICT)
             pause_s = min(2 * pause_s + TURN_S, PAUSE_S_MAX)
@@ -259,7 +264,8 @@ class TwoPhaseCommit:
         while True:
             outcomes |= yield from self._send(commands)
             ahead = {region: count for region in commands if (count := _ahead(outcomes[region]))}
-            if not (ahead and (yield from self._pause(TURN_S * min(ahead.values())))):
+            pause_s = min(TURN_S * min(ahead.values(), default=0), PAUSE_S_MAX)
+            if not (ahead and (yield from self._pause(pause_s))):
                 return outcomes
             commands = {region: commands[region] for region in ahead}
 
@@ -285,8 +291,8 @@ class TwoPhaseCommit:
         return dict(zip(commands, outcomes, strict=True))
 
     def _pause(self, seconds: float) -> Steps[bool]:
-        """Sleep before a retry. Return False, without sleeping, if there is no time for one."""
-        seconds = min(seconds, PAUSE_S_MAX) * self._context.random.uniform(0.5, 1)
+        """Sleep for at least half of `seconds`. Return False at once if no retry could follow."""
+        seconds *= self._context.random.uniform(0.5, 1)
         if self._context.now + seconds >= self._retry_until:
             return False
         yield seconds
@@ -314,9 +320,7 @@ def sleep(seconds: float) -> Steps[None]:
 
 def find_sharded(spaces: list[bytes], deadline: float) -> Steps[list[bytes]]:
     """Return those of the spaces that the system region reports to be sharded."""
-    outcomes = yield [Send(SYSTEM_REGION, Get(Key(b"?"), space=Name(s)), deadline) for s in spaces]
-    return [
-        space
-        for space, outcome in zip(spaces, outcomes, strict=True)
-        if isinstance(outcome, Failed) and outcome.code is ErrorCode.SHARDED
-    ]
+    listings = [ListRegions(Name(space), after=INTEGER_MAX) for space in spaces]
+    outcomes = yield [Send(SYSTEM_REGION, listing, deadline) for listing in listings]
+    pages = [outcome.value for outcome in outcomes if isinstance(outcome, Ok)]
+    return [decode_space(space).name for sharded, _, _ in pages for space in sharded]

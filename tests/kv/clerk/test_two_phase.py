@@ -1,0 +1,53 @@
+"""The clerk's side of a transaction across regions, against scripted regions."""
+
+from random import Random
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+
+from kvorum.kv.auth import Guard
+from kvorum.kv.clerk.outcomes import Failed, Ok
+from kvorum.kv.clerk.routes import ALL_KEYS, Route
+from kvorum.kv.clerk.two_phase import TwoPhaseCommit, find_sharded
+from kvorum.kv.commands.backups import Cut
+from kvorum.kv.commands.command import Bound
+from kvorum.kv.commands.transaction import Transaction
+from kvorum.kv.commands.two_phase import Decide, Finish, GetEpoch, Prepare, Vote
+from kvorum.messages.access import WRITE, Permission
+from kvorum.messages.errors import ErrorCode
+
+
+def test_a_backups_retries_do_not_keep_busy_regions_refusing_it_in_turns():
+    context = SimpleNamespace(now=0.0, random=Random(0), contacts={})
+    routes = [Route(number, (bytes([number]), bytes([number + 1]))) for number in range(10)]
+    refuses_until = {route.region: route.region / 20 for route in routes}
+    cut, result = Transaction((), (Cut(Bound(b""), Bound(b"")),), ()), (True, ((),))
+    replies = {GetEpoch: 1, Prepare: Vote(()), Decide: Vote((), None, result), Finish: (result, 1)}
+
+    def respond(region, command, _deadline):
+        if type(command) is Prepare:
+            if context.now < refuses_until[region]:
+                return Failed(ErrorCode.REGION_BUSY)
+            refuses_until[region] = context.now + 0.5  # the barrier has turned a writer away
+        return Ok(replies[type(command)], 1)
+
+    steps: Any = TwoPhaseCommit(context, cut, {(b"", ALL_KEYS): routes}, deadline=3).run()
+    step = next(steps)
+    with pytest.raises(StopIteration) as end:  # noqa: PT012
+        while True:
+            if isinstance(step, list):
+                step = steps.send([respond(*send) for send in step])
+            else:
+                context.now += step
+                step = next(steps)
+
+    assert isinstance(end.value.value, Ok)
+
+
+def test_finding_the_sharded_spaces_needs_no_permission_for_other_keys():
+    """A denial would appear in the audit log."""
+    steps: Any = find_sharded([b"orders"], deadline=1)
+    (probe,) = next(steps)
+
+    assert Guard([Permission(WRITE, b"orders", b"a", b"b")]).allows_command(probe.command)
