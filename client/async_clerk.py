@@ -17,7 +17,7 @@ from ..actors.clerk.connections import Target
 from ..kv.clerk import op
 from ..kv.clerk.login import Credentials
 from ..kv.clerk.op import UNSET, Codec, Consistency, Duration, Item, Request, Text, V
-from ..kv.clerk.txn import TxnBuffer, confirmations, never_changed
+from ..kv.clerk.txn import TxnBuffer, confirmations
 from ..kv.clerk.watch import WatchLoop
 from ..kv.commands import is_read_only
 from ..kv.commands.command import Name
@@ -42,6 +42,7 @@ from .errors import (
     DecodeError,
     KvorumError,
     OutcomeUnknown,
+    TooLarge,
     check_one_shard,
 )
 from .lease import AsyncLeaseGrant
@@ -609,21 +610,24 @@ class AsyncClerk(AsyncLinked, hints.ClerkHints, Generic[V]):
     ) -> list[Any]:
         if len(keys) <= LIST_LENGTH_MAX:
             gets = [op.get(key, default) for key in keys]
-            result = await self._call(op.txn(then=gets, consistency=consistency, timeout=timeout))
-            return result.results
-        lookups = [op.with_revision(op.lookup(key, timeout=timeout)) for key in keys]
+            request = op.txn(then=gets, consistency=consistency, timeout=timeout)
+            with suppress(TooLarge, Compacted):  # a large result needs the space's history
+                result = await self._call(request)
+                return result.results
+        encoded: list[bytes] = list(map(op.encode_key, keys))
+        lookups = {key: op.with_revision(op.lookup(key, timeout=timeout)) for key in encoded}
         missing = self._codec.empty if default is UNSET else default
         for _ in range(TRANSACT_ATTEMPTS):
-            found = await self._read_all(lookups)
-            compares = [
-                never_changed(op.encode_key(key), item, revision)
-                for key, (revision, item) in zip(keys, found, strict=True)
-            ]
+            found = dict(zip(lookups, await self._read_all(list(lookups.values())), strict=True))
+            items = {
+                (self._space, key): (item, revision) for key, (revision, item) in found.items()
+            }
             with suppress(Compacted):  # a region has been split or merged
-                checks = await self._read_all(confirmations(compares, timeout))
+                checks = await self._read_all(confirmations(items, [], timeout))
                 if all(check.succeeded for check in checks):
-                    return [item.value if item else missing for _, item in found]
-        raise Conflict(f"the keys kept changing; read at most {LIST_LENGTH_MAX:,} at a time")
+                    in_order = (found[key].result for key in encoded)
+                    return [item.value if item else missing for item in in_order]
+        raise Conflict(f"the keys kept changing; read fewer at a time, at most {LIST_LENGTH_MAX:,}")
 
     async def _read_all(self, requests: Sequence[Request[Any]]) -> list[Any]:
         try:

@@ -2,7 +2,7 @@
 
 from bisect import bisect_left, insort
 from collections import deque
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Iterator
 from dataclasses import dataclass, field, replace
 from operator import attrgetter
 from random import Random
@@ -22,8 +22,11 @@ RUNNING_MAX = 64
 
 EXPIRY_CHECK_S = 0.05
 
-ShardKey = tuple[bytes, bytes] | None
-"""A space and a shard key in it. None stands for all of them."""
+ShardKey = tuple[bytes, bytes | None] | None
+"""A space and a shard key in it, or None for all of them.
+
+`(space, None)` stands for those of a space that may yet turn out to be sharded.
+"""
 
 _NUMBER = attrgetter("number")
 
@@ -188,16 +191,17 @@ class Coordinator:
 
     def claim(self, call: "RoutedCall", shard_keys: Collection[ShardKey]) -> None:
         """Make later writes to these shard keys wait until `release` is called."""
-        if call not in self.claims:
+        if self.claims.get(call) != shard_keys:
+            self.release(call)
             self.claims[call] = shard_keys
             for key in shard_keys:
                 insort(self._claimants.setdefault(key, []), call, key=_NUMBER)
 
     def delays(self, call: "RoutedCall", shard_keys: Collection[ShardKey]) -> bool:
         """Return whether a write must wait for an earlier one. If so, it is dispatched later."""
-        for key in self._claimants if None in shard_keys else (*shard_keys, None):
+        for key in self._claimants if None in shard_keys else _overlapping(shard_keys):
             claimants = self._claimants.get(key, [])
-            if shard_keys and (position := bisect_left(claimants, call.number, key=_NUMBER)):
+            if position := bisect_left(claimants, call.number, key=_NUMBER):
                 self._followers.setdefault(claimants[position - 1], []).append(call)
                 self.claim(call, shard_keys)
                 self.is_busy = True
@@ -211,3 +215,10 @@ class Coordinator:
             if not self._claimants[key]:
                 del self._claimants[key]
         self._unblocked += self._followers.pop(call, ())
+
+
+def _overlapping(shard_keys: Collection[ShardKey]) -> Iterator[ShardKey]:
+    """Yield the claims that delay a write. An unsharded space never waits for another region."""
+    for space, shard_key in filter(None, shard_keys):
+        if shard_key is not None:
+            yield from ((space, shard_key), (space, None), None)

@@ -310,13 +310,19 @@ class ShardRouter:
             if span.space and (sharding := self.sharding_of(span.space)):
                 shard_key = span.space, sharding.shard_key(span.keys[0])
                 keys[shard_key if sharding.is_one_shard(span.keys) else None] = None
+            elif span.space:
+                keys[span.space, None] = None
         return keys
+
+    def _claim(self, call: RoutedCall) -> None:
+        if call.consistency is None:
+            self.coordinator.claim(call, self._shard_keys(call.operation))
 
     def _pin_leases(self, call: RoutedCall) -> bool:
         """Request the pins that a write lacks, and return whether there are any."""
         needed = {each: None for each in pins_for(call.operation) if self.sharding_of(each.name)}
         if needed:
-            self.coordinator.claim(call, self._shard_keys(call.operation))
+            self._claim(call)
         pins: dict[PinLease, int] = {}
         for request in needed:
             token = _Pinning(call, request, len(needed), pins)
@@ -375,12 +381,12 @@ class ShardRouter:
         }
         spaces = {route: space for (space, _), covering in routes.items() for route in covering}
         is_local = len({route.region for route in spaces}) == 1
-        if is_local:
-            self.coordinator.release(call)
-        elif call.consistency is None:
-            self.coordinator.claim(call, self._shard_keys(call.operation))
         named = {route: space for route, space in spaces.items() if space}
         route = max(named, key=attrgetter("is_closed"))
+        if is_local and (len(named) == 1 or not route.is_closed):  # the route keeps the order
+            self.coordinator.release(call)
+        else:
+            self._claim(call)
         if is_local or route.is_closed:
             call.space = named[route]
             self._send(call, route)
@@ -426,6 +432,7 @@ class ShardRouter:
                 routes[space].is_closed |= routes[space].region == SYSTEM_REGION
             self._dispatch(call)
 
+        self._claim(call)
         self.coordinator.run(call, find_sharded(list(routes), call.deadline), reroute)
 
     def _on_locked_read(self, call: RoutedCall, route: Route) -> None:

@@ -5,7 +5,7 @@ writes are overlaid on them by the same code that servers execute. The commit se
 the condition that nothing in the read set has changed.
 """
 
-from collections.abc import Callable, Generator
+from collections.abc import Callable, Generator, Mapping
 from typing import Any, TypeVar
 
 from ...messages.client import VALUE_BYTES_LIMIT
@@ -150,11 +150,7 @@ class TxnBuffer:
         """Return whether all reads saw the store as it was at one moment."""
         if len(self._revisions) <= 1 and not self._has_wide_scan:
             return True
-        compares = [
-            _in_space(space, never_changed(key, item, revision))
-            for (space, key), (item, revision) in self._items.items()
-        ]
-        for request in confirmations(compares + self._ranges, self._timeout):
+        for request in confirmations(self._items, self._ranges, self._timeout):
             if not (yield request).succeeded:
                 return False
         return True
@@ -204,16 +200,21 @@ class TxnBuffer:
         return OneKey.get(store, key)
 
 
-def never_changed(key: bytes, item: Item | None, revision: int) -> Compare:
-    """Build a compare that fails for good once a key changes after it was read at `revision`."""
-    return _is_unchanged(key, item) if item else op.unchanged(revision, start=key, end=key + b"\0")
+def confirmations(
+    items: Mapping[SpaceKey, tuple[Item | None, int]], ranges: list[Compare], timeout: float | None
+) -> list[Request[op.TxnResult]]:
+    """Build the reads that all succeed only if the items and ranges were current at one moment.
 
-
-def confirmations(compares: list[Compare], timeout: float | None) -> list[Request[op.TxnResult]]:
-    """Build the reads that evaluate any number of compares, which must fail for good if at all.
-
-    If all succeed, the compares held together before the first of them was sent.
+    Each item comes with the revision at which it was read.
     """
+    is_one_request = len(items) + len(ranges) <= LIST_LENGTH_MAX
+    compares = list(ranges)
+    for (space, key), (item, revision) in items.items():
+        if item or is_one_request:
+            compare = _is_unchanged(key, item)
+        else:  # only the history shows that the key did not exist between the requests
+            compare = op.unchanged(revision, start=key, end=key + b"\0")
+        compares.append(_in_space(space, compare))
     starts = range(0, len(compares), LIST_LENGTH_MAX)
     groups = (compares[start : start + LIST_LENGTH_MAX] for start in starts)
     return [op.txn(group, consistency="linearizable", timeout=timeout) for group in groups]

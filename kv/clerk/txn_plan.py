@@ -67,7 +67,10 @@ class Plan:
         self.first_region: int | None = None  # of the first command that runs
         self._routes = routes
         self._seen = seen
+        self._region_of_first_key = next(iter(routes.values()))[0].region
         self._root = self._choose(transaction)
+        if not self.parts:
+            self.parts[self._region_of_first_key] = Part()
 
     def is_settled_by(self, region: int, evaluated: Part) -> bool:
         """Return whether nothing runs, because of compares that one region evaluated together."""
@@ -123,8 +126,8 @@ class Plan:
 
     def _divide(self, command: Command) -> list[tuple[int, Command]]:
         span = next(spans_of(encode(command)), None)
-        if span is None:  # such as a read of the clock, which goes with the first key
-            return [(next(iter(self._routes.values()))[0].region, command)]
+        if span is None:  # such as a read of the clock
+            return [(self._region_of_first_key, command)]
         is_divided = len(self._routes[span.space, span.keys]) > 1
         return self._pieces(
             for_each_region(command) if is_divided else command, span.space, span.keys

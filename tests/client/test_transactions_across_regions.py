@@ -16,6 +16,7 @@ def cluster():
     with Cluster(1) as cluster, cluster.clerk(60) as clerk:
         clerk.create_space("plain")
         clerk.create_space("sharded", sharded=True, shard_separator="/")
+        clerk.create_space("brief", sharded=True, shard_separator="/", history=0)
         for key in ("b/", "c/"):
             clerk.admin.split_region("sharded", key)
         yield cluster
@@ -136,3 +137,32 @@ def test_get_many_has_no_limit_on_its_keys_or_their_size(space):
 
     assert space.get_many(large) == list(large.values())
     assert space.get_many(keys, None) == [*large.values(), *[None] * 1_100]
+
+
+def test_reads_across_shard_keys_need_no_history(space):
+    brief, large = space.space("brief"), {"a/x": 900_000 * b"a", "c/x": 900_000 * b"c"}
+    brief.put_many(large)
+
+    def read(txn):
+        values = txn.get("a/missing"), txn.get("c/missing")
+        brief.increment("b/unrelated")
+        return values
+
+    assert brief.transact(read) == (b"", b"")
+    assert brief.get_many(large) == list(large.values())
+
+
+@pytest.mark.parametrize("known", [[], ["sharded"]])
+def test_a_write_follows_a_transaction_on_a_space_that_is_new_to_the_clerk(cluster, known):
+    names = "sharded", "brief"
+    first, second = ([op.in_space(name, op.put("a/x", value)) for name in names] for value in "12")
+    with cluster.clerk(60) as fresh:
+        for name in known:
+            fresh.space(name).get("a/x")
+        fresh.batch([op.txn(then=first), *second])
+
+        assert [fresh.space(name).get("a/x") for name in names] == [b"2", b"2"]
+
+
+def test_a_transaction_may_have_nothing_to_do_in_any_region(space):
+    assert space.txn(otherwise=[op.txn(when=[op.exists("a/x"), op.exists("c/x")])]).succeeded
