@@ -3,7 +3,7 @@
 from collections import deque
 from collections.abc import Callable, Hashable
 from heapq import heappop, heappush
-from itertools import count
+from itertools import count, filterfalse
 from typing import Generic, TypeVar
 
 T = TypeVar("T")
@@ -55,6 +55,14 @@ class FairQueue(Generic[T]):
             heappush(self._order, (self._level + cost, next(self._tickets), flow))
         if not self.size:
             self._flows, self._order = {}, []
+
+    def remove(self, is_unwanted: Callable[[T], bool]) -> list[T]:
+        """Remove and return the items for which `is_unwanted` holds."""
+        removed = list(filter(is_unwanted, self.items()))
+        for flow, items in self._flows.items():
+            self._flows[flow] = deque(filterfalse(is_unwanted, items))
+        self.size -= len(removed)
+        return removed
 
     def items(self) -> list[T]:
         """Return all queued items, without removing them."""

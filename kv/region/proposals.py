@@ -10,6 +10,7 @@ user if authentication is enabled, and otherwise a connection.
 """
 
 from collections.abc import Collection
+from operator import attrgetter
 
 from msgspec import Struct
 
@@ -52,6 +53,8 @@ class Pending(Struct):
 
 
 Batch = list[Pending]
+
+_IDENTITY = attrgetter("client", "session", "number")
 
 
 class Proposals:
@@ -143,6 +146,8 @@ class Proposals:
         if batches:
             self._proposed_at_ms = now_ms
             self._answered.clear()  # these clients had their chance to join
+            if self.queue.size:
+                self._drop_superseded()
         return batches
 
     def on_proposed(self, batch: Batch) -> int:
@@ -188,6 +193,14 @@ class Proposals:
         self.queue, self.delay, self.is_delayed = FairQueue(), BatchDelay(), False
         self._in_flight, self._appended, self._cost_in_flight = {}, {}, 0
         return queued, in_flight
+
+    def _drop_superseded(self) -> None:
+        """Keep only the latest copy of each queued request, or retries would feed a backlog."""
+        latest = {_IDENTITY(pending): pending for pending in self.queue.items()}
+        if len(latest) < self.queue.size:
+            dropped = self.queue.remove(lambda pending: latest[_IDENTITY(pending)] is not pending)
+            self._cost_in_flight += sum(pending.cost for pending in dropped)  # undone by _release
+            self._release(dropped)
 
     def _release(self, batch: Batch) -> Batch:
         released_bytes = 0

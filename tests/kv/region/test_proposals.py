@@ -248,3 +248,16 @@ def test_small_operations_are_charged_for_their_memory_overhead(node):
 
     assert node.send(b"clerk", many) == []
     assert refusals(node.send(b"other", many)) == [(ErrorCode.OVERLOADED, "one:1")]
+
+
+def test_a_backlog_keeps_only_the_latest_copy_of_a_resent_request():
+    proposals = Proposals(WriteBudget(1_000), 100)
+    for number in (1, 3, 2, 2, 3):
+        proposals.add(pending(b"clerk", number, 1, BATCH_COST_MAX))
+
+    proposed = []
+    while batches := proposals.take_batches(0):
+        proposed.append([each.number for each in batches[0]])
+        proposals.on_refused(proposals.on_proposed(batches[0]))
+
+    assert proposed == [[1], [2], [3]] and not proposals.clients
