@@ -46,6 +46,7 @@ class Version(NamedTuple):
     revision: int
     record: Record | None
     is_event: bool = True  # False for the empty state in a new space
+    applied: int = 0  # when watches could see it; after `time` in a transaction across regions
 
 
 class KeyHistory:
@@ -79,11 +80,13 @@ class KeyHistory:
         A record of None means that the key is absent. `is_event` is False if watches do not see the
         change. `time` is the result of `supersede`, if that has announced the change.
         """
-        self.time += time is None
+        self.time += 1
         for key, record in records.items():
             last = self.versions[key][-1].revision
             assert revision > last, f"revisions: {key!r} went from {last} to {revision}"
-            self.versions[key].append(Version(time or self.time, revision, record, is_event))
+            self.versions[key].append(
+                Version(time or self.time, revision, record, is_event, self.time)
+            )
             self._superseded.pop(key, None)
 
     def supersede(self, keys: Iterable[bytes]) -> int:
@@ -113,7 +116,7 @@ class KeyHistory:
             ends.append(self._superseded.get(key, self.time + 1))
             times &= {
                 time
-                for (start, _, record, _), end in zip(versions, ends, strict=True)
+                for (start, _, record, *_), end in zip(versions, ends, strict=True)
                 if (record.value if record else None) == value
                 for time in range(max(start, called), end)
             }
@@ -255,6 +258,8 @@ class ShardCalls:
             overlap = intersection(keys, _range_of(earlier.operation))
             assert not overlap, f"exactly once: executed again: {call}"
         call.executions.append(execution)
+        if call.is_two_phase and isinstance(call.outcome, Unknown):
+            return  # its clerk has stopped holding back later writes
         spans = (span.keys for span in spans_of(execution.operation) if span.space == SPACE)
         touched = (key for span in spans for key in self._history.keys_in(span))
         for shard in map(self._history.sharding.shard_key, touched):

@@ -110,7 +110,7 @@ class ShardWatcher:
     def _check_caught_up(self, time: int, what: str) -> None:
         for key, index in self._delivered.items():
             missed = [
-                each for each in self._history.versions[key][index + 1 :] if each.time <= time
+                each for each in self._history.versions[key][index + 1 :] if each.applied <= time
             ]
             assert not missed, f"watch: {what} before {missed[0]} of {key!r}"
 
@@ -126,7 +126,7 @@ class ShardWatcher:
         versions = self._history.versions[event.key][index : index + 1]
         expected = [
             (revision, record.value if record else None)
-            for _, revision, record, is_event in versions
+            for _, revision, record, is_event, _ in versions
             if is_event
         ]
         assert expected == [(event.revision, event.value)], f"watch: got {event}, not {versions}"
