@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from kvorum.torture.checker import check
 from kvorum.torture.checker.findings import Rule
-from kvorum.torture.history import End, Fault, Version, Write
+from kvorum.torture.history import BANK, End, Fault, Version, Write
 from tests.torture.histories import SETTINGS, audit, call, history, puts_and_gets
 
 put = partial(Write, "put")
@@ -85,6 +85,12 @@ SCHEDULER = {name: LOCK[name] for name in ("held", "released", "audit")} | {
     "next": call("fenced put", 6, put("c", "v4"), lease=8, revision=5, limit=1, firing=13),
 }
 
+PAID = Version("a/balance", "-5"), Version("b/balance", "5"), Version("a/transfers", "1")
+TRANSFERS = {
+    "transfer": call("transfer", 1, shard=BANK),
+    "read": call("read accounts", 2, shard=BANK, reads=PAID),
+}
+
 
 def edit(calls, name, **fields: Any):  # noqa: ANN401
     return calls | {name: replace(calls[name], **fields)}
@@ -101,13 +107,16 @@ def without(calls, name):
 PLANTED = {
     Rule.EXACTLY_ONCE: {
         "put": KEYS | {"again": audit(14, new("a", "v1", 7))},
+        "transfer": without(TRANSFERS, "transfer"),
         "unknown append": unknown(KEYS, "append") | {"again": audit(14, new("a", "+v2", 7))},
     },
+    Rule.ATOMICITY: {"half a transfer": edit(TRANSFERS, "read", reads=PAID[1:])},
     Rule.NOT_APPLIED: {
         "error": edit(KEYS, "put", outcome="not-applied"),
         "failed condition": edit(KEYS, "swap", succeeded=False),
     },
     Rule.FRESH_READS: {
+        "misses a transfer": edit(TRANSFERS, "read", reads=()),
         "old value": edit(KEYS, "get", reads=(A1,), revision=1),
         "misses a write without a revision": edit(KEYS, "scan", reads=(A2,), revision=2),
     },
@@ -201,7 +210,7 @@ def test_a_planted_violation_is_found(rule, case):
     assert rule in {each.rule for each in violations(PLANTED[rule][case])}
 
 
-@pytest.mark.parametrize("calls", [KEYS, EXPIRY, LOCK, QUEUE, SCHEDULER])
+@pytest.mark.parametrize("calls", [KEYS, EXPIRY, LOCK, QUEUE, SCHEDULER, TRANSFERS])
 def test_a_correct_history_stays_correct_if_any_response_is_lost_or_late(calls):
     assert violations(calls) == []
     for name, each in calls.items():

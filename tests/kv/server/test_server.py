@@ -394,7 +394,7 @@ def test_an_unknown_write_is_refused_by_its_sequence_number(node):
 
 def test_an_unknown_read_does_not_affect_the_other_reads(node):
     sent = get(7, b"k")
-    unknown = (80, b"k"), (95, b"")
+    unknown = (94, b"k"), (95, b"")
     node.send(b"clerk", sent._replace(operations=(*sent.operations, *unknown)))
 
     ((_, values),) = node.confirm_reads(0)
