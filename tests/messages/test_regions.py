@@ -13,16 +13,19 @@ from kvorum.messages.notices import Notice, NoticeKind, decode_notices, encode_n
 from kvorum.messages.packing import pack
 from kvorum.messages.peer import Heartbeat
 from kvorum.messages.regions import (
+    Lag,
     PeerReport,
     RegionCatalog,
     RegionPeer,
     RegionRecord,
     RegionState,
+    Shard,
     ShardedSpace,
     Sharding,
     StoreStatus,
     contains,
     decode_catalog,
+    decode_record,
     decode_status,
     encode_status,
     intersection,
@@ -132,3 +135,29 @@ def test_notices_are_validated():
     assert decode_notices(encode_notices([(7, notice)])) == [(7, notice)]
     with pytest.raises(CodecError):
         decode_notices(encode_notices([(7, notice._replace(transaction=-1))]))
+
+
+def region(number):
+    return RegionRecord(number, b"space", b"", b"", RegionState.SEALED, 1, ())
+
+
+@pytest.mark.parametrize(("stored", "parents"), [(0, ()), (7, (7,))])
+def test_a_record_from_before_merges_keeps_its_parent(stored, parents):
+    assert decode_record(region(8)._replace(parents=stored)).parents == parents
+
+
+def test_the_history_of_a_merge_is_as_old_as_that_of_either_parent():
+    left, right = (region(n)._replace(children=(4,), merge_lag=Lag(0, 0)) for n in (2, 3))
+    merge = {2: left._replace(parents=(1,)), 3: right, 4: region(4)._replace(parents=(2, 3))}
+
+    assert RegionCatalog(regions={1: region(1), **merge}).has_older_history(right)
+    assert not RegionCatalog(regions=merge).has_older_history(right)
+    assert RegionCatalog(regions=merge).has_older_history(merge[4])
+
+
+def test_a_merged_region_continues_each_parent_from_its_own_last_revision():
+    merged = ((b"", b"m"), 5), ((b"m", b""), 9)
+    shard = Shard(b"space", b"", b"", Sharding(b"/"), merged=merged)
+
+    assert shard.follows_merged_history((b"a", b"b"), 5)
+    assert not shard.follows_merged_history((b"a", b"z"), 5)
