@@ -101,8 +101,9 @@ class KVServerActor(Actor):
         self._disagreeing: set[int] = set()  # the regions whose state hash mismatch has been logged
         self._had_space = True
         self.timers.call_within(0, self._log_health)
-        # An empty message tells the Raft actor this actor's address.
-        send_local(self._raft, [local_codec.encode([])])
+        # An empty message tells the other actors this actor's address.
+        for socket in (self._raft, self._state_writer):
+            send_local(socket, [local_codec.encode([])])
 
     def sockets(self) -> dict[Socket, Handler]:
         """Return the sockets in priority order: committed entries come before new requests."""

@@ -38,6 +38,7 @@ class StateWriterActor(Actor):
         self._writer = writer
         self._socket = local_router(context, INPROC_STATEWRITER)
         self._kvserver = b""  # the KVServer's address, known from its first frame
+        self._unsent: list[FromStateWriter] = []  # damage may be found before that frame
         self._has_ticked = False
         self._is_busy = True
         self._startup_ends_at = time.monotonic() + STARTUP_S
@@ -99,12 +100,15 @@ class StateWriterActor(Actor):
 
     def _on_kvserver(self, frames: list[bytes]) -> None:
         self._kvserver = frames[0]
+        self._respond([])
         for request in local_codec.decode(frames[-1]):
             self._respond(self._writer.handle(request))
 
     def _respond(self, responses: list[FromStateWriter]) -> None:
-        if responses:
-            send_local(self._socket, [self._kvserver, local_codec.encode(responses)])
+        self._unsent += responses
+        if self._unsent and self._kvserver:
+            send_local(self._socket, [self._kvserver, local_codec.encode(self._unsent)])
+            self._unsent.clear()
 
 
 def _cpu_s_of_other_threads() -> float:
