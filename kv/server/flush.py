@@ -35,6 +35,8 @@ class FlushPolicy:
     """Decides when to flush a node's memtables, and checks that the disk has space for them."""
 
     def __init__(self, disk: DiskStatus, limits: FlushLimits, now_s: float) -> None:
+        self.is_measured = False  # reset in each turn, in which hundreds of regions may ask
+        self._memtable_bytes = 0
         self._disk = disk
         self._limits = limits
         self._started_s = now_s
@@ -46,9 +48,11 @@ class FlushPolicy:
         """Return whether writes have to wait until a flush frees memory."""
         if self._failed:  # no flush may succeed until deletions get through
             return False
-        total = 0
-        for region in self._unflushed.values():
-            total += region.replica.machine.keyspaces.memtable_bytes
+        if not self.is_measured:
+            self.is_measured, self._memtable_bytes = True, 0
+            for region in self._unflushed.values():
+                self._memtable_bytes += region.replica.machine.keyspaces.memtable_bytes
+        total = self._memtable_bytes
         return total > UNFLUSHED_BYTES_MAX and total > 2 * self._limits.bytes_max
 
     def on_turn(self, region: Region) -> None:

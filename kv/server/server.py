@@ -311,6 +311,7 @@ class Server:
             self._admin.announce_members()
         for changed in self.placement.turn(now_ms) if self._is_sharded else ():
             self._pending[changed.id] = None
+        self._flush_policy.is_measured = False
         queued = 0
         for region_id in list(self._pending):
             del self._pending[region_id]
