@@ -174,7 +174,13 @@ def suspend(raft: Raft) -> None:
 
     This resets the election timer and gives up the read lease, which is measured in ticks.
     """
-    raft.election_elapsed = raft.lease_until = 0
+    raft.election_elapsed = 0
+    skip_tick(raft)
+
+
+def skip_tick(raft: Raft) -> None:
+    """Let time pass without a `tick`. That is safe only if a leader gives up its read lease."""
+    raft.lease_until = 0
     raft.rounds_sent.clear()
 
 

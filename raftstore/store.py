@@ -62,6 +62,13 @@ ANNOUNCEMENT_TTL_TICKS = 4 * ANNOUNCE_TICKS
 ALONE_TICKS = 100
 """How long an idle leader sleeps if it has nobody to send heartbeats to."""
 
+TURN_TICKS_MAX = 200
+"""The most ticks that the awake regions get in one turn together. Each gets at least one.
+
+The timers of an overloaded store thus slow down with it. If it caught up on all of them, its
+regions would time out, and their elections would keep it overloaded.
+"""
+
 TRAILING_BYTES_MIN = 1_048_576
 """The minimum log size that a region keeps for lagging followers.
 
@@ -104,7 +111,7 @@ class Store:
         self._addresses = AddressBook(self.system.raft)
         self._space = DiskSpace(has_space=True)
         self._ticks = 0
-        self._has_ticked = False  # since the last turn
+        self._turn_ticks = 0  # since the last turn
         self._active = dict(self.peers)  # the peers that have had input since the last turn
         self._elections_due: set[int] = set()  # regions whose next tick starts an election
         self._unknown_region_messages = 0
@@ -154,22 +161,20 @@ class Store:
         """
         due = self._idle.due(self._ticks)
         is_heartbeat = len(self.peers) > 1 and not self._idle.ticks_until_heartbeat(self._ticks)
+        is_behind = len(self.peers) > 1 and self._turn_ticks > self._late_ticks_max()
         for region, peer in due.items():
             if is_heartbeat:  # the heartbeats of all regions then share one frame per store
                 core.expedite_heartbeat(peer.raft)
-            if not peer.postpones_tick(has_read_messages=region in self._elections_due):
+            if is_behind:
+                core.skip_tick(peer.raft)
+            elif not peer.postpones_tick(has_read_messages=region in self._elections_due):
                 peer.tick()
         self._active.update(due)
         if is_heartbeat:
             self._to_peers += self._idle.on_heartbeat_due(self._ticks, self.servers())
-        for region, trace in list(self._traces.items()):
-            if trace.is_watched:
-                trace.on_tick(self.peers[region].raft)
-                self._idle.wake(self.peers[region])  # so that there are heartbeats to look at
-            elif region != SYSTEM_REGION:
-                del self._traces[region]
+        self._tick_traces()
         self._ticks += 1
-        self._has_ticked = True
+        self._turn_ticks += 1
         if self._ticks % JOIN_TICKS == 0:
             self._requests_join = self._space.has_space and not self.system.is_voter
         if self._ticks % ANNOUNCE_TICKS == 0:
@@ -180,7 +185,7 @@ class Store:
         """Return how many ticks the node can sleep through, provided that no message arrives."""
         ticks = min(map(idle_ticks, map(_RAFT, self._idle.awake.values())))
         if len(self.peers) > 1:
-            return min(ticks, self._idle.ticks_until_heartbeat(self._ticks))
+            return min(ticks, self._idle.ticks_until_heartbeat(self._ticks), self._late_ticks_max())
         return ticks
 
     def on_remote(self, messages: Sequence[PeerMessage]) -> None:
@@ -251,7 +256,7 @@ class Store:
             if RoleChanged in map(type, for_server) and region in self._traces:
                 self._traces[region].on_role_changed(peer.raft)
                 self.counters.on_role_changed(self.system.raft)
-        if self._has_ticked or self._elections_due:
+        if self._turn_ticks or self._elections_due:
             self._after_ticks()
         self._active.clear()
         if to_server:
@@ -269,8 +274,19 @@ class Store:
         self._endpoints, self._requests_join = None, False
         return tuple.__new__(StoreTurn, fields)  # calling the class would add a Python frame
 
+    def _tick_traces(self) -> None:
+        for region, trace in list(self._traces.items()):
+            if trace.is_watched:
+                trace.on_tick(self.peers[region].raft)
+                self._idle.wake(self.peers[region])  # so that there are heartbeats to look at
+            elif region != SYSTEM_REGION:
+                del self._traces[region]
+
+    def _late_ticks_max(self) -> int:
+        return max(0, TURN_TICKS_MAX // len(self._idle.awake) - 1)
+
     def _after_ticks(self) -> None:
-        self._has_ticked = False
+        self._turn_ticks = 0
         for region, trace in self._traces.items():
             trace.members.on_tick(self.peers[region].raft, self.peers[region].senders.silent_ticks)
         for region, peer in self._active.items():

@@ -13,6 +13,7 @@ from ...kv.commands import scan, transaction, watch
 from ...kv.region import compaction, proposals
 from ...kv.state import leases, machine, transactions
 from ...raft import replication
+from ...raftstore import store
 
 TINY_LIMITS: dict[ModuleType, dict[str, int]] = {
     transaction: {"RESULT_BYTES_MAX": 150, "SMALL_RESULT_BYTES": 8},
@@ -25,6 +26,7 @@ TINY_LIMITS: dict[ModuleType, dict[str, int]] = {
     stream: {"CREDIT_BYTES": 200},
     subscriptions: {"CREDIT_BYTES": 200},
     replication: {"PROBE_BYTES_MAX": 100},
+    store: {"TURN_TICKS_MAX": 4},
 }
 
 SHORT_WAITS: dict[ModuleType, dict[str, int]] = {compaction: {"SCAN_IDLE_MS": 100}}

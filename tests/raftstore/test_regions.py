@@ -534,6 +534,18 @@ def test_the_election_backoff_does_not_extend_the_lease_of_the_winner(idle, phas
     assert not reads.has_lease(raft)
 
 
+def test_a_store_that_is_behind_keeps_its_leaders_but_not_their_leases(idle, monkeypatch):
+    monkeypatch.setattr("kvorum.raftstore.store.TURN_TICKS_MAX", 1)
+    idle.deliver(ReadIndexRequest(REGION, 1, lease=False), nodes=[1])
+    idle.exchange_messages()
+    assert reads.has_lease(idle.raft(1))
+
+    for _ in range(3 * TIMEOUT):
+        idle.stores[1].tick()
+
+    assert idle.leaders() == [1] and not reads.has_lease(idle.raft(1))
+
+
 def test_a_region_without_a_quorum_campaigns_less_often_and_still_recovers(idle):
     idle.down |= {1, 2}
     idle.run(10 * TIMEOUT)
