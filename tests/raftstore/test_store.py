@@ -291,7 +291,9 @@ def test_an_announcement_counts_only_if_its_sender_is_ahead_and_expires():
         store.on_remote([PeerAddress(0, 2, 1, index, endpoint)])
 
     assert advance(store, ANNOUNCE_TICKS).endpoints == {2: "there:2"}
-    assert advance(store, ANNOUNCEMENT_TTL_TICKS).endpoints == {}
+    for _ in range(ANNOUNCEMENT_TTL_TICKS // ANNOUNCE_TICKS - 1):
+        advance(store, ANNOUNCE_TICKS)
+    assert advance(store, ANNOUNCE_TICKS).endpoints == {}
 
 
 def test_a_removed_node_keeps_its_address_until_raft_removes_it():
