@@ -108,7 +108,7 @@ class Store:
         self._idle = IdleRegions(self.peers)
         self._by_log = {peer.log_id: peer for peer in self.peers.values()}
         self._logs = PeerLogs()
-        self._addresses = AddressBook(self.system.raft)
+        self._addresses = AddressBook(self.system.raft, lambda: self._ticks)
         self._space = DiskSpace(has_space=True)
         self._ticks = 0
         self._turn_ticks = 0  # since the last turn
@@ -442,10 +442,15 @@ class AddressBook:
     Addresses are replicated through the Raft log, and nodes also announce them directly. Without
     the announcements, a follower that was down while the current leader was added could not reply
     to that leader, and so could never catch up.
+
+    Args:
+        system: The system region's Raft core.
+        clock: Returns the store's ticks. Unlike a core's clock, it skips none.
     """
 
-    def __init__(self, system: Raft) -> None:
+    def __init__(self, system: Raft, clock: Callable[[], int]) -> None:
         self._raft = system
+        self._clock = clock
         self._replicated: dict[int, str] = {}
         self._removed: set[int] = set()
         self._announced: dict[int, tuple[str, int]] = {}  # node ID -> (endpoint, expiry tick)
@@ -482,7 +487,7 @@ class AddressBook:
         node, endpoint = node_of(message.source), message.endpoint.decode(errors="replace")
         has_capacity = node in self._announced or len(self._announced) < MEMBERS_MAX
         if has_capacity and ENDPOINT.fullmatch(endpoint):
-            self._announced[node] = endpoint, self._raft.clock + ANNOUNCEMENT_TTL_TICKS
+            self._announced[node] = endpoint, self._clock() + ANNOUNCEMENT_TTL_TICKS
 
     def announcements(self) -> list[PeerAddress]:
         """Return messages that announce this node's address to the other members.
@@ -509,7 +514,7 @@ class AddressBook:
         self._announced = {
             node: (endpoint, expiry)
             for node, (endpoint, expiry) in self._announced.items()
-            if raft.clock < expiry
+            if self._clock() < expiry
         }
         replicated = {
             node: endpoint

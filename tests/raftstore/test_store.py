@@ -291,9 +291,7 @@ def test_an_announcement_counts_only_if_its_sender_is_ahead_and_expires():
         store.on_remote([PeerAddress(0, 2, 1, index, endpoint)])
 
     assert advance(store, ANNOUNCE_TICKS).endpoints == {2: "there:2"}
-    for _ in range(ANNOUNCEMENT_TTL_TICKS // ANNOUNCE_TICKS - 1):
-        advance(store, ANNOUNCE_TICKS)
-    assert advance(store, ANNOUNCE_TICKS).endpoints == {}
+    assert advance(store, ANNOUNCEMENT_TTL_TICKS).endpoints == {}
 
 
 def test_a_removed_node_keeps_its_address_until_raft_removes_it():
@@ -307,7 +305,7 @@ def test_a_removed_node_keeps_its_address_until_raft_removes_it():
 
 def test_the_number_of_announced_addresses_is_bounded():
     """Each address costs two sockets."""
-    addresses = AddressBook(new_store((1, 2), applied=5).system.raft)
+    addresses = AddressBook(new_store((1, 2), applied=5).system.raft, lambda: 0)
     for node in range(2, 99):
         addresses.on_announcement(PeerAddress(0, node, 1, 6, b"there:2"))
 
