@@ -6,16 +6,14 @@ from collections.abc import Callable, Collection, Iterator
 from dataclasses import dataclass, field, replace
 from operator import attrgetter
 from random import Random
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import Any, NamedTuple
 
 from ...messages.errors import ErrorCode
 from ..commands.transaction import Transaction
 from .outcomes import NEVER, Failed, Ok, Outcome, Token, Unknown
+from .routes import RoutedCall
 from .two_phase import CONTACT_S, Contact, Send, Steps, TwoPhaseCommit
 from .txn_plan import SpanRoutes
-
-if TYPE_CHECKING:
-    from .shards import RoutedCall
 
 RUNNING_MAX = 64
 """The most transactions in progress. More would only hold their locks for longer."""
@@ -33,7 +31,7 @@ _NUMBER = attrgetter("number")
 
 @dataclass(slots=True, eq=False)
 class _Task:
-    call: "RoutedCall"
+    call: RoutedCall
     steps: Steps[Any]
     on_done: Callable[[Any], None]
     commit: TwoPhaseCommit | None = None
@@ -72,8 +70,8 @@ class Coordinator:
         self,
         random: Random,
         send: Callable[[Token, Send], None],
-        dispatch: Callable[["RoutedCall"], None],
-        finish: Callable[["RoutedCall", Outcome], None],
+        dispatch: Callable[[RoutedCall], None],
+        finish: Callable[[RoutedCall, Outcome], None],
     ) -> None:
         self.random = random
         self.now = self._committed_at = self._check_at = 0.0
@@ -89,7 +87,7 @@ class Coordinator:
 
     def commit(
         self,
-        call: "RoutedCall",
+        call: RoutedCall,
         transaction: Transaction,
         routes: SpanRoutes,
         on_done: Callable[[Outcome], None],
@@ -97,7 +95,7 @@ class Coordinator:
         """Run a transaction for a call, as soon as few enough others are running."""
         self._queued[call], self.is_busy = _Queued(transaction, routes, on_done), True
 
-    def run(self, call: "RoutedCall", steps: Steps[Any], on_done: Callable[[Any], None]) -> None:
+    def run(self, call: RoutedCall, steps: Steps[Any], on_done: Callable[[Any], None]) -> None:
         """Run steps that write nothing for a call, and pass their result to `on_done`."""
         self._tasks[_Task(call, steps, on_done)], self.is_busy = 0.0, True
 
@@ -169,7 +167,7 @@ class Coordinator:
     def _update_busy(self) -> None:
         self.is_busy = bool(self._tasks or self._queued or self._followers or self._unblocked)
 
-    def _waiting(self) -> list["RoutedCall"]:
+    def _waiting(self) -> list[RoutedCall]:
         followers = [call for calls in self._followers.values() for call in calls]
         return [*followers, *self._unblocked, *self._queued]
 
@@ -181,7 +179,7 @@ class Coordinator:
         for region in [n for n, each in self.contacts.items() if each.at < self.now - CONTACT_S]:
             del self.contacts[region]
 
-    def _extend(self, call: "RoutedCall") -> float:
+    def _extend(self, call: RoutedCall) -> float:
         """Return a waiting call's deadline. The commits of other calls count as its progress."""
         if call.idle_timeout_s:
             call.deadline = max(call.deadline, self._committed_at + call.idle_timeout_s)
@@ -189,7 +187,7 @@ class Coordinator:
 
     # The order of writes
 
-    def claim(self, call: "RoutedCall", shard_keys: Collection[ShardKey]) -> None:
+    def claim(self, call: RoutedCall, shard_keys: Collection[ShardKey]) -> None:
         """Make later writes to these shard keys wait until `release` is called."""
         if self.claims.get(call) != shard_keys:
             self.release(call)
@@ -197,7 +195,7 @@ class Coordinator:
             for key in shard_keys:
                 insort(self._claimants.setdefault(key, []), call, key=_NUMBER)
 
-    def delays(self, call: "RoutedCall", shard_keys: Collection[ShardKey]) -> bool:
+    def delays(self, call: RoutedCall, shard_keys: Collection[ShardKey]) -> bool:
         """Return whether a write must wait for an earlier one. If so, it is dispatched later."""
         for key in self._claimants if None in shard_keys else _overlapping(shard_keys):
             claimants = self._claimants.get(key, [])
@@ -208,7 +206,7 @@ class Coordinator:
                 return True
         return False
 
-    def release(self, call: "RoutedCall") -> None:
+    def release(self, call: RoutedCall) -> None:
         """Let the writes behind a call proceed, because it has ended or entered a session."""
         for key in self.claims.pop(call, ()):
             self._claimants[key].remove(call)

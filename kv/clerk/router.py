@@ -32,8 +32,9 @@ from .login import Authenticator, Credentials, Forwarding
 from .observer import Observer
 from .outcomes import NEVER, Completion, Failed, Ok, Outcome, Token, Unknown
 from .reads import ReadCall
+from .routes import RoutedCall
 from .session import Outgoing, RegionSession, SharedState
-from .shards import ROUTED_TOKENS, RoutedCall, ShardRouter, named_space
+from .shards import ROUTED_TOKENS, ShardRouter, named_space
 from .subscriptions import CHECK_INTERVAL_S
 from .two_phase import Send
 

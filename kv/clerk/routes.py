@@ -3,15 +3,15 @@
 from bisect import bisect_right
 from collections.abc import Mapping
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING
 
+from ...messages.client import Operation
 from ...messages.errors import ErrorCode
 from ...messages.history import KeyRange
 from ...messages.peer import SYSTEM_REGION
 from ...messages.regions import RegionRecord, RegionState, ShardedSpace, Sharding, intersection
-
-if TYPE_CHECKING:
-    from .shards import RoutedCall
+from .outcomes import Failed, Token
+from .reads import ReadCall
+from .stream import Stream
 
 ALL_KEYS = b"", b""
 
@@ -31,6 +31,33 @@ class Route:
     is_suspect: bool = False  # its region has refused a call as not its own
     writes: int = 0  # in flight
     held: list["RoutedCall"] = field(default_factory=list)
+
+
+@dataclass(slots=True, eq=False)
+class RoutedCall:
+    """A client's read or write in a named keyspace, and the region that it was routed to.
+
+    This object also serves as the request's token: the value that is returned with an outcome to
+    identify its request. The `token` attribute holds the caller's own token.
+    """
+
+    token: Token | None  # None once it has been cancelled
+    operation: Operation
+    consistency: int | None  # None for a write
+    deadline: float
+    idle_timeout_s: float
+    space: bytes
+    stream: Stream | None = None  # for a watch
+    number: int = 0  # the order of submission
+    route: Route | None = None
+    region: int = 0  # the route's region, or an ancestor that is asked for its history
+    read: ReadCall | None = None  # the read in flight
+    scope: KeyRange | None = None  # for a scan or watch: the part of its range that was sent
+    compacted: Failed | None = None  # the result if no ancestor has the history either
+    whole_range: KeyRange | None = None  # for one region's part of a call: the range of that call
+    was_misrouted: bool = False
+    times_locked: int = 0
+    position: tuple[int, int] | None = None  # of its stream, when it was last dispatched
 
 
 class Routes:

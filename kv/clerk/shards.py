@@ -65,8 +65,7 @@ from .fan_out import combine_results, for_each_region
 from .outcomes import NEVER, Failed, Ok, Outcome, Token, Unknown
 from .pins import ATTACHING_OPCODES, pins_for, with_pins
 from .reads import ReadCall
-from .routes import Route, Routes
-from .stream import Stream
+from .routes import Route, RoutedCall, Routes
 from .two_phase import TURN_S, Send, find_sharded, sleep
 from .txn_plan import commands_in
 
@@ -100,33 +99,6 @@ def named_space(operation: Operation) -> bytes | None:
         spaces = [*map(_SPACE, compares), *map(named_space, (*then, *otherwise))]
         return next(filter(None, spaces), None)
     return None
-
-
-@dataclass(slots=True, eq=False)
-class RoutedCall:
-    """A client's read or write in a named keyspace, and the region that it was routed to.
-
-    This object also serves as the request's token: the value that is returned with an outcome to
-    identify its request. The `token` attribute holds the caller's own token.
-    """
-
-    token: Token | None  # None once it has been cancelled
-    operation: Operation
-    consistency: int | None  # None for a write
-    deadline: float
-    idle_timeout_s: float
-    space: bytes
-    stream: Stream | None = None  # for a watch
-    number: int = 0  # the order of submission
-    route: Route | None = None
-    region: int = 0  # the route's region, or an ancestor that is asked for its history
-    read: ReadCall | None = None  # the read in flight
-    scope: KeyRange | None = None  # for a scan or watch: the part of its range that was sent
-    compacted: Failed | None = None  # the result if no ancestor has the history either
-    whole_range: KeyRange | None = None  # for one region's part of a call: the range of that call
-    was_misrouted: bool = False
-    times_locked: int = 0
-    position: tuple[int, int] | None = None  # of its stream, when it was last dispatched
 
 
 @dataclass(slots=True, eq=False)

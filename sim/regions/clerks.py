@@ -10,7 +10,7 @@ from ...kv.clerk.login import Credentials
 from ...kv.clerk.outcomes import NEVER, Ok, Outcome, Token
 from ...kv.clerk.reads import ReadCall
 from ...kv.clerk.router import Router
-from ...kv.clerk.shards import RoutedCall
+from ...kv.clerk.routes import RoutedCall
 from ...kv.clerk.watch import WatchCall
 from ...kv.commands import OPCODE, PART_OPCODES, TRANSACTION, is_write
 from ...kv.commands.backups import Cut
