@@ -141,7 +141,7 @@ def test_one_split_3b(make_space):
 
     left, right = space.wait_for(lambda now: [each.keys for each in now] == [3, 5], "it is split")
     assert (left.start, left.end, right.start, right.end) == (b"", shard(3), shard(3), b"")
-    assert left.parent == right.parent == parent.id
+    assert left.parents == right.parents == (parent.id,)
     assert [space.clerk.get(key) for key in keys] == keys
 
 
