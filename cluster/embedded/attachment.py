@@ -6,7 +6,6 @@ import os
 import threading
 import time
 from pathlib import Path
-from weakref import WeakSet
 
 from ...actors.net.resolver import redirect
 from ...client import Target
@@ -57,8 +56,7 @@ class Attachment:
 
     def watch(self) -> None:
         """Start the thread that replaces the supervisor if it dies."""
-        if not self._lock.closed:
-            threading.Thread(target=self._watch, name="kvorum-embedded", daemon=True).start()
+        threading.Thread(target=self._watch, name="kvorum-embedded", daemon=True).start()
 
     def _watch(self) -> None:
         time.sleep(CHECK_INTERVAL_S)
@@ -70,6 +68,7 @@ class Attachment:
                 logger.warning("cannot restart the node in %s: %s", self._data, error)
                 time.sleep(RETRY_S)
             time.sleep(CHECK_INTERVAL_S)
+        self._stop_following()
 
     def _restart_if_dead(self) -> None:
         if not has_supervisor(self._data):
@@ -83,12 +82,19 @@ class Attachment:
             redirect(self.target.endpoints[0], startup.load(self._data).config.nodes[0].client)
             self._configured_at = configured_at
 
+    def _stop_following(self) -> None:
+        """Let this process reach whatever listens at the node's old address."""
+        _attachments.discard(self)
+        endpoint = self.target.endpoints[0]
+        if not any(endpoint in other.target.endpoints for other in _attachments.copy()):
+            redirect(endpoint, endpoint)
 
-_attachments = WeakSet[Attachment]()
+
+_attachments = set[Attachment]()
 
 
 def _after_fork() -> None:
-    for attachment in _attachments:
+    for attachment in _attachments.copy():
         attachment.watch()
 
 

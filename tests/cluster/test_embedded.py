@@ -18,6 +18,7 @@ import pytest
 
 import kvorum
 from kvorum.actors.net.addresses import is_free
+from kvorum.actors.net.resolver import resolve
 from kvorum.cluster.data_directory import (
     ATTACH_LOCK,
     LOCK,
@@ -155,6 +156,7 @@ def test_a_single_node_is_private_and_survives_crashes(data, tmp_path, monkeypat
         with squatter:
             assert db.get("k") == "v"
     assert not is_attached(data)
+    until(lambda: resolve(node.client) == node.client, what="the old port is reachable again")
 
     async def reopen():
         async with kvorum.open_async(data) as db:
