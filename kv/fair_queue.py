@@ -39,18 +39,21 @@ class FairQueue(Generic[T]):
         self._flows[flow].append(item)
         self.size += 1
 
-    def serve(self, budget: float, handle: Callable[[T], float]) -> None:
+    def serve(self, budget: float, handle: Callable[[T], float], quantum: float = 0) -> None:
         """Pass items to `handle`, which returns their cost, until they have cost `budget`.
 
-        The last item may exceed the budget, so that large items do not starve.
+        A flow keeps its turn until it has cost more than `quantum`. The last turn may exceed the
+        budget, so that large items do not starve.
         """
         while self.size and budget > 0:
             self._level, _, flow = heappop(self._order)
-            if not self._flows[flow]:  # it was kept until now, so that it could not shed its debt
+            items, cost = self._flows[flow], 0.0
+            if not items:  # it was kept until now, so that it could not shed its debt
                 del self._flows[flow]
                 continue
-            self.size -= 1
-            cost = handle(self._flows[flow].popleft())
+            while items and cost <= quantum:
+                self.size -= 1
+                cost += handle(items.popleft())
             budget -= cost
             heappush(self._order, (self._level + cost, next(self._tickets), flow))
         if not self.size:

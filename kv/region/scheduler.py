@@ -21,6 +21,9 @@ from .replica import Replica
 JOB_STEPS = 10
 """The overhead of running a job, in steps. One step is the cost of visiting one key."""
 
+FLOWS_PER_TURN = 5
+"""How many busy flows share a turn. With more, each would get its watch events in tiny messages."""
+
 
 class Lane(IntEnum):
     """The kinds of jobs. Each has its own flow, so a client's reads cannot delay its renewals."""
@@ -120,7 +123,8 @@ class Scheduler:
                 self._ready.add((job.lane, job.account), job)
         if not self._ready.size or applied_index < self._startup_index:
             return False
-        self._ready.serve(self._host.limits.slice_steps, self._run)
+        budget = self._host.limits.slice_steps
+        self._ready.serve(budget, self._run, quantum=budget / FLOWS_PER_TURN)
         return self._ready.size > 0
 
     def awaiting_entries(self) -> list[Job]:

@@ -21,3 +21,17 @@ def test_flows_get_equal_costs_even_if_some_never_have_a_backlog():
         queue.serve(1, handle)
 
     assert len(served) == 3 and max(served.values()) - min(served.values()) <= 100
+
+
+def test_a_flow_keeps_its_turn_for_a_quantum():
+    queue, served = FairQueue[str](), []
+
+    def handle(flow: str) -> int:
+        served.append(flow)
+        return 10
+
+    for flow in 4 * "ab":
+        queue.add(flow, flow)
+    queue.serve(100, handle, quantum=25)
+
+    assert "".join(served) == "aaabbbab"
