@@ -12,7 +12,10 @@ from tests.torture.command import torture
 SEEDS = 5
 """Some bugs need a fault to strike at the right moment, so a mutant gets several short runs."""
 
-CALM = "--faults none --minutes 0.04"
+CALM = "--faults none --minutes {minutes}"
+
+FIRST_MINUTES = 0.04
+"""Each further calm run is twice as long, because a busy machine completes few operations."""
 
 MUTANTS = [
     Mutant(
@@ -103,6 +106,10 @@ def test_torture_catches(mutant, tmp_path):
         shutil.copy(module, tree)
     apply_mutant(mutant, tree)
 
-    runs = (torture(tmp_path, f"{mutant.catcher} --seed {seed}", tree) for seed in range(SEEDS))
+    def run(seed):
+        options = mutant.catcher.format(minutes=FIRST_MINUTES * 2**seed)
+        return torture(tmp_path, f"{options} --seed {seed}", tree)
+
+    runs = map(run, range(SEEDS))
 
     assert any(code == 1 and mutant.invariant in result["violations"] for code, result in runs)
