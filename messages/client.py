@@ -328,6 +328,7 @@ class Status(NamedTuple):
     importing: Natural = 0  # 1 while an unfinished import keeps clients out
     key_generation: Natural = 0  # of the cluster key in use
     key_fingerprint: str = ""  # of its newest secret
+    slowness: str = ""  # what has made the node lengthen its timeouts; empty if nothing has
 
 
 class BootstrapRequest(NamedTuple):

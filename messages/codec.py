@@ -23,6 +23,7 @@ from .peer import (
     Membership,
     PeerAddress,
     PeerMessage,
+    Ping,
     PreVote,
     PreVoteReply,
     ReadIndex,
@@ -86,6 +87,7 @@ TAGS: dict[type, int] = {  # part of the wire format: append only, never renumbe
     StoreHeartbeat: 23,
     StoreRemoved: 24,
     RegionNotices: 25,
+    Ping: 26,
 }
 
 

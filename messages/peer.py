@@ -343,6 +343,21 @@ class StoreHeartbeat(NamedTuple):
     idle_regions: bytes  # each region's ID, term and commit index, as 64-bit integers
 
 
+class Ping(NamedTuple):
+    """Measures the round trip to another node, and tells it how slow the sender is.
+
+    All times are in ticks. A reply repeats the `sent_at` of the request.
+    """
+
+    group: int
+    source: int
+    target: int
+    is_reply: bool
+    sent_at: int
+    write_ticks: int  # how long a log write takes
+    pause_ticks: int  # how late the node wakes up
+
+
 class StoreRemoved(NamedTuple):
     """Tells a node that it has been removed from the cluster, in reply to its `StoreHeartbeat`."""
 
@@ -395,5 +410,8 @@ ServerMessage = (
 )
 """Any message that another node sends to a KVServer."""
 
-PeerMessage = Message | ServerMessage | PeerAddress | StoreHeartbeat
+StoreMessage = PeerAddress | StoreHeartbeat | Ping
+"""Any message that is for a node as a whole, and is handled by its Raft actor."""
+
+PeerMessage = Message | ServerMessage | StoreMessage
 """Any message between the members of a running cluster."""

@@ -13,6 +13,7 @@ paper and "thesis §4.3" to Ongaro's dissertation. docs/papermap.md maps both to
     transfer     leadership transfer
     reads        ReadIndex and lease reads
     membership   single-server changes and joint consensus
+    timeouts     how timeouts grow while servers or links are slow
     invariants   assertions that run after every event
     state/       the Raft record, the log, follower progress and quorum arithmetic
 

@@ -6,7 +6,7 @@
     output    ready
     feedback  persisted, applied, state_saved, unreachable,
               snapshot_sent, snapshot_failed, snapshot_staged, snapshot_refused
-    settings  set_log_trailing_bytes
+    settings  set_delays, set_log_trailing_bytes
 
 In each turn of its loop, a driver must:
 
@@ -48,7 +48,7 @@ from ..messages.peer import (
     TimeoutNow,
     TransferLeader,
 )
-from . import election, membership, reads, replication, snapshot, transfer
+from . import election, membership, reads, replication, snapshot, timeouts, transfer
 from .election import campaign, forget_leader
 from .invariants import check
 from .membership import Action, Change, propose_membership
@@ -66,6 +66,7 @@ from .state.log import Log
 from .state.progress import ProgressState
 from .state.record import (
     LEADER,
+    Delays,
     PersistentState,
     ProposedAt,
     Raft,
@@ -93,6 +94,7 @@ __all__ = [
     "read",
     "ready",
     "reset_election_timer",
+    "set_delays",
     "set_log_trailing_bytes",
     "snapshot_failed",
     "snapshot_refused",
@@ -214,6 +216,7 @@ def tick(raft: Raft) -> None:
     raft.clock += 1
     if raft.writing is not None:
         raft.write_elapsed += 1
+        raft.write_overtaken += raft.commit_index > raft.log.stable_index
     election.on_tick(raft)
 
 
@@ -245,6 +248,11 @@ def unreachable(raft: Raft, peer: int) -> None:
     progress = raft.progress.get(peer)
     if progress and progress.state is ProgressState.REPLICATE:
         progress.become_probe()
+
+
+def set_delays(raft: Raft, delays: Delays) -> None:
+    """Report how long messages and writes currently take, so that the timeouts allow for it."""
+    raft.delays = delays
 
 
 def set_log_trailing_bytes(raft: Raft, size: int) -> None:
@@ -330,7 +338,7 @@ def _is_disruptive(raft: Raft, message: RequestVote | PreVote) -> bool:
 
 def _step_down_reason(raft: Raft, message: Message) -> RoleChangeReason:
     """Choose the reason to report when a higher term forces this server to step down."""
-    if raft.write_elapsed >= raft.config.disk_stall_ticks_max:
+    if raft.write_elapsed >= timeouts.disk_stall(raft):
         return RoleChangeReason(RoleChangeCause.DISK_STALLED, raft.write_elapsed)
     if raft.transferee != NOBODY:
         return RoleChangeReason(RoleChangeCause.TRANSFERRED, server=raft.transferee)
@@ -360,4 +368,5 @@ def _on_leader_contact(raft: Raft, leader: int) -> None:
     if raft.role is not Role.FOLLOWER or raft.leader_id != leader:
         become_follower(raft, raft.current_term, leader)
     raft.election_elapsed = 0
+    raft.awaits_election = False
     raft.no_vote_before = raft.clock + raft.config.election_ticks_min

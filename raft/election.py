@@ -10,7 +10,7 @@ majority. Two optional extensions keep a network partition from causing needless
 """
 
 from ..messages.peer import NOBODY, PreVote, PreVoteReply, RequestVote, RequestVoteReply, TimeoutNow
-from . import membership, reads, snapshot, transfer
+from . import membership, reads, snapshot, timeouts, transfer
 from .roles import become_candidate, become_leader, become_pre_candidate, reset_to_follower
 from .state.quorum import VoteResult, joint_vote_result
 from .state.record import Raft, Refusal, Role, RoleChangeCause, RoleChangeReason, header, send
@@ -28,10 +28,11 @@ def on_tick(raft: Raft) -> None:
     else:
         if raft.forwarded:
             reads.expire(raft)
-        if raft.election_elapsed >= raft.election_timeout:
+        if raft.election_elapsed >= timeouts.election_timeout(raft):
             raft.role_change_reason = RoleChangeReason(
                 RoleChangeCause.ELECTION_TIMEOUT, raft.election_elapsed
             )
+            raft.awaits_election = False
             reset_to_follower(raft)
             campaign(raft)
 
@@ -84,8 +85,17 @@ def on_pre_vote(raft: Raft, message: PreVote) -> None:
     """Tell a pre-candidate whether it could get this server's vote (thesis §9.6).
 
     The reply is not a promise: no vote is recorded, and the election timer keeps running.
+
+    The exception is when disks are slow. The candidate's RequestVote then leaves long after its
+    PreVote, and a server that campaigned meanwhile would split the vote. So this server waits for
+    the candidate, but only once per term, in case the candidate cannot receive the reply.
     """
     granted = raft.role is not Role.LEADER and _is_up_to_date(raft, message)
+    has_slow_disks = raft.delays.own_write or raft.delays.quorum_write
+    if granted and has_slow_disks and raft.deferred_term < raft.current_term:
+        raft.deferred_term = raft.current_term
+        raft.awaits_election = True
+        raft.election_elapsed = 0
     send(raft, PreVoteReply(*header(raft, message.source), granted))
 
 
@@ -164,17 +174,15 @@ def _tick_leader(raft: Raft) -> None:
     transfer.on_tick(raft)
     membership.leave_joint(raft)  # retry, in case a leadership transfer postponed it
     snapshot.on_tick(raft)
-    if raft.election_elapsed >= raft.config.election_ticks_max:
+    if raft.election_elapsed >= (timeout := timeouts.quorum_timeout(raft)):
         raft.election_elapsed = 0
         # Called even without check_quorum, because it also resets recent_active.
         quorum_active = _is_quorum_active(raft)
         if raft.config.check_quorum and not quorum_active:
-            raft.role_change_reason = RoleChangeReason(
-                RoleChangeCause.QUORUM_LOST, raft.config.election_ticks_max
-            )
+            raft.role_change_reason = RoleChangeReason(RoleChangeCause.QUORUM_LOST, timeout)
             reset_to_follower(raft)
             return
-    if raft.write_elapsed >= raft.config.disk_stall_ticks_max and _handle_disk_stall(raft):
+    if _disk_delays_group(raft) and _handle_disk_stall(raft):
         return
     raft.heartbeat_elapsed += 1
     if raft.heartbeat_elapsed >= raft.config.heartbeat_ticks:
@@ -183,18 +191,35 @@ def _tick_leader(raft: Raft) -> None:
         transfer.try_timeout_now(raft)
 
 
+def _disk_delays_group(raft: Raft) -> bool:
+    """Return whether this leader's disk has stalled, and another leader would do better.
+
+    That is certain if the followers have long since committed entries without this server.
+    If they have not, they may be just as slow, or too few. But they may also be cut off only from
+    this server, so after a very long stall it is enough that one of them has a working disk.
+    """
+    stall = timeouts.disk_stall(raft)
+    if raft.write_elapsed < stall:
+        return False
+    if raft.write_overtaken >= stall // 2:
+        return True
+    successor = raft.progress.get(transfer.best_successor(raft))
+    is_ahead = successor is not None and successor.match_index > raft.log.stable_index
+    return is_ahead and raft.write_elapsed >= raft.config.delay_ticks_max
+
+
 def _handle_disk_stall(raft: Raft) -> bool:
-    """Give up leadership if this leader's disk writes have stalled.
+    """Give up leadership because this leader's disk has stalled.
 
     The leader first tries a leadership transfer. If the stall continues, the leader steps down.
 
     Returns:
         True if this server stepped down.
     """
-    deadline = raft.config.disk_stall_ticks_max + raft.config.transfer_ticks_max
+    deadline = timeouts.disk_stall(raft) + raft.config.transfer_ticks_max
     if raft.write_elapsed >= deadline:
         raft.role_change_reason = RoleChangeReason(RoleChangeCause.DISK_STALLED, raft.write_elapsed)
-        reset_to_follower(raft)  # even without a successor
+        reset_to_follower(raft)
         return True
     if not raft.transferee:
         successor = transfer.best_successor(raft)
@@ -232,7 +257,7 @@ def _may_campaign(raft: Raft) -> bool:
     """
     if not membership.is_promotable(raft) or membership.has_unapplied_change(raft):
         return False
-    stalled = raft.write_elapsed >= raft.config.disk_stall_ticks_max
+    stalled = raft.write_elapsed >= timeouts.disk_stall(raft)
     installing = raft.receiving is not None and raft.receiving.verified
     return not stalled and not installing
 

@@ -9,6 +9,7 @@ reply cannot confirm a newer read.
 from collections.abc import Iterable
 
 from ..messages.peer import NOBODY, Heartbeat, HeartbeatReply, ReadIndex, ReadIndexReply
+from . import timeouts
 from .state.quorum import joint_committed_index
 from .state.record import ForwardedReads, Raft, ReadRound, ReadState, Refusal, Role, header, send
 
@@ -142,7 +143,7 @@ def on_read_index_reply(raft: Raft, message: ReadIndexReply) -> None:
 
 def expire(raft: Raft) -> None:
     """Fail the forwarded reads that the leader has not answered within an election timeout."""
-    cutoff = raft.clock - raft.config.election_ticks_max
+    cutoff = raft.clock - timeouts.for_writes(raft, raft.config.election_ticks_max)
     for read_id in [
         read_id for read_id, request in raft.forwarded.items() if request.sent_at <= cutoff
     ]:

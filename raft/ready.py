@@ -55,7 +55,7 @@ def persisted(raft: Raft, write: Write) -> None:
     """
     assert raft.writing is write
     raft.writing = None
-    raft.write_elapsed = 0
+    raft.write_elapsed = raft.write_overtaken = 0
     raft.durable_term = write.hard_state.current_term
     raft.durable_vote = write.hard_state.voted_for
     if write.base is not None:

@@ -29,6 +29,7 @@ def become_follower(raft: Raft, term: int, leader_id: int) -> None:
     if term > raft.current_term:
         raft.current_term = term
         raft.voted_for = NOBODY
+        raft.awaits_election = True
     _become(raft, Role.FOLLOWER, leader_id)
     if keep_timer:
         # A higher term alone does not reset a follower's election timer (§5.2). If it did, a
@@ -55,6 +56,7 @@ def become_candidate(raft: Raft) -> None:
     """
     raft.current_term += 1
     raft.voted_for = raft.server_id
+    raft.awaits_election = True
     _become(raft, Role.CANDIDATE, NOBODY)
     raft.votes = {}
 
@@ -66,6 +68,7 @@ def become_leader(raft: Raft) -> None:
     """
     assert raft.voted_for == raft.server_id and raft.hard_state_is_durable
     _become(raft, Role.LEADER, raft.server_id)
+    raft.awaits_election = False
     for server in raft.membership.servers() | {raft.server_id}:
         raft.progress[server] = Progress(raft.log.last_index + 1)
     raft.progress[raft.server_id].match_index = raft.log.stable_index

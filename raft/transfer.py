@@ -6,6 +6,7 @@ timeout. If the transfer takes too long, the leader aborts it and accepts propos
 """
 
 from ..messages.peer import NOBODY, TimeoutNow, TransferLeader
+from . import timeouts
 from .state.record import Raft, Refusal, Role, header, send
 
 
@@ -60,7 +61,7 @@ def on_tick(raft: Raft) -> None:
     if not raft.transferee:
         return
     raft.transfer_elapsed += 1
-    if raft.transfer_elapsed >= raft.config.transfer_ticks_max:
+    if raft.transfer_elapsed >= timeouts.for_writes(raft, raft.config.transfer_ticks_max):
         abort(raft)
 
 

@@ -15,7 +15,7 @@ from struct import Struct
 
 from ..messages.hello import node_of
 from ..messages.peer import SYSTEM_REGION, StoreHeartbeat
-from ..raft import core
+from ..raft import core, timeouts
 from ..raft.state.quorum import VoteResult, joint_vote_result
 from ..raft.state.record import LEADER, Raft
 from .peer import Peer
@@ -126,7 +126,7 @@ class IdleRegions:
         now, config = self._system.clock, self._system.config
         self._heartbeat_at = ticks + config.heartbeat_ticks
         for node, heard_at in list(self._heard_at.items()):
-            if now - heard_at >= config.election_ticks_min:
+            if now - heard_at >= timeouts.for_messages(self._system, config.election_ticks_min):
                 del self._heard_at[node]
                 self._on_store_changed(node, config.election_ticks_min - 1)
         idle_since = now - IDLE_HEARTBEATS * config.heartbeat_ticks

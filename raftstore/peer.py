@@ -8,6 +8,7 @@ snapshot in the state machine before it resets the log.
 from collections.abc import Callable, Container
 from typing import Any, NamedTuple
 
+from ..messages.client import CounterList
 from ..messages.errors import ErrorCode
 from ..messages.hello import node_of
 from ..messages.local import (
@@ -20,7 +21,6 @@ from ..messages.local import (
     DiskSpace,
     InstallState,
     LogStatus,
-    LogStatusRequest,
     LogWritten,
     ProposalRefused,
     Propose,
@@ -45,24 +45,24 @@ from ..messages.peer import (
     SYSTEM_REGION,
     AppendEntries,
     Heartbeat,
-    PeerAddress,
     PeerMessage,
     RegionNotices,
     ServerMessage,
     StateChunk,
     StateHashReply,
     StateHashRequest,
-    StoreHeartbeat,
+    StoreMessage,
     StoreReport,
     SupportedLevel,
 )
-from ..raft import core, transfer
+from ..raft import core, timeouts, transfer
 from ..raft.membership import membership_at
 from ..raft.state.progress import REPLICATE
 from ..raft.state.quorum import VoteResult, joint_vote_result, majority
 from ..raft.state.record import (
     CANDIDATE,
     LEADER,
+    Delays,
     ProposedAt,
     Raft,
     Ready,
@@ -143,6 +143,7 @@ class Peer:
         self._counters = counters
         self._tick_ms = tick_ms
         self._transfer_reason = ""
+        self._slower_nodes: Container[int] = ()
         self._has_ticked = False
         self._missed_ticks = 0  # those beyond the election timeout, which delay the election
         self._desired = DesiredMembers(raft.group, (), ())
@@ -163,7 +164,9 @@ class Peer:
     def would_campaign(self) -> bool:
         """Whether the next tick would start an election."""
         raft = self.raft
-        return raft.role is not LEADER and raft.election_elapsed + 1 >= raft.election_timeout
+        if raft.role is LEADER:
+            return False
+        return raft.election_elapsed + 1 >= timeouts.election_timeout(raft)
 
     def postpones_tick(self, *, has_read_messages: bool) -> bool:
         """Return whether to skip this tick, so that a process pause does not cause an election.
@@ -193,6 +196,11 @@ class Peer:
         if self._placement is not None:
             self._follow_catalog(self._placement)
 
+    def set_pace(self, delays: Delays, slower_nodes: Container[int]) -> None:
+        """Adapt the timeouts, and keep leadership away from nodes with much slower disks."""
+        core.set_delays(self.raft, delays)
+        self._slower_nodes = slower_nodes
+
     def suspend(self) -> None:
         """Prepare for a pause in `tick` calls, during which a follower could fail unnoticed."""
         core.suspend(self.raft)
@@ -214,8 +222,13 @@ class Peer:
         raft, placement = self.raft, self._placement
         if placement is None:
             return True
-        successor = preferred_leader(raft, placement)
+        successor = self._successor(placement)
         return not (next_peer_changes(raft, placement) or node_of(successor) in live_nodes)
+
+    def _successor(self, placement: DesiredPeers) -> int:
+        successor = preferred_leader(self.raft, placement)
+        is_leaving = self.raft.server_id not in placement.voters
+        return successor if is_leaving or node_of(successor) not in self._slower_nodes else NOBODY
 
     def _follow_catalog(self, placement: DesiredPeers) -> None:
         raft = self.raft
@@ -229,7 +242,7 @@ class Peer:
                 core.campaign(raft)
         elif raft.clock % raft.config.heartbeat_ticks == 0 and self._may_change_members:
             change_peers(raft, placement, self.senders.recently_silent())
-            self._transfer_to(preferred_leader(raft, placement))
+            self._transfer_to(self._successor(placement))
 
     def _transfer_to(self, successor: int) -> None:
         raft = self.raft
@@ -251,7 +264,7 @@ class Peer:
         if isinstance(message, ServerMessage):
             self._output.to_server.append(message)
         else:
-            assert not isinstance(message, (PeerAddress, StoreHeartbeat)), "these are for the store"
+            assert not isinstance(message, StoreMessage), "these are for the store"
             core.step(self.raft, message)
 
     def on_local(self, message: ToRaft) -> None:
@@ -399,7 +412,8 @@ class Peer:
         if refusal:
             self._output.to_server.append(ReadIndexResponse(self.region, message.context, None))
 
-    def _on_log_status_request(self, _: LogStatusRequest) -> None:
+    def report_status(self, node_counters: CounterList) -> None:
+        """Answer a `LogStatusRequest`."""
         raft, log = self.raft, self.raft.log
         follower_lag = tuple(
             (f"behind_{node_of(server)}", max(0, log.last_index - progress.match_index))
@@ -407,7 +421,7 @@ class Peer:
             if raft.role is LEADER and server != raft.server_id
         )
         indexes = (raft.commit_index, log.last_index, log.truncated_index)
-        counters = (*self._counters.counters(), *follower_lag)
+        counters = (*node_counters, *follower_lag)
         self._output.to_server.append(LogStatus(self.region, *indexes, counters))
 
     def _on_transfer_leadership(self, message: TransferLeadership) -> None:
@@ -459,7 +473,6 @@ _HANDLERS: dict[type, Callable[[Peer, Any], None]] = {
     Applied: lambda peer, message: core.applied(peer.raft, message.applied_index),
     StateSaved: Peer._on_state_saved,
     ReadIndexRequest: Peer._on_read_index_request,
-    LogStatusRequest: Peer._on_log_status_request,
     TransferLeadership: Peer._on_transfer_leadership,
     DesiredMembers: Peer._on_desired_members,
     DesiredPeers: Peer._on_desired_peers,
@@ -489,7 +502,6 @@ class SenderFilter:
         self.refused = 0  # the number of messages dropped
         self.desired_voters: tuple[int, ...] = ()  # according to the catalog
         self._raft = raft
-        self._silent_ticks_max = SILENT_TIMEOUTS * raft.config.election_ticks_max
         self.leaderless_ticks = 0  # since the server last knew a leader
         self._silent_ticks: dict[int, int] = {}  # follower -> ticks since its last message
         self._unconfirmed: set[int] = set()  # the followers not heard from since a suspension
@@ -521,7 +533,7 @@ class SenderFilter:
 
     def recently_silent(self) -> set[int]:
         """Return the followers not heard from in an election timeout, or since a suspension."""
-        return self._silent_for(self._raft.config.election_ticks_max) | self._unconfirmed
+        return self._silent_for(timeouts.quorum_timeout(self._raft)) | self._unconfirmed
 
     def assume_silent(self) -> None:
         """Count every follower as recently silent until its next message."""
@@ -530,6 +542,10 @@ class SenderFilter:
     def silent_ticks(self, server: int) -> int:
         """Return the ticks since a follower's last message to this leader."""
         return self._silent_ticks.get(server, 0)
+
+    @property
+    def _silent_ticks_max(self) -> int:
+        return SILENT_TIMEOUTS * timeouts.quorum_timeout(self._raft)
 
     def _silent_for(self, limit: int) -> set[int]:
         silent = {server for server, ticks in self._silent_ticks.items() if ticks >= limit}
@@ -583,14 +599,16 @@ class HealthCheck:
             return probe
         if raft.role is not LEADER:
             return Refusal.NOT_LEADER
-        timeout = max(config.election_ticks_max, config.disk_stall_ticks_max)
+        timeout = timeouts.for_writes(
+            raft, max(config.election_ticks_max, config.disk_stall_ticks_max)
+        )
         is_over, voters = raft.clock - self._started_at >= timeout, []
         if raft.last_applied < probe.first_index and not is_over:
             return None  # or the probe could make the proposals exceed `unapplied_bytes_max`
         for server in raft.membership.voters:
             silent = 0 if server == raft.server_id else self._senders.silent_ticks(server)
             is_healthy = raft.progress[server].match_index >= probe.first_index
-            if not (is_healthy or is_over or silent >= config.election_ticks_max):
+            if not (is_healthy or is_over or silent >= timeouts.quorum_timeout(raft)):
                 return None
             voters.append((server, is_healthy))
         return tuple(voters)

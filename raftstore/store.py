@@ -39,14 +39,17 @@ from ..messages.peer import (
     Membership,
     PeerAddress,
     PeerMessage,
+    Ping,
     Snapshot,
     StoreHeartbeat,
+    StoreMessage,
     StoreRemoved,
 )
-from ..raft import core
+from ..raft import core, timeouts
 from ..raft.membership import membership_at
 from ..raft.state.record import LEADER, Raft, Role
 from .idle import IdleRegions
+from .pace import PERIOD_TICKS, Pace
 from .peer import Peer
 from .trace import RARE, MessageTrace, RaftCounters
 
@@ -93,7 +96,7 @@ class Store:
 
     Args:
         rafts: The Raft core of each region that the node hosts, including the system region.
-        tick_ms: The length of a tick. It is used only in log messages.
+        tick_ms: The length of a tick.
         clock_ns: Returns monotonic nanoseconds. It is used only for metrics and the trace.
     """
 
@@ -106,15 +109,18 @@ class Store:
         self.system = self.peers[SYSTEM_REGION]
         self._config = self.system.raft.config
         self._idle = IdleRegions(self.peers)
+        self._pace = Pace(self.system.raft)
         self._by_log = {peer.log_id: peer for peer in self.peers.values()}
         self._logs = PeerLogs()
         self._addresses = AddressBook(self.system.raft, lambda: self._ticks)
         self._space = DiskSpace(has_space=True)
         self._ticks = 0
         self._turn_ticks = 0  # since the last turn
+        self._sleep_ticks = 0  # how many the node was last told that it could sleep through
         self._active = dict(self.peers)  # the peers that have had input since the last turn
         self._elections_due: set[int] = set()  # regions whose next tick starts an election
         self._unknown_region_messages = 0
+        self._pings: list[Ping] = []  # only the latest, if the process was paused
         self._to_peers: list[PeerMessage] = []
         self._to_server: list[ToServer] = []
         self._endpoints: dict[int, str] | None = None
@@ -159,6 +165,8 @@ class Store:
         election waits up to one heartbeat interval longer, so that ZeroMQ has time to deliver the
         messages that arrived during the pause.
         """
+        if self._pace.is_outdated:
+            self._adapt_to_pace()
         due = self._idle.due(self._ticks)
         is_heartbeat = len(self.peers) > 1 and not self._idle.ticks_until_heartbeat(self._ticks)
         is_behind = len(self.peers) > 1 and self._turn_ticks > self._late_ticks_max()
@@ -177,6 +185,8 @@ class Store:
         self._turn_ticks += 1
         if self._ticks % JOIN_TICKS == 0:
             self._requests_join = self._space.has_space and not self.system.is_voter
+        if self._ticks % PERIOD_TICKS == 0:
+            self._pings = self._pace.tick(self._ticks, self.servers()) or self._pings
         if self._ticks % ANNOUNCE_TICKS == 0:
             self._endpoints = self._addresses.endpoints()
             self._to_peers += self._addresses.announcements()
@@ -185,7 +195,9 @@ class Store:
         """Return how many ticks the node can sleep through, provided that no message arrives."""
         ticks = min(map(idle_ticks, map(_RAFT, self._idle.awake.values())))
         if len(self.peers) > 1:
-            return min(ticks, self._idle.ticks_until_heartbeat(self._ticks), self._late_ticks_max())
+            until_heartbeat = self._idle.ticks_until_heartbeat(self._ticks)
+            ticks = min(ticks, until_heartbeat, self._late_ticks_max())
+        self._sleep_ticks = ticks
         return ticks
 
     def on_remote(self, messages: Sequence[PeerMessage]) -> None:
@@ -198,12 +210,12 @@ class Store:
             if message.group != SYSTEM_REGION:
                 self._on_region_message(message)
             elif type(message) is PeerAddress:
-                if system.senders.admit(message.source):
-                    self._addresses.on_announcement(message)
-                elif self._is_removed(message.source):
-                    self._addresses.on_removed_announcement(message)
+                self._on_announcement(message)
             elif type(message) is StoreHeartbeat:
                 self._on_store_heartbeat(message)
+            elif type(message) is Ping:
+                if self.is_member(message.source):
+                    self._to_peers += self._pace.on_ping(message, self._ticks)
             else:
                 system.on_remote(message)
                 # Only a heartbeat with a read round gets a reply, which ours can accompany.
@@ -247,6 +259,9 @@ class Store:
         """Return the messages to send. Call this after handling all pending ticks and messages."""
         to_writer = self._logs.take_deletions() if self._logs.stopping else []
         to_peers, self._to_peers = self._to_peers, []
+        if self._pings:
+            to_peers += [ping._replace(sent_at=self._ticks) for ping in self._pings]
+            self._pings = []
         to_server, self._to_server = self._to_server, []
         for region, peer in self._active.items():
             for_peers, for_server, for_writer = peer.turn()
@@ -285,7 +300,13 @@ class Store:
     def _late_ticks_max(self) -> int:
         return max(0, TURN_TICKS_MAX // len(self._idle.awake) - 1)
 
+    def _adapt_to_pace(self) -> None:
+        peers, slower_nodes = self.peers.values(), self._pace.slower_nodes()
+        for peer, delays in zip(peers, self._pace.update(list(map(_RAFT, peers))), strict=True):
+            peer.set_pace(delays, slower_nodes)
+
     def _after_ticks(self) -> None:
+        self._pace.on_pause(self._turn_ticks - 1 - self._sleep_ticks)
         self._turn_ticks = 0
         for region, trace in self._traces.items():
             trace.members.on_tick(self.peers[region].raft, self.peers[region].senders.silent_ticks)
@@ -310,6 +331,12 @@ class Store:
         committed = membership_at(self.system.raft, self.system.raft.commit_index)
         return server in committed.removed and server not in committed.outgoing
 
+    def _on_announcement(self, message: PeerAddress) -> None:
+        if self.system.senders.admit(message.source):
+            self._addresses.on_announcement(message)
+        elif self._is_removed(message.source):
+            self._addresses.on_removed_announcement(message)
+
     def _on_store_heartbeat(self, message: StoreHeartbeat) -> None:
         if self._is_removed(message.source):
             # No leader replicates to it any more, so it would keep serving its outdated regions.
@@ -319,7 +346,7 @@ class Store:
 
     def _on_region_message(self, message: PeerMessage) -> None:
         peer = self.peers.get(message.group)
-        is_for_store = isinstance(message, PeerAddress | StoreHeartbeat)
+        is_for_store = isinstance(message, StoreMessage)
         if peer is None or message.target != peer.raft.server_id or is_for_store:
             self._unknown_region_messages += 1
             return
@@ -352,6 +379,7 @@ class Store:
         self._by_log[server] = peer
         self._idle.wake(peer)
         self._limit_logs()
+        peer.set_pace(self.system.raft.delays, ())  # until the next update
         if campaigns:
             peer.campaign_early()
 
@@ -381,10 +409,16 @@ class Store:
         if kind is Propose:
             peer.propose(message, self._space)
             return
-        peer.on_local(message)
+        if kind is LogStatusRequest:
+            peer.report_status((*self.counters.counters(), *self._pace.counters(self._tick_ms)))
+            return
         if kind is LogWritten:
+            # The first includes the wait for earlier writes, and the second any skipped ticks.
+            ticks = max(peer.raft.write_elapsed, message.duration_ns // (self._tick_ms * 1_000_000))
+            self._pace.on_write(ticks)
             self.counters.on_written(self._clock_ns(), message.region, message.duration_ns)
-        elif kind is DesiredMembers and peer is self.system:
+        peer.on_local(message)
+        if kind is DesiredMembers and peer is self.system:
             self._addresses.on_desired_members(message)
             self._endpoints = self._addresses.endpoints()
 
@@ -539,7 +573,7 @@ def idle_ticks(raft: Raft) -> int:
     if raft.role is Role.FOLLOWER and not raft.forwarded and not raft.reads_to_forward:
         # Wake one tick early, or `Store.tick` would mistake the sleep for a process pause, and
         # postpone the election.
-        return max(0, raft.election_timeout - raft.election_elapsed - 2)
+        return max(0, timeouts.election_timeout(raft) - raft.election_elapsed - 2)
     return 0
 
 
@@ -559,4 +593,4 @@ def _ticks_until_heartbeat(raft: Raft) -> int:
     """Return the ticks until the leader sends heartbeats or checks its quorum."""
     config = raft.config
     heartbeat = config.heartbeat_ticks - raft.heartbeat_elapsed
-    return min(heartbeat, config.election_ticks_max - raft.election_elapsed)
+    return min(heartbeat, timeouts.quorum_timeout(raft) - raft.election_elapsed)

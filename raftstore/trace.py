@@ -38,6 +38,7 @@ from ..messages.peer import (
     RequestVoteReply,
     TimeoutNow,
 )
+from ..raft import timeouts
 from ..raft.state.log import Log, entry_bytes
 from ..raft.state.record import Raft, Role
 
@@ -83,7 +84,9 @@ class MemberTimes:
             self._on_membership(raft.membership)
         if raft.role is Role.LEADER:
             for server, progress in raft.progress.items():
-                if silent_ticks(server) < raft.config.election_ticks_min:
+                if silent_ticks(server) < timeouts.for_messages(
+                    raft, raft.config.election_ticks_min
+                ):
                     if self._lost and progress.recent_active:
                         self._lost.pop(node_of(server), None)
                 elif progress.match_index and server != raft.server_id:  # it failed in this term
@@ -266,7 +269,7 @@ def _timeout_permille(raft: Raft) -> int:
     """
     if raft.role is Role.LEADER or not raft.election_timeout:
         return 1000
-    return max(0, 1000 - 1000 * raft.election_elapsed // raft.election_timeout)
+    return max(0, 1000 - 1000 * raft.election_elapsed // timeouts.election_timeout(raft))
 
 
 def _terms(log: Log) -> tuple[TraceRow, ...]:

@@ -43,6 +43,12 @@ JOINING = "the node is catching up with the cluster and does not vote yet"
 JOINING_DISK_FULL = "the node cannot catch up with the cluster, because its disk is full"
 REMOVED = "the node was removed from the cluster; stop it and delete its data"
 
+SLOWNESS = {
+    "slow_disk_ms": "slow disk (a write takes {:,} ms)",
+    "slow_cpu_ms": "starved of CPU (it pauses for {:,} ms)",
+    "slow_network_ms": "slow network (a round trip takes {:,} ms)",
+}
+
 INITIAL_MEMBER = MemberAddress("", "", "")
 """A placeholder address for an initial member whose real address is only in config.yaml."""
 
@@ -252,6 +258,9 @@ class AdminService:
             importing=catalog.backups.is_importing,
             key_generation=info.key_generation,
             key_fingerprint=info.key_fingerprint,
+            slowness="; ".join(
+                SLOWNESS[name].format(ms) for name, ms in log.counters if name in SLOWNESS and ms
+            ),
         )
 
     def _changing_members(self) -> list[tuple[str, int]]:

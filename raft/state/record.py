@@ -88,7 +88,8 @@ class RaftConfig(NamedTuple):
     log_behind_bytes_max: int = 134_217_728  # a follower further behind than this gets a snapshot
     promote_lag_entries_max: int = 1_000  # a learner further behind than this cannot be promoted
     transfer_ticks_max: int = 30  # timeout for a leadership transfer
-    disk_stall_ticks_max: int = 100  # a leader whose write takes longer transfers leadership
+    disk_stall_ticks_max: int = 100  # a leader whose write takes longer gives way to faster servers
+    delay_ticks_max: int = 1_000  # how much slow messages, or slow disks, may lengthen a timeout
     pre_vote: bool = True  # check that an election can be won before raising the term
     check_quorum: bool = True  # a leader that loses contact with a majority steps down
     lease_reads: bool = False  # allow reads that rely on bounded clock drift
@@ -115,6 +116,17 @@ class RaftConfig(NamedTuple):
         the allowed clock drift.
         """
         return (self.election_ticks_min - 2) * (100 - self.lease_drift_percent) // 100
+
+
+class Delays(NamedTuple):
+    """How many ticks things currently take, as measured by the driver. 0 means negligible."""
+
+    round_trip: int = 0  # to the leader and to a quorum, including the pauses of both ends
+    own_write: int = 0
+    quorum_write: int = 0  # on the other servers that this one needs for a quorum
+
+
+NO_DELAYS = Delays()
 
 
 class PersistentState(NamedTuple):
@@ -292,7 +304,10 @@ class Raft:
     # time, in ticks
     clock: int = 0
     election_elapsed: int = 0
-    election_timeout: int = 0
+    election_timeout: int = 0  # before timeouts.py lengthens it
+    delays: Delays = NO_DELAYS
+    awaits_election: bool = False  # an election has begun, and has not timed out here yet
+    deferred_term: int = -1  # the last term in which a pre-vote restarted the election timer
     heartbeat_elapsed: int = 0
     no_vote_before: int = 0  # until this tick, a leader's lease may rely on us not voting
     # transfer.py
@@ -321,6 +336,7 @@ class Raft:
     writing_last: int = 0  # the last entry of that write that has not since been truncated
     write_number: int = 0
     write_elapsed: int = 0  # ticks since that write was issued
+    write_overtaken: int = 0  # those of them in which the group had committed more than we stored
     outbox: list[Message] = field(default_factory=list)
     # Messages that wait for the next write, keyed by (message type, target).
     after_write: dict[tuple[type, int], Message] = field(default_factory=dict)

@@ -20,7 +20,6 @@ from ...messages.peer import (
     AppendEntriesReply,
     Entry,
     Membership,
-    PeerAddress,
     PeerMessage,
     PreVote,
     PreVoteReply,
@@ -28,11 +27,11 @@ from ...messages.peer import (
     RequestVoteReply,
     ServerMessage,
     Snapshot,
-    StoreHeartbeat,
+    StoreMessage,
 )
 from ..nodes.disk import EMPTY_BASE, LogDisk
 
-WITHOUT_PROMISES = PreVote | PreVoteReply | ServerMessage | PeerAddress | StoreHeartbeat
+WITHOUT_PROMISES = PreVote | PreVoteReply | ServerMessage | StoreMessage
 """The message types that may be sent before the sender's term, vote or entries are durable."""
 
 

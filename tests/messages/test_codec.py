@@ -41,6 +41,7 @@ from kvorum.messages.peer import (
     Membership,
     PeerAddress,
     PeerMessage,
+    Ping,
     PreVote,
     PreVoteReply,
     ReadIndex,
@@ -98,6 +99,7 @@ GOLDEN: list[tuple[PeerMessage, str]] = [
     (StoreHeartbeat(0, 1, 2, b"a"), "9517000102 c40161"),
     (StoreRemoved(0, 1, 2), "9418000102"),
     (RegionNotices(0, 1, 2, b"a"), "9519000102 c40161"),
+    (Ping(0, 1, 2, True, 3, 4, 5), "981a000102 c3 030405"),
 ]
 MESSAGES = [message for message, _ in GOLDEN]
 

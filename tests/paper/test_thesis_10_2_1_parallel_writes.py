@@ -159,6 +159,7 @@ def test_leader_whose_disk_stalls_transfers_leadership():
     leader = Server(1).lead().acked_by(2, 3)
     leader.disk_paused = True
     leader.call(propose, [b"x"])
+    leader.acked_by(2, 3).call(propose, [b"y"])
 
     leader.tick(PAPER.disk_stall_ticks_max - 1)
     leader.acked_by(3)  # only server 3 is up to date
@@ -174,6 +175,7 @@ def test_leader_whose_disk_stalls_steps_down_without_a_successor():
     leader = Server(1).lead().acked_by(2, 3)
     leader.disk_paused = True
     leader.call(propose, [b"x"])
+    leader.acked_by(2, 3)
 
     leader.tick(PAPER.disk_stall_ticks_max + PAPER.transfer_ticks_max)
     role_after_timeout = leader.raft.role

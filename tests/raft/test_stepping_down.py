@@ -1,5 +1,7 @@
 """Tests for when a leader steps down, and when followers may stop following it."""
 
+import pytest
+
 from kvorum.messages.peer import (
     NOBODY,
     AppendEntries,
@@ -12,7 +14,7 @@ from kvorum.messages.peer import (
 from kvorum.raft import core
 from kvorum.raft.core import Action, Change
 from kvorum.raft.election import campaign
-from kvorum.raft.state.record import RaftConfig, Refusal, Role
+from kvorum.raft.state.record import Delays, RaftConfig, Refusal, Role
 from tests.network import PAPER, Network, Server
 from tests.raft.test_membership import entry
 
@@ -110,36 +112,62 @@ def test_rejoining_server_does_not_disrupt_the_leader_with_pre_vote():
 # Stalled disks.
 
 
-def test_leader_whose_disk_stalls_transfers_leadership():
-    """Otherwise its heartbeats would prevent an election while it cannot write."""
-    leader = Server(1, config=DEFAULTS._replace(disk_stall_ticks_max=10)).lead()
-    leader.acked_by(2, 3).disk_paused = True
-    leader.call(core.propose, (b"x",))
-    leader.acked_by(2)
-    leader.sent(TimeoutNow)
-
-    leader.tick(10)
-
-    assert {message.target for message in leader.sent(TimeoutNow)} == {2}, "S2 has the longest log"
-    leader.tick()
-    assert leader.raft.transferee == 2, "the transfer does not restart at every tick"
-    assert leader.raft.transfer_elapsed == 1
-
-
-def test_leader_whose_disk_stalls_steps_down_without_a_successor():
-    """Once its heartbeats stop, other servers can elect a leader."""
-    config = PAPER._replace(disk_stall_ticks_max=10, transfer_ticks_max=20)
-    leader = Server(1, voters=(1,), config=config).lead()
+def stalled_leader(*acknowledging: int, voters=(1, 2, 3)):
+    """Return a leader whose own write of an entry hangs, while some followers have stored it."""
+    leader = Server(1, voters=voters).lead().acked_by(*voters[1:])
     leader.disk_paused = True
     leader.call(core.propose, (b"x",))
+    return leader.acked_by(*acknowledging)
 
-    leader.tick(29)
-    assert leader.raft.leader_id == 1
 
-    leader.tick()
-    assert (leader.raft.role, leader.raft.leader_id) == (Role.FOLLOWER, NOBODY)
-    leader.tick(100)
-    assert leader.raft.current_term == 1, "no campaign until the write completes"
+def test_transfer_from_a_stalled_leader_does_not_restart_at_every_tick():
+    leader = stalled_leader(2, 3)
+
+    for _ in range(PAPER.disk_stall_ticks_max + 1):
+        leader.confirmed_by(2).tick()
+
+    assert (leader.raft.transferee, leader.raft.transfer_elapsed) == (2, 1)
+
+
+@pytest.mark.parametrize("voters", [(1,), (1, 2, 3)])
+def test_stalled_leader_stays_while_no_other_disk_works(voters):
+    """It can still serve reads, and nobody could be elected."""
+    leader = stalled_leader(voters=voters)
+
+    leader.tick(2 * PAPER.delay_ticks_max)
+
+    assert leader.raft.role is Role.LEADER and not leader.sent(TimeoutNow)
+
+
+def test_stalled_leader_stays_if_its_followers_were_hardly_faster():
+    leader = stalled_leader()
+    leader.tick(PAPER.disk_stall_ticks_max - 10)
+
+    leader.acked_by(2, 3).tick(40)
+
+    assert not leader.sent(TimeoutNow)
+
+
+def test_stalled_leader_stays_if_the_other_disks_are_known_to_be_as_slow():
+    """Under load, the followers may have started the same write much earlier."""
+    leader = stalled_leader(2, 3)
+    leader.call(core.set_delays, Delays(0, 150, 150))
+
+    leader.tick(250)
+
+    assert not leader.sent(TimeoutNow)
+
+
+def test_stalled_leader_gives_way_at_last_to_a_follower_that_may_reach_a_quorum():
+    """Server 3 may be cut off from the leader alone."""
+    leader = stalled_leader(2)
+    for _ in range(PAPER.delay_ticks_max - 1):
+        leader.confirmed_by(2).tick()
+    assert leader.raft.role is Role.LEADER and not leader.sent(TimeoutNow)
+
+    leader.confirmed_by(2).tick()
+
+    assert leader.raft.role is Role.FOLLOWER
 
 
 # TimeoutNow, forget_leader and leases.

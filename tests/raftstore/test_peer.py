@@ -15,7 +15,6 @@ from kvorum.messages.local import (
     DiskSpace,
     InstallState,
     LogStatus,
-    LogStatusRequest,
     LogWritten,
     ProposalRefused,
     Propose,
@@ -61,7 +60,6 @@ from kvorum.raftstore.trace import RaftCounters
 CONFIG = RaftConfig(log_trailing_entries=0)
 HAS_SPACE = DiskSpace(has_space=True)
 THREE = Membership((1, 2, 3))
-ZERO_COUNTERS = RaftCounters().counters()
 
 
 def new_peer(voters=(1,), entries=(), applied=0):
@@ -336,16 +334,16 @@ def test_a_read_index_request_is_refused_without_a_leader(leader):
 
 
 def test_log_status_reports_the_log_indexes(leader):
-    leader.on_local(LogStatusRequest(SYSTEM_REGION))
+    leader.report_status((("turns", 7),))
 
-    assert leader.turn().to_server == [LogStatus(SYSTEM_REGION, 1, 1, 0, ZERO_COUNTERS)]
+    assert leader.turn().to_server == [LogStatus(SYSTEM_REGION, 1, 1, 0, (("turns", 7),))]
 
 
 def test_a_leader_reports_each_followers_lag(leader):
     leader.propose(Propose(SYSTEM_REGION, 7, b"batch"), HAS_SPACE)
     settle(leader)
     leader.raft.progress[2] = Progress(next_index=3, match_index=1)
-    leader.on_local(LogStatusRequest(SYSTEM_REGION))
+    leader.report_status(())
 
     assert leader.turn().to_server[-1].counters[-1] == ("behind_2", 1)
 
@@ -395,10 +393,11 @@ def test_a_role_change_reports_its_reason():
     elect(stalled)
     stalled.propose(Propose(SYSTEM_REGION, 1, b"x"), HAS_SPACE)
     stalled.turn()  # its write never completes
+    term, last = stalled.raft.current_term, stalled.raft.log.last_index
     while stalled.raft.role is Role.LEADER:
         stalled.tick()
         for follower in 2, 3:
-            stalled.on_remote(HeartbeatReply(0, follower, 1, stalled.raft.current_term, 0))
+            stalled.on_remote(AppendEntriesReply(0, follower, 1, term, True, last, 0, 0))
     assert reasons(stalled.turn()) == ["disk write stalled for 1300 ms"]
 
 

@@ -57,7 +57,15 @@ LIBRARY_USERS = {
 
 RAFT_LAYERS = [
     *("core", "ready", "election", "replication", "snapshot", "roles", "transfer", "reads"),
-    *("membership", "invariants", "state.record", "state.progress", "state.log", "state.quorum"),
+    *(
+        "membership",
+        "timeouts",
+        "invariants",
+        "state.record",
+        "state.progress",
+        "state.log",
+        "state.quorum",
+    ),
 ]
 """The modules of raft/. Each imports only those after it."""
 

@@ -1,0 +1,180 @@
+"""Measures how slow the nodes and the links between them are, for raft/timeouts.py.
+
+Each node times its own log writes and how late it wakes up. It pings the others, which gives the
+round trip and tells them its own figures. Only what completes is measured, so a partition or a
+crashed node does not look like slowness.
+"""
+
+from collections import deque
+from collections.abc import Mapping
+from typing import NamedTuple
+
+from ..messages.client import CounterList
+from ..messages.hello import node_of
+from ..messages.peer import SYSTEM_REGION, Ping
+from ..raft.state.quorum import majority
+from ..raft.state.record import NO_DELAYS, Delays, Raft
+from ..raft.timeouts import MARGIN
+
+PERIOD_TICKS, PERIODS = 50, 30
+"""Measurements are kept for PERIODS periods of PERIOD_TICKS each, 15 s in production."""
+
+LASTING_PERIODS = 3
+"""A delay counts once it has occurred in this many periods. One outage is not slowness."""
+
+HEALTHY_PING_PERIODS = 4
+"""How rarely a node pings while it has a leader and has seen no delay."""
+
+
+class Samples:
+    """The longest duration in each of the recent periods, in ticks."""
+
+    def __init__(self) -> None:
+        self._peaks = deque([0] * PERIODS, PERIODS)
+
+    def __bool__(self) -> bool:
+        return any(self._peaks)
+
+    @property
+    def lasting(self) -> int:
+        """The longest duration that was reached in `LASTING_PERIODS` periods."""
+        return sorted(self._peaks)[-LASTING_PERIODS]
+
+    def add(self, ticks: int) -> None:
+        self._peaks[-1] = max(self._peaks[-1], ticks)
+
+    def next_period(self) -> None:
+        self._peaks.append(0)
+
+
+class Neighbor(NamedTuple):
+    """What is known about another node."""
+
+    round_trips: Samples
+    write: int = 0
+    pause: int = 0
+    replied_at: int = 0
+
+
+class Pace:
+    """One node's measurements, from which it derives the `Delays` of each of its Raft groups.
+
+    Args:
+        system: The system region's Raft core.
+    """
+
+    def __init__(self, system: Raft) -> None:
+        self._system = system
+        self._negligible = system.config.election_ticks_min // 5  # an election has five such steps
+        self._now = 0
+        self._writes, self._pauses = Samples(), Samples()
+        self._last_write = 0
+        self._neighbors: dict[int, Neighbor] = {}  # by node
+        self._is_slow = False  # some measurement is not negligible
+        self.is_outdated = False  # `update` has work to do
+
+    def tick(self, now: int, servers: Mapping[int, int]) -> list[Ping]:
+        """Start a new period, and return the pings to send. `servers` maps nodes to server IDs."""
+        self._now = now
+        self._neighbors = {node: each for node, each in self._neighbors.items() if node in servers}
+        neighbors = self._neighbors.values()
+        windows = self._writes, self._pauses, *(each.round_trips for each in neighbors)
+        for window in windows:
+            window.next_period()
+        if not self._writes:
+            self._last_write = 0
+        self.is_outdated |= self._is_slow
+        self._is_slow = any(windows) or any(each.write or each.pause for each in neighbors)
+        is_healthy = self._system.leader_id and not self._is_slow
+        if is_healthy and now % (HEALTHY_PING_PERIODS * PERIOD_TICKS):
+            return []
+        others = sorted(set(servers.values()) - {self._system.server_id})
+        return [self._ping(server, now, is_reply=False) for server in others]
+
+    def on_write(self, ticks: int) -> None:
+        """Record how long a log write took."""
+        if ticks > self._negligible or self._last_write:
+            self._last_write = self._record(self._writes, ticks)
+            self.is_outdated = True
+
+    def on_pause(self, ticks: int) -> None:
+        """Record that the node woke up this much later than it meant to."""
+        self._record(self._pauses, ticks)
+
+    def on_ping(self, ping: Ping, now: int) -> list[Ping]:
+        """Record a member's figures, and return the reply if it asks for one."""
+        node = node_of(ping.source)
+        before = self._neighbors.get(node) or Neighbor(Samples())
+        after = before._replace(write=ping.write_ticks, pause=ping.pause_ticks)
+        self.is_outdated |= after != before
+        if ping.is_reply:
+            self._record(after.round_trips, now - ping.sent_at)
+            after = after._replace(replied_at=now)
+        self._neighbors[node] = after
+        return [] if ping.is_reply else [self._ping(ping.source, ping.sent_at, is_reply=True)]
+
+    def update(self, rafts: list[Raft]) -> list[Delays]:
+        """Return the current `Delays` of each Raft group."""
+        self.is_outdated = False
+        links = self._links()
+        return [self._delays(raft, links) for raft in rafts]
+
+    def slower_nodes(self) -> set[int]:
+        """Return the nodes whose disks are much slower than this one's, and should not lead."""
+        limit = max(MARGIN * self._write, self._system.config.election_ticks_min)
+        return {node for node, each in self._neighbors.items() if each.write > limit}
+
+    def counters(self, tick_ms: int) -> CounterList:
+        """Return this node's lasting delays in milliseconds, for the operator.
+
+        A delay is reported as 0 unless it alone would endanger an election at configured timeouts.
+        """
+        pause = self._pauses.lasting
+        on_the_wire = (
+            each.round_trips.lasting - each.pause - pause for each in self._neighbors.values()
+        )
+        delays = {"disk": self._writes.lasting, "cpu": pause, "network": max([0, *on_the_wire])}
+        least = self._system.config.election_ticks_min // MARGIN
+        return tuple(
+            (f"slow_{cause}_ms", ticks * tick_ms if ticks >= least else 0)
+            for cause, ticks in delays.items()
+        )
+
+    @property
+    def _write(self) -> int:
+        # The last write counts at once. Otherwise several elections would have to fail first.
+        return max(self._last_write, self._writes.lasting)
+
+    def _record(self, samples: Samples, ticks: int) -> int:
+        if ticks <= self._negligible:
+            return 0
+        samples.add(ticks)
+        self._is_slow = True
+        return ticks
+
+    def _ping(self, server: int, sent_at: int, *, is_reply: bool) -> Ping:
+        own = self._write, self._pauses.lasting
+        return Ping(SYSTEM_REGION, self._system.server_id, server, is_reply, sent_at, *own)
+
+    def _links(self) -> dict[int, tuple[int, int]]:
+        """Return the round trip and the write time of each node that responds."""
+        links, own_pause = {}, self._pauses.lasting
+        for node, (round_trips, write, pause, replied_at) in self._neighbors.items():
+            # Pings are too rare to coincide with every pause.
+            round_trip = round_trips.lasting + pause + own_pause
+            if self._now - replied_at <= HEALTHY_PING_PERIODS * PERIOD_TICKS + MARGIN * round_trip:
+                links[node] = round_trip, write
+        return links
+
+    def _delays(self, raft: Raft, links: Mapping[int, tuple[int, int]]) -> Delays:
+        """Return the delays of the fastest quorum, so that a slow minority slows nobody down."""
+        voters, outgoing, *_ = raft.membership
+        leader = links.get(node_of(raft.leader_id), (self._pauses.lasting, 0))
+        needed = [(leader[0], 0)]
+        for group in filter(None, (voters, outgoing)):
+            others = (links.get(node_of(server)) for server in group if server != raft.server_id)
+            count = majority(group) - (raft.server_id in group)
+            needed += sorted(filter(None, others), key=sum)[:count]
+        round_trip, quorum_write = map(max, zip(*needed, strict=True))
+        delays = Delays(round_trip, self._write, quorum_write)
+        return delays if any(delays) else NO_DELAYS

@@ -1,0 +1,273 @@
+"""Clusters elect and keep a leader on slow disks, links and processors, with default settings."""
+
+from collections import defaultdict
+from random import Random
+
+import pytest
+
+from kvorum.messages.hello import node_of
+from kvorum.messages.local import (
+    Applied,
+    Committed,
+    DesiredPeers,
+    LogStatus,
+    LogStatusRequest,
+    LogWritten,
+    Propose,
+    StartPeer,
+)
+from kvorum.messages.peer import SYSTEM_REGION, HardState, Membership, Ping, Snapshot
+from kvorum.messages.regions import peer_id
+from kvorum.raft import core
+from kvorum.raft.state.record import LEADER, NO_DELAYS, PersistentState, RaftConfig
+from kvorum.raftstore.pace import PERIOD_TICKS, PERIODS
+from kvorum.raftstore.store import Store
+
+SECOND = 100  # in ticks
+WINDOW = (PERIODS + 2) * PERIOD_TICKS
+REGION = 7
+SEEDS = range(3)
+
+
+class Cluster:
+    """Stores whose disks, links and processors take a given number of ticks.
+
+    Attributes:
+        write_ticks: By node.
+        pause_ticks: By node: it runs in bursts that are up to this far apart.
+        link_ticks: The delay of each message.
+        cut: The nodes that neither send nor receive.
+    """
+
+    def __init__(self, seed: int, size: int = 3) -> None:
+        self.nodes = tuple(range(1, size + 1))
+        saved = PersistentState(HardState(0, 0, 0), Snapshot(0, 0, Membership(self.nodes)), (), 0)
+        self.random = Random(seed)
+        self.stores = {
+            node: Store([core.start(0, node, RaftConfig(), self.random, saved)], 10, int)
+            for node in self.nodes
+        }
+        self.write_ticks, self.pause_ticks = defaultdict[int, int](int), defaultdict[int, int](int)
+        self.link_ticks = self.now = self.pings = 0
+        self.cut = set[int]()
+        self._inbox = {node: list[tuple]() for node in self.nodes}  # (arrival, handler, messages)
+        self._ran_at, self._runs_at = dict.fromkeys(self.nodes, 0), dict.fromkeys(self.nodes, 0)
+
+    def add_region(self, preferred_leader):
+        peers = tuple(peer_id(node, node) for node in self.nodes)
+        for node, peer in zip(self.nodes, peers, strict=True):
+            start = StartPeer(REGION, peer, Snapshot(1, 1, Membership(peers)), campaigns=False)
+            self.stores[node].on_local([start, DesiredPeers(REGION, peers, (), preferred_leader)])
+
+    def leader(self, region=SYSTEM_REGION):
+        """Return the connected node that leads and has committed in its term, or 0."""
+        for node in set(self.nodes) - self.cut:
+            raft = self.stores[node].peers[region].raft
+            if raft.role is LEADER and raft.log.term_at(raft.commit_index) == raft.current_term:
+                return node
+        return 0
+
+    def term(self, region=SYSTEM_REGION):
+        return max(store.peers[region].raft.current_term for store in self.stores.values())
+
+    def elect(self, region=SYSTEM_REGION):
+        """Return how long it takes until there is a leader."""
+        started = self.now
+        while not self.leader(region):
+            assert self.now - started < 60 * SECOND, "no leader"
+            self.run(1)
+        return self.now - started
+
+    def fail_over(self):
+        self.cut.add(self.leader())
+        return self.elect()
+
+    def serve(self, ticks, region=SYSTEM_REGION):
+        """Propose five entries per second."""
+        for _ in range(ticks // 20):
+            if leader := self.leader(region):
+                self.stores[leader].on_local([Propose(region, 1, b"x")])
+            self.run(20)
+
+    def slowness(self, node):
+        self.stores[node].on_local([LogStatusRequest(SYSTEM_REGION)])
+        (status,) = (each for each in self._turn(node) if isinstance(each, LogStatus))
+        return {name: ms for name, ms in status.counters if name.startswith("slow_") and ms}
+
+    def run(self, ticks):
+        for _ in range(ticks):
+            self.now += 1
+            running = [node for node in self.nodes if self._runs_at[node] <= self.now]
+            for node in running:
+                for _ in range(self.now - self._ran_at[node]):
+                    self.stores[node].tick()
+                self._ran_at[node] = self.now
+                self._runs_at[node] = self.now + self.random.randint(0, self.pause_ticks[node])
+                self._turn(node)
+            while due := [node for node in running if self._arrived(node)]:
+                for node in due:
+                    self._turn(node)
+
+    def _arrived(self, node):
+        return [each for each in self._inbox[node] if each[0] <= self.now]
+
+    def _turn(self, node):
+        store, arrived = self.stores[node], self._arrived(node)
+        self._inbox[node] = [each for each in self._inbox[node] if each[0] > self.now]
+        for _, handle, messages in arrived:
+            handle(messages)
+        to_peers, to_server, to_writer, *_ = store.turn()
+        for message in to_peers:
+            self.pings += isinstance(message, Ping)
+            if not self.cut & {node, target := node_of(message.target)}:
+                arrival = self.now + self.link_ticks
+                self._inbox[target].append((arrival, self.stores[target].on_remote, [message]))
+        for write in to_writer:
+            written = [LogWritten(write.region, write.number)]
+            self._inbox[node].append((self.now + self.write_ticks[node], store.on_local, written))
+        for each in to_server:
+            if isinstance(each, Committed):
+                store.on_local([Applied(each.region, each.first_index + len(each.entries) - 1)])
+        return to_server
+
+
+def slow_down(cluster, *, write=0, link=0, pause=0):
+    cluster.link_ticks = link
+    for node in cluster.nodes:
+        cluster.write_ticks[node], cluster.pause_ticks[node] = write, pause
+
+
+CONDITIONS = {
+    "disks of 200 ms": ({"write": 20}, "slow_disk_ms"),
+    "disks of 1 s": ({"write": 100}, "slow_disk_ms"),
+    "disks of 2 s": ({"write": 200}, "slow_disk_ms"),
+    "round trips of 300 ms": ({"link": 15}, "slow_network_ms"),
+    "pauses of 500 ms": ({"pause": 50}, "slow_cpu_ms"),
+}
+
+
+@pytest.mark.parametrize("seed", SEEDS)
+@pytest.mark.parametrize(("condition", "cause"), CONDITIONS.values(), ids=CONDITIONS)
+def test_a_slow_cluster_elects_a_leader_keeps_it_and_replaces_it(seed, condition, cause):
+    cluster = Cluster(seed)
+    slow_down(cluster, **condition)
+    assert cluster.elect() < 20 * SECOND
+    cluster.serve(5 * SECOND)
+    cluster.elect()
+    term = cluster.term()
+
+    cluster.serve(2 * WINDOW)
+
+    assert cluster.term() == term
+    assert cause in cluster.slowness(cluster.leader())
+    assert cluster.fail_over() < 20 * SECOND
+
+
+@pytest.mark.parametrize("write", [20, 100, 200])
+def test_a_leader_stays_when_all_disks_become_slow(write):
+    cluster = Cluster(0)
+    cluster.elect()
+    term = cluster.term()
+
+    slow_down(cluster, write=write)
+    cluster.serve(WINDOW)
+
+    assert cluster.term() == term
+
+
+def test_slow_disks_do_not_delay_the_detection_of_a_failure():
+    """An election and the first commit take three writes, if the vote is not split."""
+    times = []
+    for seed in range(5):
+        cluster = Cluster(seed)
+        slow_down(cluster, write=SECOND)
+        cluster.elect()
+        cluster.serve(5 * SECOND)
+        cluster.run(3 * SECOND)
+        times.append(cluster.fail_over())
+
+    assert sorted(times)[2] < 3.5 * SECOND
+
+
+def test_timeouts_return_to_the_configured_ones():
+    cluster = Cluster(0)
+    slow_down(cluster, write=100, link=15, pause=20)
+    cluster.serve(WINDOW)
+
+    slow_down(cluster)
+    cluster.run(WINDOW + 5 * SECOND)
+
+    assert all(store.system.raft.delays is NO_DELAYS for store in cluster.stores.values())
+    assert not any(map(cluster.slowness, cluster.nodes))
+    cluster.pings = 0
+    cluster.run(10 * SECOND)
+    assert cluster.pings == 5 * 12, "every two seconds, each of six directions and its reply"
+
+
+@pytest.mark.parametrize("seed", SEEDS)
+@pytest.mark.parametrize("outage", ["partition", "pause", "frozen disks"])
+def test_a_long_outage_does_not_count_as_slowness(seed, outage):
+    cluster = Cluster(seed)
+    cluster.elect()
+    if outage == "partition":
+        cluster.cut = set(cluster.nodes)
+        cluster.run(60 * SECOND)
+        cluster.cut = set()
+    elif outage == "pause":
+        cluster.now += 8 * SECOND
+    else:
+        slow_down(cluster, write=8 * SECOND)
+        cluster.serve(SECOND)
+        slow_down(cluster)
+        cluster.run(7 * SECOND)
+    cluster.run(1)
+
+    assert cluster.elect() < 2 * SECOND
+    assert cluster.fail_over() < 2 * SECOND
+
+
+@pytest.mark.parametrize("seed", SEEDS)
+def test_a_slow_minority_neither_leads_nor_slows_the_failover(seed):
+    cluster = Cluster(seed, size=5)
+    cluster.elect()
+    slow = cluster.leader()
+    cluster.write_ticks[slow] = 2 * SECOND
+
+    cluster.serve(10 * SECOND)
+
+    assert cluster.leader() not in {0, slow}
+    assert cluster.fail_over() < SECOND
+    assert cluster.leader() != slow
+
+
+@pytest.mark.parametrize("seed", SEEDS)
+def test_a_fast_node_waits_for_a_slow_one_that_it_needs(seed):
+    cluster = Cluster(seed)
+    cluster.cut, cluster.write_ticks[2] = {3}, SECOND
+
+    assert cluster.elect() < 10 * SECOND
+
+
+def test_a_region_does_not_return_to_a_preferred_leader_with_a_slow_disk():
+    cluster = Cluster(0)
+    cluster.add_region(preferred_leader=1)
+    cluster.serve(5 * SECOND, REGION)
+    assert cluster.leader(REGION) == 1
+
+    cluster.write_ticks[1] = 2 * SECOND
+    cluster.serve(10 * SECOND, REGION)
+    term = cluster.term(REGION)
+    cluster.serve(WINDOW, REGION)
+    assert cluster.leader(REGION) in {2, 3} and cluster.term(REGION) == term
+
+    cluster.write_ticks[1] = 0
+    cluster.serve(2 * WINDOW, REGION)
+    assert cluster.leader(REGION) == 1
+
+
+def test_a_ping_from_a_stranger_is_ignored():
+    store = Cluster(0).stores[1]
+
+    store.on_remote([Ping(SYSTEM_REGION, 9, 1, False, 0, 500, 500)])
+
+    assert store.turn().to_peers == []
