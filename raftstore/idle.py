@@ -81,14 +81,13 @@ class IdleRegions:
         """
         if len(self.awake) == 1:
             return self.awake
-        step = BACKOFF_TIMEOUTS * self._system.config.election_ticks_max
         return {
             region: peer
             for region, peer in self.awake.items()
             if region == SYSTEM_REGION
             # A new leader must not skip ticks, or its read lease would last too long.
             or peer.raft.leader_id
-            or not (ticks + region) % min(1 + peer.senders.leaderless_ticks // step, SLOWDOWN_MAX)
+            or not (ticks + region) % _slowdown(peer)
         }
 
     def forget(self, region: int) -> None:
@@ -230,6 +229,15 @@ class IdleRegions:
         awake = (peer for region, peer in self.awake.items() if region != SYSTEM_REGION)
         nodes = set(self._lists or ()).union(*map(_nodes_of, awake))
         return nodes - {node_of(self._system.server_id)}
+
+
+def _slowdown(peer: Peer) -> int:
+    """Return how many times slower the timers of a peer without a leader run."""
+    raft = peer.raft
+    step = BACKOFF_TIMEOUTS * raft.config.election_ticks_max
+    backoff = min(1 + peer.senders.leaderless_ticks // step, SLOWDOWN_MAX)
+    # A timeout that has already been lengthened needs that much less.
+    return max(1, backoff * raft.election_timeout // timeouts.election_timeout(raft))
 
 
 def _nodes_of(peer: Peer) -> set[int]:

@@ -248,6 +248,22 @@ def test_a_fast_node_waits_for_a_slow_one_that_it_needs(seed):
     assert cluster.elect() < 10 * SECOND
 
 
+def test_the_backoff_of_a_leaderless_region_does_not_multiply_a_lengthened_timeout():
+    cluster = Cluster(0)
+    slow_down(cluster, write=SECOND)
+    cluster.add_region(preferred_leader=0)
+    cluster.cut = {1, 2, 3}
+    cluster.run(10 * SECOND)
+    cluster.cut, raft = {3}, cluster.stores[1].peers[REGION].raft
+    while not raft.awaits_election or not raft.delays.own_write:
+        cluster.run(1)
+    cluster.cut = {1, 2, 3}
+
+    cluster.run(6 * SECOND)
+
+    assert not raft.awaits_election, "the interrupted election has timed out"
+
+
 def test_a_region_does_not_return_to_a_preferred_leader_with_a_slow_disk():
     cluster = Cluster(0)
     cluster.add_region(preferred_leader=1)
