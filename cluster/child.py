@@ -155,6 +155,10 @@ class Child:
         self.state = ChildState.RUNNING
         return f"{self.name} is reconnected to its peers"
 
+    def slow_down_disk(self, delay_s: float) -> None:
+        """Delay each of the node's synced writes, until this is called with 0 or it restarts."""
+        self._send(f"slow-disk {delay_s}")
+
     def pause(self) -> str:
         """Freeze the process with SIGSTOP."""
         self._signal(signal.SIGSTOP)

@@ -66,6 +66,13 @@ class Disk:
     After an I/O error, all further transactions are refused.
     """
 
+    _delay_s = 0.0
+
+    @classmethod
+    def simulate_delay(cls, delay_s: float) -> None:
+        """Make every commit in this process take `delay_s` longer, for `kvorum torture`."""
+        cls._delay_s = delay_s
+
     def __init__(self, environment: lmdb.Environment, reserve_bytes: int = RESERVE_BYTES) -> None:
         self.environment = environment
         self.path = Path(environment.path())
@@ -153,6 +160,8 @@ class Disk:
         try:
             with self.environment.begin(write=True) as txn:
                 yield txn
+                if self._delay_s:
+                    time.sleep(self._delay_s)
         except lmdb.Error as error:
             if _is_full(error, self.path):
                 raise OutOfSpace(

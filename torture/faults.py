@@ -29,6 +29,8 @@ REGIONS_MAX = 32
 MERGE_REGIONS_MIN = 4
 """A merge first splits the space into this many regions, so that calls still span several."""
 
+DISK_DELAYS_S = (0.2, 0.5, 1.0)
+
 
 class Nemesis(NamedTuple):
     """What a fault has to work with. `audit` is that of the unsharded space."""
@@ -109,6 +111,33 @@ async def depose(nemesis: Nemesis) -> str:
     await asyncio.sleep(nemesis.rng.uniform(2, 3))
     node.heal()
     return node.name
+
+
+async def slow_disk(nemesis: Nemesis) -> str:
+    """Slow down a leader's disk, or all disks and pause a leader. Writes must succeed meanwhile."""
+    testbed, client, rng = nemesis.testbed, nemesis.client, nemesis.rng
+    leader, delay_s = testbed.nodes[await nemesis.pick_leader()], rng.choice(DISK_DELAYS_S)
+    needs_election = len(testbed.nodes) > 2 and rng.random() < 0.7
+    slow = testbed.nodes.values() if needs_election else [leader]
+
+    async def is_written() -> bool:
+        shard, group = client.pick_group()
+        write = client.put(*client.pick_keys(group, 1))
+        return (await client.run("put", shard, writes=(write,))).is_ok
+
+    for node in slow:
+        node.slow_down_disk(delay_s)
+    await nemesis.hold()
+    if needs_election:
+        leader.pause()
+    for _ in range(2):
+        await until(is_written, "a write on slow disks")
+    for node in slow:
+        node.slow_down_disk(0)
+    if not needs_election:
+        return f"{delay_s:g} s on {leader.name}"
+    leader.resume()
+    return f"{delay_s:g} s on all nodes, and paused {leader.name}"
 
 
 async def wipe(nemesis: Nemesis) -> str:
@@ -312,15 +341,17 @@ class FaultKind(NamedTuple):
 
     inject: Callable[[Nemesis], Awaitable[str]]
     needs: str = ""  # "sharded" or "auth"
+    spares_majority: bool = True  # it never takes more than one node out of service
 
 
 FAULTS = {
     "kill": FaultKind(kill),
-    "kill-all": FaultKind(kill_all),
+    "kill-all": FaultKind(kill_all, spares_majority=False),
     "pause": FaultKind(pause),
-    "partition": FaultKind(partition),
-    "no-quorum": FaultKind(no_quorum),
+    "partition": FaultKind(partition, spares_majority=False),
+    "no-quorum": FaultKind(no_quorum, spares_majority=False),
     "depose": FaultKind(depose),
+    "slow-disk": FaultKind(slow_disk),
     "wipe": FaultKind(wipe),
     "damage": FaultKind(damage),
     "member": FaultKind(member),
@@ -330,9 +361,9 @@ FAULTS = {
     "split": FaultKind(split, "sharded"),
     "merge": FaultKind(merge, "sharded"),
     "move": FaultKind(move, "sharded"),
-    "disrupt-split": FaultKind(partial(disrupt, split), "sharded"),
-    "disrupt-merge": FaultKind(partial(disrupt, merge), "sharded"),
-    "disrupt-move": FaultKind(partial(disrupt, move), "sharded"),
+    "disrupt-split": FaultKind(partial(disrupt, split), "sharded", spares_majority=False),
+    "disrupt-merge": FaultKind(partial(disrupt, merge), "sharded", spares_majority=False),
+    "disrupt-move": FaultKind(partial(disrupt, move), "sharded", spares_majority=False),
     "permissions": FaultKind(permissions, "auth"),
     "rotate-key": FaultKind(rotate_key, "auth"),
 }

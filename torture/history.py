@@ -118,6 +118,7 @@ class Fault(Record):
     start: float
     end: float
     detail: str
+    outage: float = 0  # for how long after `start` it may have left no healthy majority
 
 
 class Leader(Record):

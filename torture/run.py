@@ -138,15 +138,18 @@ class Run:
             await asyncio.sleep(REST_S)
 
     async def _inject(self, kind: str, nemesis: Nemesis) -> None:
-        start, detail = self._recorder.now(), "unfinished"
+        start, detail, ended = self._recorder.now(), "unfinished", None
         try:
             detail = await FAULTS[kind].inject(nemesis)
+            ended = self._recorder.now()
             await self._testbed.recover()
         except Unavailable:  # it could not list the regions to choose from
             detail = ""
         finally:
             if detail:
-                self._recorder.add(Fault(kind, start, self._recorder.now(), detail))
+                now = self._recorder.now()
+                outage = 0 if FAULTS[kind].spares_majority else round((ended or now) - start, 6)
+                self._recorder.add(Fault(kind, start, now, detail, outage))
                 self._progress(f"{kind}: {detail}")
 
     def _client(self, name: str, number: int, client_type: type[Client] = Client) -> Client:

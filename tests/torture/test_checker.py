@@ -104,6 +104,17 @@ def without(calls, name):
     return {key: each for key, each in calls.items() if key != name}
 
 
+MISSING = (Version("e", None),)
+
+
+def timeouts(kind, *writes: Write, seconds=5):
+    """Return calls that begin every 5 s from second 15 to 40, and fail."""
+    return {
+        f"timeout {start}": call(kind, start, *writes, end=start + seconds, outcome="not-applied")
+        for start in range(15, 45, 5)
+    }
+
+
 PLANTED = {
     Rule.EXACTLY_ONCE: {
         "put": KEYS | {"again": audit(14, new("a", "v1", 7))},
@@ -196,6 +207,11 @@ PLANTED = {
         "redelivered": QUEUE | {"again": call("take", 5, job="j1")},
     },
     Rule.PERMISSIONS: {"revoked": without(KEYS, "allow")},
+    Rule.AVAILABILITY: {
+        "writes": KEYS | timeouts("put", put("e", "v8")),
+        "reads": KEYS | timeouts("get"),
+        "one late response": KEYS | {"late": call("get", 14, keys=("e",), reads=MISSING, end=40)},
+    },
 }
 
 
@@ -214,7 +230,8 @@ def test_a_planted_violation_is_found(rule, case):
 def test_a_correct_history_stays_correct_if_any_response_is_lost_or_late(calls):
     assert violations(calls) == []
     for name, each in calls.items():
-        assert violations(edit(calls, name, end=100)) == [], name
+        rules = {each.rule for each in violations(edit(calls, name, end=100))}
+        assert rules <= {Rule.AVAILABILITY}, name
         if not each.watch:
             assert violations(unknown(calls, name)) == [], name
 
@@ -231,6 +248,15 @@ def test_a_revocation_with_an_unknown_outcome_explains_an_early_end():
 def test_a_new_leader_may_renew_a_lease_that_the_old_one_was_about_to_expire():
     refused = call("keep alive", 4, lease=7, ttl=1, succeeded=False)
     assert violations(edit(EXPIRY, "grant", ttl=1) | {"refused": refused}) == []
+
+
+def test_a_stall_counts_only_while_a_majority_is_healthy_and_a_request_waits():
+    stalled = history((KEYS | timeouts("get")).values())
+    short, long = (Fault("no-quorum", 15, 45, "", outage) for outage in (5, 12))
+
+    assert check(stalled._replace(faults=[short])).findings.violations
+    assert not check(stalled._replace(faults=[long])).findings.violations
+    assert violations(KEYS | timeouts("get", seconds=1)) == []
 
 
 def test_a_fault_may_delay_an_expiry():

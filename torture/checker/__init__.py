@@ -4,6 +4,7 @@ from collections import defaultdict
 from typing import Literal, NamedTuple
 
 from ..history import BANK, History, Operation
+from .availability import check_availability
 from .bank import check_bank
 from .expiry import check_expiry
 from .findings import Findings, Rule
@@ -45,6 +46,7 @@ def check(history: History) -> Verdict:
     for operation in history.operations:
         shards[operation.shard].append(operation)
     disturbances = [each.end for each in history.faults] + [each.time for each in history.leaders]
+    check_availability(history, findings)
     check_bank(shards.pop(BANK, []), findings)
     for operations in shards.values():
         replay = Replay(operations, findings)

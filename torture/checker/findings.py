@@ -30,6 +30,7 @@ class Rule(Enum):
     QUEUE = "No job is lost, invented, completed twice, taken early or attempted too often."
     SCHEDULER = "An attempt has one claimant, and each firing is either run or coalesced."
     PERMISSIONS = "A user cannot write while its permission is revoked."
+    AVAILABILITY = "Reads and writes never stall for long while a majority is healthy."
 
     @property
     def label(self) -> str:
