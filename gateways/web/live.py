@@ -23,7 +23,7 @@ from ...client import (
     op,
 )
 from ...config import NodeAddress
-from .model.cluster import LEADER, ClusterModel
+from .model.cluster import LEADER, SLOW_US_MAX, ClusterModel
 from .model.history import history
 from .model.regions import RegionMap
 from .settings import PageSettings, SupervisorRequest
@@ -230,10 +230,10 @@ class LiveCluster:
 
     async def _poll_raft(self, node: NodeAddress) -> None:
         after, every = self._model.trace_cursor(node.name), self._model.sample_every
-        view, requested_at = None, _now_us()
+        view, requested_at, timeout_s = None, _now_us(), SLOW_US_MAX / 1e6
         try:
             view = await self._clerk.admin.raft_view(
-                node.client, after=after, every=every, region=self._region, timeout=TIMEOUT_S
+                node.client, after=after, every=every, region=self._region, timeout=timeout_s
             )
         except NotApplied as error:
             # A bootstrapping node responds with NOT_LEADER.

@@ -20,7 +20,13 @@ from .history import NO_RATES, LagTracker, Rates, rates_between
 from .messages import Message, MessageMatcher
 
 UNREACHABLE_US = 500_000
-"""A node that has not responded for this long is shown as unreachable."""
+"""A node that has not responded for this long is shown as unreachable, unless it is slow."""
+
+SLOW_FACTOR, SLOW_US_MAX, SLOW_MEMORY_US = 3, 5_000_000, 30_000_000
+"""A slow node may be silent SLOW_FACTOR times as long as it was within the last SLOW_MEMORY_US.
+
+A silence above SLOW_US_MAX was an outage, and does not count.
+"""
 
 SETTLE_US = 1_000_000
 """How long events are delayed after polling resumes.
@@ -75,6 +81,7 @@ class _NodeState:
     terms: tuple[TraceRow, ...] = ()
     snapshots: tuple[TraceRow, ...] = ()
     seen_at: int | None = None
+    silences: deque[tuple[int, int]] = field(default_factory=deque)  # (end, length) of long ones
     trace_cursor: int = 0  # time of the last trace row, on the node's clock
     clock_offset: int | None = None  # converts the node's clock to the gateway's
     clock_error: int = 0
@@ -84,6 +91,19 @@ class _NodeState:
     process: Report | None = None  # the supervisor's report
     # Maps a term to the IDs of the nodes that voted for this node.
     votes: dict[int, set[int]] = field(default_factory=dict)
+
+    def on_response(self, now: int) -> None:
+        silence = 0 if self.seen_at is None else now - self.seen_at
+        if SLOW_FACTOR * silence > UNREACHABLE_US and silence <= SLOW_US_MAX:
+            self.silences.append((now, silence))
+        while self.silences and self.silences[0][0] < now - SLOW_MEMORY_US:
+            self.silences.popleft()
+        self.seen_at = now
+
+    def is_responding(self, now: int) -> bool:
+        allowed = (SLOW_FACTOR * silence for _, silence in self.silences)
+        patience = max(allowed, default=UNREACHABLE_US)
+        return self.seen_at is not None and now - self.seen_at < patience
 
     def time_of(self, name: str) -> int | None:
         """Return the timestamp field `name` of the node's Raft status, or None if it is absent.
@@ -171,7 +191,8 @@ class ClusterModel:
         """Record a node's Raft state and the messages that it recently sent and received."""
         state = self._states[name]
         offset = state.estimate_offset(view.clock_us, requested_at, now)
-        state.raft, state.seen_at = dict(view.state), now
+        state.on_response(now)
+        state.raft = dict(view.state)
         state.terms, state.snapshots = view.terms, view.snapshots
         self._check_snapshot(name, self.unix_ms(now))
         node_id = self.address(name).node_id
@@ -194,12 +215,13 @@ class ClusterModel:
 
     def on_bootstrapping(self, name: str, now: int) -> None:
         """Record that a node responded but has no Raft state yet."""
-        self._states[name].seen_at = now
+        self._states[name].on_response(now)
 
     def on_status(self, name: str, status: Status, now: int) -> None:
         """Record the status that node `name` reported, and when it was last seen."""
         state = self._states[name]
-        state.status, state.seen_at = status, now
+        state.on_response(now)
+        state.status = status
 
     def on_counters(self, name: str, counters: dict[str, int], now: int) -> None:
         """Record a node's counters and update its rates."""
@@ -390,7 +412,7 @@ class ClusterModel:
         state = self._states[name]
         if state.process and state.process["state"] in NODE_STATES:
             return NODE_STATES[state.process["state"]]
-        if state.seen_at is not None and now - state.seen_at < UNREACHABLE_US:
+        if state.is_responding(now):
             return "up"
         has_restarted = state.process and state.status and state.process["pid"] != state.status.pid
         is_starting = has_restarted or now - self._polling.resumed_at < UNREACHABLE_US

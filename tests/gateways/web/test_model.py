@@ -125,6 +125,20 @@ def test_a_silent_node_becomes_unreachable_and_recovers(model):
     assert event_texts(model) == ["node3 is unreachable", "node3 is back up; 5 entries behind"]
 
 
+def test_a_slow_node_stays_up_until_it_is_silent_for_much_longer(model):
+    now = SECOND
+    for silence_ms in (0, 300, 800, 100, 2_000, 100, 1_500):
+        now += 1_000 * silence_ms
+        model.next_frame(now)
+        all_respond(model, now)
+    assert not [text for text in event_texts(model) if "unreachable" in text]
+    assert model.next_frame(now + 6 * SECOND)["nodes"][2]["state"] == "unreachable"
+
+    for at in range(now, now + 40 * SECOND, SECOND // 10):
+        all_respond(model, at)
+    assert model.next_frame(now + 41 * SECOND)["nodes"][2]["state"] == "unreachable"
+
+
 @pytest.mark.parametrize(
     ("state", "shown", "texts"),
     [

@@ -20,6 +20,9 @@ import { showMetrics, showStatus, showReplayStep } from "./summary.js";
 
 const METRICS_MS = 500; // numbers flicker if they update more often
 const SILENCE_MS = 1500; // without a frame for this long, the serving node is unreachable
+const SLOW_FACTOR = 3; // ... unless it is slow: then it may be silent this much longer than before
+const SLOW_MS_MAX = 5000; // a longer silence was an outage
+const SLOW_MEMORY_MS = 30_000;
 const WAITING_MS = 2000;
 const EMPTY_REPLAY = { messages: [], states: [] };
 const REPLAY_FRAGMENT = "#replay"; // URL fragment that replays the current election
@@ -42,6 +45,7 @@ export class ClusterView {
   #replay = null; // the replay in progress, if any
   #stream = null;
   #lastFrameAt = performance.now();
+  #silences = []; // {at, allowed} for each recent long one
   #keys = null; // {revision, count}, or null if unknown
   #countedAt = 0;
   #firstAt = 0; // time of the first frame, which may arrive before all nodes have responded
@@ -165,7 +169,12 @@ export class ClusterView {
 
   #onFrame(rawFrame) {
     const frame = normalizeFrame(rawFrame);
-    this.#lastFrameAt = performance.now();
+    const at = performance.now();
+    const silence = at - this.#lastFrameAt;
+    this.#silences = this.#silences.filter((each) => each.at > at - SLOW_MEMORY_MS);
+    if (silence <= SLOW_MS_MAX && SLOW_FACTOR * silence > SILENCE_MS)
+      this.#silences.push({ at, allowed: SLOW_FACTOR * silence });
+    this.#lastFrameAt = at;
     if (frame.now > (this.#live.buffer.latest?.now ?? 0) + GAP_MS) this.#resetHistory(frame.now);
     byId("picture").classList.remove("stale");
     this.#live.add(frame, this.#lastFrameAt);
@@ -221,7 +230,8 @@ export class ClusterView {
   /** Freeze the view while the serving node is unreachable, and link to the other nodes. */
   #checkSilence() {
     const silence = performance.now() - this.#lastFrameAt;
-    if (document.hidden || this.#replay || silence < SILENCE_MS) return;
+    const allowed = Math.max(SILENCE_MS, ...this.#silences.map((each) => each.allowed));
+    if (document.hidden || this.#replay || silence < allowed) return;
     const frame = this.#live.buffer.latest;
     if (!frame) {
       if (silence > WAITING_MS)
