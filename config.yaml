@@ -13,11 +13,11 @@ nodes:  # the initial members; never change or reuse an id; other nodes must rea
 
 raft:  # elections and leadership; § refers to the Raft paper
   tick_ms: 10                   # timer resolution; a shorter tick costs more CPU
-  election_timeout_ms_min: 150  # about ten heartbeat round trips, including the disk (§5.6)
+  election_timeout_ms_min: 150  # lengthened automatically while the cluster is slow (§5.6)
   election_timeout_ms_max: 300  # twice the minimum makes split votes rare (§9.3)
   heartbeat_ms: 50              # a third of the minimum timeout, so two heartbeats can be lost
   transfer_timeout_ms: 300      # abort a leadership transfer after this long (thesis §3.10)
-  disk_stall_ms: 1000           # a leader transfers leadership if a disk write takes this long
+  disk_stall_ms: 1000           # a leader whose write takes this long gives way to faster nodes
   pre_vote: true                # a rejoining node does not disrupt the leader (thesis §9.6)
   check_quorum: true            # a leader steps down if it cannot reach a quorum (thesis §6.2)
   lease_reads: false            # skip the heartbeat round on reads; trusts clocks (thesis §6.4.1)

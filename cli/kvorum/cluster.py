@@ -53,7 +53,7 @@ LOG_LINES = 100
 )
 @click.option(
     "--timeout",
-    default=30.0,
+    default=120.0,
     metavar="SECONDS",
     show_default=True,
     help="How long --detach waits.",

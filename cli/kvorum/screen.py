@@ -157,7 +157,13 @@ def overview(view: ClusterView) -> RenderableType:
         for node in view.nodes
         if node.startup_error
     ]
-    warnings = [Text(line, "yellow") for line in (*waiting, *failures, *view.config_differences())]
+    slow = [
+        f"{node.address.name} has slowed down: {node.response.status.slowness}"
+        for node in view.nodes
+        if node.response and node.response.status.slowness
+    ]
+    lines = (*waiting, *failures, *slow, *view.config_differences())
+    warnings = [Text(line, "yellow") for line in lines]
     if view.is_importing:
         warnings.append(Text(ErrorCode.IMPORTING.message, "red"))
     if view.regions:
@@ -277,6 +283,8 @@ def _node_object(node: NodeView, membership: str) -> dict[str, object]:
     address = node.address
     status = status_fields(node.response.status if node.response else None) | {"pid": node.pid}
     status["reason"] = status["reason"] or node.startup_error or None
+    if node.response and node.response.status.slowness:
+        status["slowness"] = node.response.status.slowness
     identity = {"name": address.name, "id": address.node_id, "member": membership or None}
     peer = address.peer if address.peer_port else None
     return identity | status | {"client": address.client, "peer": peer}

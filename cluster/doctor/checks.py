@@ -64,6 +64,7 @@ def diagnose(survey: Survey, backup_age_s_max: float) -> list[Finding]:
         _leader(survey),
         *_import(survey),
         *_regions(survey),
+        *_speed(survey),
         *_peers(survey),
         *_fsync(survey),
         *_free_space(survey),
@@ -158,12 +159,14 @@ def _election_timeout_ms(survey: Survey) -> int:
     return min(filter(None, timeouts), default=configured)
 
 
-def _raise_timeout(needed_ms: float) -> str:
-    timeout_ms = 50 * math.ceil(needed_ms / 50)
-    return (
-        f"set raft.election_timeout_ms_min to {timeout_ms} and raft.election_timeout_ms_max to"
-        f" {2 * timeout_ms} on all nodes"
+def _speed(survey: Survey) -> Iterator[Finding]:
+    fix = (
+        "Give the node a faster disk, a core of its own, or closer peers. Until then the cluster"
+        " lengthens its timeouts, so requests and failovers take longer."
     )
+    for node in survey.nodes:
+        if node.report and (slowness := node.report.status.slowness):
+            yield Finding("speed", node.name, WARNING, f"slowed down: {slowness}", fix)
 
 
 def _peers(survey: Survey) -> Iterator[Finding]:
@@ -209,8 +212,8 @@ def _round_trip(link: str, time_ms: float, timeout_ms: int) -> Finding:
     detail = f"round trip {time_ms:.1f} ms; election timeout {timeout_ms} ms"
     if time_ms * ROUND_TRIPS_PER_TIMEOUT <= timeout_ms:
         return Finding("peer", link, OK, detail)
-    fix = f"Move the nodes closer, or {_raise_timeout(time_ms * ROUND_TRIPS_PER_TIMEOUT)}."
-    return Finding("peer", link, FAILED if 2 * time_ms > timeout_ms else WARNING, detail, fix)
+    fix = "Move the nodes closer: every write and read waits for a round trip."
+    return Finding("peer", link, WARNING, detail, fix)
 
 
 def _fsync(survey: Survey) -> Iterator[Finding]:
@@ -253,13 +256,9 @@ def _percentile_ms(counters: Mapping[str, int], share: float) -> float:
 
 def _latency(subject: str, median: float, tail: float, label: str, timeout_ms: int) -> Finding:
     detail = f"median {median:.1f} ms, {label} {tail:.1f} ms"
-    fix = "Use a faster disk that no busy program shares"
-    if 2 * tail > timeout_ms:  # an election needs two synced writes within the timeout
-        result = FAILED if 2 * median > timeout_ms else WARNING
-        detail += f"; election timeout {timeout_ms} ms"
-        return Finding("fsync", subject, result, detail, f"{fix}, or {_raise_timeout(4 * tail)}.")
-    if median > SYNC_MS_TYPICAL_MAX:
-        return Finding("fsync", subject, WARNING, detail, f"{fix}: every write waits for it.")
+    if median > SYNC_MS_TYPICAL_MAX or 2 * tail > timeout_ms:  # an election needs two writes
+        fix = "Use a faster disk that no busy program shares: every write waits for it."
+        return Finding("fsync", subject, WARNING, detail, fix)
     return Finding("fsync", subject, OK, detail)
 
 
