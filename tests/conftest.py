@@ -2,6 +2,7 @@
 
 import gc
 import os
+import signal
 import sys
 from collections.abc import Iterator
 from contextlib import chdir
@@ -28,6 +29,14 @@ os.environ["PYTHONPATH"] = f"{ROOT / 'build/editable'}{os.pathsep}{ROOT}"
 for variable in list(os.environ):
     if variable.startswith(PREFIX):
         del os.environ[variable]
+
+# A shell ignores SIGINT in a job that it starts with `&`, and nohup ignores SIGHUP. The processes
+# that tests start would inherit that, whereas a handler is reset when they start.
+for number in (signal.SIGINT, signal.SIGHUP):
+    if signal.getsignal(number) == signal.SIG_IGN:
+        signal.signal(
+            number, signal.default_int_handler if number == signal.SIGINT else lambda *_: None
+        )
 
 DEFAULT_ADDRESSES = {
     f"tcp://{address}" for node in Config().nodes for address in (node.client, node.peer)

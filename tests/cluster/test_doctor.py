@@ -50,9 +50,11 @@ def test_a_host_is_checked_before_its_first_start(make_cluster, doctor, tmp_path
     monkeypatch.setattr(probes, "SYNCS", 3)
     (cluster.directory / "cluster.key").chmod(0o644)
     with socket.create_server(("127.0.0.1", cluster.nodes[1].peer_port)):
-        assert failures(doctor(*local(cluster))) == {
+        results = doctor(*local(cluster))
+        assert results["fsync", "this host"] == "warning"
+        assert failures(results) == {
             *((check, "node1") for check in ("node", "free space", "encryption")),
-            *((check, "this host") for check in ("fsync", "key files")),
+            ("key files", "this host"),
         }
 
 

@@ -15,6 +15,7 @@ import pytest
 import yaml
 
 from kvorum import Clerk, DiskFull, OutcomeUnknown, op
+from kvorum.cli.kvorum import main as launcher
 from kvorum.messages.client import LINEARIZABLE
 from kvorum.messages.errors import ErrorCode
 from tests.cluster.harness.clients import (
@@ -63,26 +64,29 @@ def test_a_crashed_actor_exits_the_process(make_cluster, actor):
     assert get(cluster, b"key") == b"value"
 
 
-def test_slow_disks_do_not_cause_elections(make_cluster):
-    """Only the LogWriter waits for the disk, so heartbeats continue."""
-    cluster = make_cluster(
-        start=False,
-        module="tests.cluster.harness.slow_node",
-        election_timeout_ms_min=1500,  # with the defaults, a busy machine causes elections
-        election_timeout_ms_max=3000,
-    )
+@pytest.mark.parametrize("cause", ["slow disk", "slow network"])
+def test_a_slow_cluster_elects_and_keeps_a_leader_and_says_why_it_is_slow(
+    make_cluster, cause, capsys
+):
+    cluster = make_cluster(start=False, module="tests.cluster.harness.slow_node")
+    if cause == "slow disk":
+        (cluster.directory / "slow").write_text("0.4")
+    else:
+        cluster.unreliable(delay_s_min=0.15, delay_s_max=0.15)
     cluster.start()
-    cluster.leader()
-    with Clerk(cluster.endpoints()) as clerk:
-        clerk.put("key", "quick")
+    with Clerk(cluster.endpoints(), timeout=60) as clerk:
+        clerk.put("key", "first")
+        until(lambda: all(cause in each.slowness for each in cluster.statuses().values()))
+        clerk.put("key", "settled")
         term = cluster.term()
 
-        (cluster.directory / "slow").write_text("0.5")
-        for _ in range(12):
+        for _ in range(10):
             clerk.put("key", "slow")
 
     assert cluster.term() == term
-    assert any(cluster.has_logged(node_id, "slow disk") for node_id in (1, 2, 3))
+    for command in ("status", "doctor"):
+        launcher.main([command, "--endpoints", cluster.nodes[1].endpoint])
+        assert "slowed down" in (output := capsys.readouterr().out) and cause in output
 
 
 @pytest.mark.nodes_may_fail

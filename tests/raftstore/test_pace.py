@@ -123,7 +123,7 @@ class Cluster:
                 arrival = self.now + self.link_ticks
                 self._inbox[target].append((arrival, self.stores[target].on_remote, [message]))
         for write in to_writer:
-            written = [LogWritten(write.region, write.number)]
+            written = [LogWritten(write.region, write.number, self.write_ticks[node] * 10**7)]
             self._inbox[node].append((self.now + self.write_ticks[node], store.on_local, written))
         for each in to_server:
             if isinstance(each, Committed):
