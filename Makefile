@@ -11,9 +11,10 @@ TESTS ?= tests/cluster
 
 BIN := .venv/bin
 NODES := .venv/.nodes
+TESTERS := .venv/.testers
 TOOLS := .venv/.tools
 TOOZ := build/compat/tooz
-INSTALL := $(BIN)/python -m pip install --quiet --disable-pip-version-check --editable
+INSTALL := $(BIN)/python -m pip install --quiet --disable-pip-version-check --no-compile --editable
 PYTEST := $(BIN)/python -m pytest --numprocesses=$(WORKERS) --dist=worksteal
 NEEDED := Kvorum needs Python 3.11 or newer with its venv module: \
 	install python3.11 and python3.11-venv, or choose another one with make PYTHON=...
@@ -29,7 +30,7 @@ help:
 	@echo 'make lint      Check formatting, lint and types'
 	@echo 'make coverage  Check that the tests cover every branch of Raft and the messages'
 	@echo 'make docs      Build the documentation site into build/site'
-	@echo 'make check     Run lint, docs, test and coverage, then the slow tests (what CI runs)'
+	@echo 'make check     Run test, lint, docs and coverage, then the slow tests (what CI runs)'
 	@echo 'make wheel     Build a compiled wheel into build/wheel; needs a C compiler'
 	@echo 'make check-compiled  Run the torture and the cluster tests on that wheel'
 	@echo 'make etcd-reference  Build etcd 3.7 and its tools into build/reference; needs Go'
@@ -38,7 +39,7 @@ help:
 
 env: $(TOOLS)
 
-# The runtime dependencies are a separate step, so that `make up` does not wait for the dev tools.
+# Three steps, so that `make up` and `make test` wait only for what they need.
 $(NODES): pyproject.toml
 	@$(PYTHON) -c '$(FITS)' 2>/dev/null \
 		|| { echo '$(NEEDED)' >&2; exit 1; }
@@ -47,15 +48,20 @@ $(NODES): pyproject.toml
 	@$(INSTALL) '.[etcd]'
 	@touch $@
 
-$(TOOLS): $(NODES)
+$(TESTERS): $(NODES)
+	@echo 'make: installing the test tools into .venv'
+	@$(INSTALL) '.[etcd,test]'
+	@touch $@
+
+$(TOOLS): $(TESTERS)
 	@echo 'make: installing the development tools into .venv'
-	@$(INSTALL) '.[etcd,dev,bench,docs]'
+	@$(INSTALL) '.[etcd,test,dev,bench,docs]'
 	@touch $@
 
 up: $(NODES)
 	@$(BIN)/python launcher.py up
 
-test: env
+test: $(TESTERS)
 	@$(PYTEST)
 
 sim: $(NODES)
@@ -76,7 +82,8 @@ docs: env
 	@echo 'make: built build/site; to browse and search it, run .venv/bin/mkdocs serve'
 
 # Simulations and mutants run inside pytest, so that its summary is the last line of output.
-check: lint docs test coverage
+# `test` comes first, so that a clean checkout runs it without the development tools.
+check: test lint docs coverage
 	@$(PYTEST) --slow -m slow --seeds=$(SEEDS)
 
 wheel: $(NODES)

@@ -7,6 +7,7 @@ import sys
 from collections.abc import Iterator
 from contextlib import chdir
 from importlib.util import find_spec
+from pathlib import Path
 from tempfile import TemporaryDirectory
 
 import pytest
@@ -51,35 +52,55 @@ settings.load_profile("reproducible")
 
 SLOW = (
     "tests/bench/",
+    "tests/cli/clerk/test_sharded.py",
+    "tests/cli/kvorum/test_hosts_and_keys.py",
+    "tests/cli/kvorum/test_members.py",
+    "tests/cli/kvorum/test_waiting.py",
     "tests/client/faults/",
+    "tests/client/test_pytest_plugin.py",
+    "tests/client/test_sharded.py",
+    "tests/client/test_transactions_across_regions.py",
     "tests/cluster/backup/",
     "tests/cluster/coordination/",
     "tests/cluster/etcd/",
     "tests/cluster/machines/",
     "tests/cluster/mit/",
     "tests/cluster/regions/test_faults.py",
+    "tests/cluster/regions/test_leases.py",
     "tests/cluster/regions/test_limits.py",
     "tests/cluster/security/",
     "tests/cluster/test_bad_input.py",
     "tests/cluster/test_bootstrap.py",
     "tests/cluster/test_bootstrap_command.py",
+    "tests/cluster/test_client_page.py",
     "tests/cluster/test_damage.py",
     "tests/cluster/test_doctor.py",
-    "tests/cluster/test_kill_leader.py",
     "tests/cluster/test_machine_faults.py",
     "tests/cluster/test_members.py",
     "tests/cluster/test_node_logs.py",
     "tests/cluster/test_region_commands.py",
+    "tests/cluster/test_systemd.py",
     "tests/cluster/tinykv/",
     "tests/cluster/upgrades/",
     "tests/etcd/",
     "tests/fuzz/",
     "tests/gateways/etcd/test_gateway.py",
+    "tests/gateways/etcd/test_members.py",
+    "tests/gateways/etcd/test_watch.py",
     "tests/gateways/test_page_in_browser.py",
+    "tests/gateways/test_regions_in_browser.py",
+    "tests/gateways/web/test_real_cluster.py",
+    "tests/kv/state/test_machine_against_model.py",
+    "tests/recipes/test_examples.py",
+    "tests/rules/test_packaging.py",
     "tests/sim/test_core.py",
-    "tests/sim/test_nodes.py::test_detects",
+    "tests/sim/test_member_changes.py",
+    "tests/sim/test_nodes.py",
+    "tests/sim/test_regions.py",
     "tests/sim/test_seeds.py",
     "tests/storage/crashes/",
+    "tests/storage/test_snapshot.py",
+    "tests/test_budgets.py",
     "tests/test_site.py",
     "tests/tutorials/",
 )
@@ -123,12 +144,22 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     group.addoption("--rewrite", action="store_true", help="update the scenarios' expected output")
 
 
+def _runs_only_fast_tests(config: pytest.Config) -> bool:
+    return not config.getoption("--slow") and config.args_source is not config.ArgsSource.ARGS
+
+
+def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
+    """Do not even import the slow suites, whose tools `make test` does not install."""
+    path = f"{os.path.relpath(collection_path, config.rootpath)}/"
+    return (path.startswith(SLOW) and _runs_only_fast_tests(config)) or None
+
+
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
     """Deselect the slow tests unless --slow is given or paths were named on the command line."""
     for item in items:
         if item.nodeid.startswith(SLOW):
             item.add_marker("slow")
-    if not config.getoption("--slow") and config.args_source is not config.ArgsSource.ARGS:
+    if _runs_only_fast_tests(config):
         config.hook.pytest_deselected(items=[it for it in items if it.get_closest_marker("slow")])
         items[:] = [item for item in items if not item.get_closest_marker("slow")]
 

@@ -30,6 +30,7 @@ def parameters(method: Callable[..., object]) -> list[tuple[object, ...]]:
     return [(p.name, p.kind, p.default) for p in declared if p.name != "in_children"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("source", unasync.TWINS)
 def test_generated_modules_are_up_to_date(source):
     """If this fails, run `python -m tests.unasync`."""

@@ -11,6 +11,7 @@ FAULT_POINTS = range(1, 5)
 """The `lead` program makes four requests: grant, campaign, proclaim and resign."""
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("fault", [signal.SIGKILL, signal.SIGSTOP])
 def test_another_candidate_takes_over_wherever_the_leader_fails(clerk, run, fault):
     programs = {

@@ -16,6 +16,7 @@ FAULT_POINTS = range(1, 8)
 """A worker makes five requests for each job."""
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("fault", [signal.SIGKILL, signal.SIGSTOP])
 def test_each_job_completes_once_wherever_its_worker_fails(clerk, run, fault):
     workers = {}
@@ -35,6 +36,7 @@ def test_each_job_completes_once_wherever_its_worker_fails(clerk, run, fault):
         assert sorted(clerk.get(f"{name}/done")) == sorted(b"abcd")
 
 
+@pytest.mark.slow
 def test_each_job_completes_once_while_workers_and_the_leader_fail(cluster, clerk, run):
     jobs = [f"{number} " for number in range(60)]
     for job in jobs:

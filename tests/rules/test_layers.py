@@ -187,6 +187,7 @@ def test_only_the_cli_prints():
     assert list(_calls({"print", "input"}, *set(SHIPPED) - {"cli"})) == []
 
 
+@pytest.mark.slow
 def test_tests_do_not_sleep():
     sleeps = [each.location for each in imports("tests") if each.name == "time.sleep"]
     # The stress tests may sleep, to pace their load.

@@ -88,6 +88,7 @@ def test_down_leaves_no_process_and_is_idempotent(sandbox, capsys):
     assert "no cluster is running" in capsys.readouterr().out
 
 
+@pytest.mark.slow
 def test_down_stops_a_suspended_supervisor(sandbox):
     """Ctrl-Z suspends only the supervisor. Its nodes keep running."""
     assert sandbox.up() == 0
@@ -126,12 +127,14 @@ def test_ctrl_c_during_imports_prints_no_traceback(command, loading):
     assert (done.returncode, done.stderr) == (-signal.SIGINT, b"")
 
 
+@pytest.mark.slow
 def test_a_data_directory_has_only_one_supervisor(sandbox, capsys):
     assert sandbox.up() == 0
     assert sandbox.up() == 2
     assert "is already running" in capsys.readouterr().err
 
 
+@pytest.mark.slow
 def test_node_stop_start_and_restart_wait_for_their_effect(sandbox, capsys):
     assert sandbox.up() == 0
     assert sandbox.run("node", "stop", "node1") == 0
@@ -159,6 +162,7 @@ def test_supervisor_restarts_a_killed_node(sandbox, capsys):
     assert "node1 was killed by SIGKILL; restarting in 0.2 s" in sandbox.log()
 
 
+@pytest.mark.slow
 def test_paused_node_does_not_respond_until_resumed(sandbox, capsys):
     assert sandbox.up() == 0
     assert sandbox.run("fault", "pause", "node1") == 0
@@ -172,12 +176,14 @@ def test_paused_node_does_not_respond_until_resumed(sandbox, capsys):
     assert status(sandbox, capsys)["nodes"][0]["alive"]
 
 
+@pytest.mark.slow
 def test_paused_node_can_be_stopped(sandbox):
     assert sandbox.up() == 0
     assert sandbox.run("fault", "pause", "node1") == 0
     assert sandbox.run("node", "stop", "node1") == 0
 
 
+@pytest.mark.slow
 def test_impossible_action_is_reported_without_a_traceback(sandbox, capsys):
     assert sandbox.run("node", "stop", "node1") == 1
     assert "no cluster is running" in capsys.readouterr().err
@@ -189,6 +195,7 @@ def test_impossible_action_is_reported_without_a_traceback(sandbox, capsys):
     assert "cannot kill node2: it is stopped" in capsys.readouterr().err
 
 
+@pytest.mark.slow
 def test_node_that_refuses_to_start_is_reported_and_not_retried(sandbox, capsys):
     sandbox.set_behaviour("node3", "refuse port 7103 is taken")
     assert sandbox.up(nodes=3) == 0
@@ -200,6 +207,7 @@ def test_node_that_refuses_to_start_is_reported_and_not_retried(sandbox, capsys)
     assert sandbox.run("node", "start", "node3") == 0
 
 
+@pytest.mark.slow
 def test_up_fails_fast_with_the_nodes_reasons_if_no_quorum_can_start(sandbox, capsys):
     sandbox.set_behaviour("node1", "refuse port 1 is taken")
     sandbox.set_behaviour("node2", "refuse the data is of cluster x")
@@ -210,6 +218,7 @@ def test_up_fails_fast_with_the_nodes_reasons_if_no_quorum_can_start(sandbox, ca
     assert sandbox.processes() == []
 
 
+@pytest.mark.slow
 def test_up_times_out_and_stops_unresponsive_nodes(sandbox, capsys):
     sandbox.set_behaviour("node1", "silent")
     assert sandbox.up("--timeout", "0.5") == 1
@@ -217,6 +226,7 @@ def test_up_times_out_and_stops_unresponsive_nodes(sandbox, capsys):
     assert sandbox.processes() == []
 
 
+@pytest.mark.slow
 def test_crashing_node_is_restarted_with_backoff(sandbox):
     sandbox.set_behaviour("node3", "die")
     assert sandbox.up(nodes=3) == 0
@@ -225,6 +235,7 @@ def test_crashing_node_is_restarted_with_backoff(sandbox):
     assert "restarting in 0.4 s" in sandbox.log()
 
 
+@pytest.mark.slow
 def test_supervisor_logs_leader_changes(sandbox):
     assert sandbox.up(nodes=2) == 0
     assert "node1 became leader in term 1" in sandbox.log()
@@ -232,6 +243,7 @@ def test_supervisor_logs_leader_changes(sandbox):
     until(lambda: "node2 became leader in term 5" in sandbox.log(), "the new leader is logged")
 
 
+@pytest.mark.slow
 def test_nodes_exit_with_a_killed_supervisor(sandbox, capsys):
     """Paused nodes exit too, and the leftover files do not block the next supervisor."""
     assert sandbox.up(nodes=2) == 0
@@ -247,6 +259,7 @@ def test_nodes_exit_with_a_killed_supervisor(sandbox, capsys):
     assert sandbox.up(nodes=2) == 0
 
 
+@pytest.mark.slow
 def test_clusters_run_side_by_side(sandbox, tmp_path, capsys):
     other = Sandbox(tmp_path / "other")
     assert sandbox.up() == 0
@@ -256,6 +269,7 @@ def test_clusters_run_side_by_side(sandbox, tmp_path, capsys):
     assert status(sandbox, capsys)["leader"] == "node1"
 
 
+@pytest.mark.slow
 def test_logs_prints_the_tail_of_one_log_or_merges_all(sandbox, capsys):
     assert sandbox.up() == 0
     capsys.readouterr()
@@ -269,6 +283,7 @@ def test_logs_prints_the_tail_of_one_log_or_merges_all(sandbox, capsys):
     assert names[0] == names[-1] == "launcher"  # in the order of time
 
 
+@pytest.mark.slow
 def test_logs_can_be_followed(sandbox):
     assert sandbox.up() == 0
     follower = sandbox.spawn("logs", "node1", "-f", "-n", "0", "--data", str(sandbox.data))
@@ -285,6 +300,7 @@ def test_logs_can_be_followed(sandbox):
     follower.communicate()
 
 
+@pytest.mark.slow
 def test_logs_are_rotated(sandbox):
     (sandbox.data.parent / "config.yaml").write_text("logging: {file_bytes_max: 4096}")
     sandbox.data.mkdir()
@@ -296,6 +312,7 @@ def test_logs_are_rotated(sandbox):
     until(lambda: all(log.stat().st_size < 4_096 for log in logs), "both are short again")
 
 
+@pytest.mark.slow
 def test_wipe_needs_confirmation_and_spares_other_files(sandbox, capsys):
     assert sandbox.up(nodes=2) == 0
     (sandbox.data / "mine.txt").write_text("keep")
@@ -326,6 +343,7 @@ def test_usage_error_is_also_reported_as_json(sandbox, capsys):
     assert json.loads(capsys.readouterr().out)["done"] is False
 
 
+@pytest.mark.slow
 def test_up_without_a_terminal_prints_events_until_ctrl_c(sandbox):
     process = sandbox.spawn("up", *sandbox.up_arguments)
     assert process.stdout
@@ -340,6 +358,7 @@ def test_up_without_a_terminal_prints_events_until_ctrl_c(sandbox):
     assert all(f"node{node} stopped" in out for node in (1, 2, 3))
 
 
+@pytest.mark.slow
 def test_node_that_ignores_sigterm_is_killed_after_the_stop_timeout(sandbox):
     (sandbox.data.parent / "config.yaml").write_text("supervisor: {stop_timeout_ms: 300}")
     sandbox.set_behaviour("node1", "ignore SIGTERM")
@@ -348,6 +367,7 @@ def test_node_that_ignores_sigterm_is_killed_after_the_stop_timeout(sandbox):
     assert "node1 did not stop within 0.3 s; killing it" in sandbox.log()
 
 
+@pytest.mark.slow
 def test_up_on_a_terminal_shows_a_live_view(sandbox):
     pid, terminal = up_on_a_terminal(sandbox)
     output = bytearray()
@@ -375,6 +395,7 @@ def test_up_on_a_terminal_shows_a_live_view(sandbox):
     os.close(terminal)
 
 
+@pytest.mark.slow
 def test_final_frame_shows_which_nodes_refused_to_start(sandbox):
     for name in ("node1", "node2"):
         sandbox.set_behaviour(name, "refuse port 1 is taken")
@@ -392,6 +413,7 @@ def test_final_frame_shows_which_nodes_refused_to_start(sandbox):
     os.close(terminal)
 
 
+@pytest.mark.slow
 def test_command_on_a_terminal_shows_what_it_is_waiting_for(sandbox, capsys):
     sandbox.set_behaviour("node1", "ignore SIGTERM")
     assert sandbox.up() == 0
@@ -469,6 +491,7 @@ def test_launcher_switches_to_the_venv_of_its_checkout(bare_clone):
     assert run("up", "--detach").stdout == f"its own: {clone}/launcher.py up --detach\n"
 
 
+@pytest.mark.slow
 def test_nodes_and_supervisor_can_log_json(sandbox, capsys):
     sandbox.set_behaviour("node2", "refuse port 1 is taken")
     assert sandbox.up("--log-format", "json", nodes=3) == 0
@@ -525,6 +548,7 @@ def test_node_run_exits_cleanly_on_sigterm(sandbox):
     assert process.returncode == 0
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("sandbox")
 def test_json_output_is_one_object_on_success_and_on_failure(capsys):
     for words, code in {
@@ -539,6 +563,7 @@ def test_json_output_is_one_object_on_success_and_on_failure(capsys):
         assert json.loads(capsys.readouterr().out)["done"] is (code == 0)
 
 
+@pytest.mark.slow
 def test_commands_in_another_directory_say_where_the_cluster_is(sandbox, monkeypatch, capsys):
     assert sandbox.up(nodes=3) == 0
     elsewhere = sandbox.data.with_name("elsewhere")

@@ -25,6 +25,7 @@ def assert_complete(events) -> None:
         assert [int(each.value) for each in events if each.key == key] == [*range(1, ROUNDS + 1)]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("consumed", [0, SHARDS + 3, 2 * SHARDS + 5])
 def test_a_watch_that_lags_by_two_splits_misses_nothing(make_space, consumed):
     """After `consumed` events, a clerk that has never seen the regions resumes from the cursor."""
@@ -46,6 +47,7 @@ def test_a_watch_that_lags_by_two_splits_misses_nothing(make_space, consumed):
     assert_complete(events)
 
 
+@pytest.mark.slow
 def test_an_async_watch_that_lags_by_two_splits_misses_nothing(make_space):
     space = make_space(3)
 
