@@ -41,6 +41,7 @@ DESCRIPTOR_GAP_MAX = 1_024
 """A search for open descriptors ends after this many closed ones in a row."""
 
 _UNSUPPORTED = {errno.EINVAL, errno.ENOSYS, errno.ENOTSUP, errno.ENOTTY, errno.EOPNOTSUPP}
+_NOT_WRITABLE = {errno.EROFS, errno.EPERM, *_UNSUPPORTED}
 
 _PR_SET_PDEATHSIG, _PR_GET_PDEATHSIG = 1, 2
 _M_TRIM_THRESHOLD, _M_MMAP_THRESHOLD = -1, -3
@@ -81,6 +82,33 @@ def sync(descriptor: int) -> None:
         else:
             return
     os.fsync(descriptor)
+
+
+def sync_directory(path: Path) -> None:
+    """Make the creation and renaming of a directory's files durable."""
+    descriptor = os.open(path, os.O_RDONLY | os.O_DIRECTORY)
+    try:
+        sync(descriptor)
+    finally:
+        os.close(descriptor)
+
+
+def make_directory(path: Path, mode: int = 0o700) -> None:
+    """Durably create a directory and its missing parents, which get the default mode.
+
+    An existing directory is made durable too, because whoever created it may not have done that.
+    """
+    path = path.resolve()
+    if not path.parent.exists():
+        make_directory(path.parent, 0o777)
+    is_new = not path.exists()
+    path.mkdir(mode, exist_ok=True)
+    try:
+        sync_directory(path.parent)
+    except OSError as error:
+        # The parent may be unreadable, or on a read-only file system that has a volume mounted.
+        if error.errno != errno.EACCES and (is_new or error.errno not in _NOT_WRITABLE):
+            raise
 
 
 def allocate(descriptor: int, offset: int, size: int) -> None:

@@ -13,7 +13,7 @@ from datetime import datetime
 from pathlib import Path
 from typing import BinaryIO, NamedTuple
 
-from ..platforms import drop_cached_pages, sync
+from ..platforms import drop_cached_pages, make_directory, sync, sync_directory
 from .file import BackupError, BackupHeader, BackupReader
 
 
@@ -49,7 +49,7 @@ class BackupDirectory:
         Raises:
             BackupError: Another backup is in progress, or the file is corrupt when read back.
         """
-        self._path.mkdir(mode=0o700, parents=True, exist_ok=True)
+        make_directory(self._path)
         flags = os.O_WRONLY | os.O_CREAT | os.O_NOFOLLOW
         with os.fdopen(os.open(self._partial, flags, 0o600), "wb") as output:
             self._output = output
@@ -67,11 +67,7 @@ class BackupDirectory:
                 self.discard()
                 raise
         # Otherwise a power failure could undo the rename, but not the deletions that follow it.
-        directory = os.open(self._path, os.O_RDONLY | os.O_DIRECTORY)
-        try:
-            sync(directory)
-        finally:
-            os.close(directory)
+        sync_directory(self._path)
 
     def discard(self) -> None:
         """Delete the unfinished backup file, if there is one and no other backup is writing it."""

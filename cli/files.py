@@ -13,8 +13,7 @@ from typing import BinaryIO
 
 import click
 
-from ..actors.net.keys import sync_directory
-from ..platforms import sync
+from ..platforms import sync, sync_directory
 
 STANDARD_STREAM = Path("-")
 

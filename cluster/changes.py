@@ -30,6 +30,7 @@ from ..config import (
     split_endpoint,
 )
 from ..messages.meta import OUTAGE_MS
+from ..platforms import make_directory, sync_directory
 from . import safety
 from .data_directory import has_running_node, has_supervisor
 from .handle import ClusterHandle, OperationError
@@ -455,7 +456,7 @@ class MemberChanges:
             if any(directory.glob("*")):
                 raise ConfigError(f"{directory} is not empty: move it away or choose another name")
             if self._cluster.embedded_node:
-                directory.mkdir(mode=0o700, exist_ok=True)  # see `ClusterHandle.runs`
+                make_directory(directory)  # see `ClusterHandle.runs`
         self._check_address(node, replacing)
         was_removed = self._snapshot.kind(node.node_id) == "removed"
         if was_removed and is_local(node.host) and directory.exists():
@@ -523,6 +524,7 @@ class MemberChanges:
                 " run the command again"
             )
         (self._cluster.data / name).rename(destination)
+        sync_directory(self._cluster.data)
 
     def _stop(self, name: str) -> None:
         if has_supervisor(self._cluster.data):

@@ -18,6 +18,7 @@ from ..actors.host import first_start, key_generation, members_file
 from ..actors.host.audit import audit_files
 from ..actors.net import keys as cluster_key
 from ..config import DAMAGED, LAUNCHER_RECORD, OLDER, ConfigError
+from ..platforms import make_directory, sync_directory
 
 LOCK = "launcher.lock"
 SOCKET = "launcher.ipc"
@@ -104,23 +105,22 @@ def recovery_target(data: Path) -> Iterator[None]:
     """
     marker = data / RECOVERY_MARKER
     check_recovery_target(data)
-    data.mkdir(mode=0o700, parents=True, exist_ok=True)
+    make_directory(data)
     with marker.open("a") as lock:
         if not try_lock(lock.fileno(), fcntl.LOCK_EX):
             raise ConfigError(f"another recovery into {data} is running: wait for it to finish")
         data.chmod(0o700)
         _clear_recovery(data)
         (data / GITIGNORE).write_text(GITIGNORE_TEXT)
-        cluster_key.sync_directory(data)
-        cluster_key.sync_directory(data.parent)
+        sync_directory(data)
         try:
             yield
         except BaseException:
             _clear_recovery(data)  # the marker stays, or `kvorum up` would create an empty cluster
             raise
-        cluster_key.sync_directory(data)
+        sync_directory(data)
         marker.unlink()
-        cluster_key.sync_directory(data)
+        sync_directory(data)
 
 
 def check_recovery_target(data: Path) -> None:

@@ -22,7 +22,6 @@ from ..actors.net.keys import (
     format_public_keys,
     make_key,
     read_key,
-    sync_directory,
 )
 from ..client.auth import new_secret
 from ..config import (
@@ -41,7 +40,7 @@ from ..config import (
 from ..kv.state.initial import INITIAL_ADMIN
 from ..messages.access import digest_of
 from ..messages.codec import MEMBERS_MAX
-from ..platforms import sync
+from ..platforms import make_directory, sync, sync_directory
 
 TEMPLATES = Path(__file__).parents[1] / "deploy"
 
@@ -120,7 +119,7 @@ def create(directory: Path, cluster: str, hosts: Sequence[str], *, etcd: bool) -
             f"{directory} already holds a cluster's keys: use --add, --remove or --update to change"
             " that cluster's files, or --output for another cluster"
         )
-    directory.mkdir(mode=0o700, parents=True, exist_ok=True)
+    make_directory(directory)
     if any(directory.iterdir()):
         raise ConfigError(f"{directory} is not empty: choose a new directory with --output")
     try:
@@ -334,7 +333,7 @@ def _write_secret(path: Path, text: str) -> bool:
 
 
 def _write(path: Path, text: str, mode: int = 0o644) -> None:
-    path.parent.mkdir(parents=True, exist_ok=True)
+    make_directory(path.parent, 0o777)
     descriptor, temporary = tempfile.mkstemp(dir=path.parent, prefix=f".{path.name}.")
     try:
         with os.fdopen(descriptor, "w") as file:

@@ -14,10 +14,9 @@ import yaml
 from ..actors.host.first_start import is_first_start
 from ..actors.net.curve import configured_encryption
 from ..actors.net.keys import FILE as KEY_FILE
-from ..actors.net.keys import sync_directory
 from ..client.status import StatusPoller
 from ..config import CONFIG_FILE, PREFIX, Config, ConfigError, load, local_nodes
-from ..platforms import child_options
+from ..platforms import child_options, make_directory
 from ..storage.identity import has_joined
 from .bootstrap import bootstrap_new_nodes
 from .data_directory import GITIGNORE, GITIGNORE_TEXT, LOCK, acquire_supervisor_lock, read_record
@@ -93,10 +92,8 @@ def _claim(directory: Path) -> Path:
     data = directory / SUBDIRECTORY
     if read_record(data) or (any(data.glob("*")) and not (data / LOCK).exists()):
         raise ConfigError(f"{data} holds other files: use another --data-dir")
-    for path in reversed((data, *data.parents)):
-        if not path.exists():
-            path.mkdir(mode=0o700, exist_ok=True)
-            sync_directory(path.parent)
+    make_directory(directory)
+    make_directory(data)
     if not acquire_supervisor_lock(data):
         raise ConfigError(f"{directory} is in use: stop that server, or use another --data-dir")
     (data / GITIGNORE).write_text(GITIGNORE_TEXT)

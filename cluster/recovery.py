@@ -32,6 +32,7 @@ from ..messages.payload import (
     encode_payload,
 )
 from ..messages.peer import COMMAND, MEMBERSHIP, SYSTEM_REGION, Entry, Membership
+from ..platforms import sync
 from ..raft.membership import memberships_in
 from ..storage.boot import RecoveredState, load_region
 from ..storage.directory import NodeDirectory, copy_node, lock_node, open_environments
@@ -132,7 +133,8 @@ def _copy(
     write_members_file(into, known._replace(cluster_id=identity.cluster))
     copy_node(directory, into / name, identity, create_member_key)
     for file in audit_files(directory.path.parent, name):
-        shutil.copy(file, into)
+        with Path(shutil.copy(file, into)).open("rb") as audit:
+            sync(audit.fileno())
     copy_peers(directory, into / name, identity, plan)
     with ExitStack() as stack:
         copy = _open_verified(into / name, identity, stack)

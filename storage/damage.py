@@ -16,9 +16,8 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import TextIO
 
-from ..platforms import sync
+from ..platforms import sync, sync_directory
 from .errors import LOG, REGIONS, STATE, Damaged
-from .lmdb_env import sync_directory
 from .page_check import META_PAGES
 
 MARKER = "damaged"

@@ -19,10 +19,11 @@ from typing import NamedTuple
 import lmdb
 
 from ..messages.hello import INCARNATION_MAX, MemberStage, MemberState
+from ..platforms import make_directory, sync_directory
 from .damage import check_usable
 from .errors import LOG, REBUILD_HINT, REGIONS, STATE, StorageUnusable
 from .identity import MEMBER_FILE, Identity, MemberFile
-from .lmdb_env import copy_environment, open_environment, open_log, sync_directory
+from .lmdb_env import copy_environment, open_environment, open_log
 
 MEMBER_KEY = "member.key"
 
@@ -93,7 +94,7 @@ def lock_node(path: Path, identity: Identity, new_incarnation: IncarnationFactor
         OutOfSpace: The disk is too full to initialize the directory.
     """
     try:
-        path.mkdir(parents=True, exist_ok=True)
+        make_directory(path, 0o777)
         member = MemberFile(path, identity)
     except OSError as error:
         raise StorageUnusable(f"cannot use {path}: {error.strerror}") from error
@@ -108,7 +109,6 @@ def lock_node(path: Path, identity: Identity, new_incarnation: IncarnationFactor
             incarnation = new_incarnation(path)
             sync_directory(path)  # once the member file has a line, everything else must exist
             member.create(MemberState(incarnation, MemberStage.WAITING, ()))
-            sync_directory(path.parent)
         cleanup.pop_all()
     return member
 
@@ -179,7 +179,7 @@ def copy_node(
     The incarnation is the ID of a data directory. It tells the copy apart from the original.
     """
     for name, environment in ((LOG, source.log), (STATE, source.state)):
-        (path / name).mkdir(parents=True)
+        make_directory(path / name)
         copy_environment(environment, path / name, identity)
         sync_directory(path / name)
     state = MemberState(new_incarnation(path), MemberStage.NEW, source.member.state.initial_members)
@@ -194,11 +194,10 @@ def copy_peer(environment: lmdb.Environment, node: Path, identity: Identity) -> 
     `copy_node` must already have created that directory.
     """
     path = node / REGIONS / Path(environment.path()).name
-    path.parent.mkdir(mode=0o700, exist_ok=True)
-    path.mkdir()
+    make_directory(path.parent)
+    make_directory(path)
     copy_environment(environment, path, identity)
-    for directory in (path, path.parent, node):
-        sync_directory(directory)
+    sync_directory(path)
 
 
 def _check_no_foreign_files(path: Path) -> None:

@@ -181,15 +181,6 @@ def free_bytes(path: Path | str) -> int:
     return status.f_bavail * status.f_frsize
 
 
-def sync_directory(path: Path) -> None:
-    """Fsync a directory, which makes the creation and renaming of its files durable."""
-    descriptor = os.open(path, os.O_RDONLY | os.O_DIRECTORY)
-    try:
-        sync(descriptor)
-    finally:
-        os.close(descriptor)
-
-
 def open_log(path: Path, identity: Identity, *, must_exist: bool = False) -> lmdb.Environment:
     """Open the Raft log's LMDB environment, and check its pages.
 

@@ -18,11 +18,12 @@ from typing import NamedTuple
 from ..messages.history import CorruptRecord
 from ..messages.meta import ALL_DATABASES, SHARD_DATABASES
 from ..messages.peer import SYSTEM_REGION
+from ..platforms import make_directory, sync_directory
 from .boot import RecoveredState, load_region
 from .damage import check_usable
 from .errors import REGIONS, STATE, Damaged, OutOfSpace
 from .identity import Identity
-from .lmdb_env import FULL_BYTES, ReadFailed, free_bytes, open_environment, sync_directory
+from .lmdb_env import FULL_BYTES, ReadFailed, free_bytes, open_environment
 from .log import LoadedLog, LogStore
 from .page_check import check_pages
 from .state import UNMAP_BYTES, StateStore
@@ -120,8 +121,7 @@ class PeerDirectory:
         if free_bytes(self._path.parent) < FULL_BYTES:
             raise OutOfSpace(f"not enough disk space to create {self.path(region, peer)}")
         if not self._path.exists():
-            self._path.mkdir(mode=0o700)
-            sync_directory(self._path.parent)
+            make_directory(self._path)
         state = self._open_state(region, peer, must_exist=False)
         sync_directory(self.path(region, peer))
         sync_directory(self._path)

@@ -13,9 +13,10 @@ from contextlib import closing, contextmanager
 
 from ..messages.hello import node_of
 from ..messages.peer import NOBODY, SYSTEM_REGION, Snapshot, StateChunk, StateRequest
+from ..platforms import sync_directory
 from .errors import STATE, OutOfSpace
 from .identity import MemberFile
-from .lmdb_env import open_environment, sync_directory
+from .lmdb_env import open_environment
 from .snapshot import SnapshotCorrupt
 from .state import StateStore
 from .state_writer import READER_IDLE_S_MAX, Stager

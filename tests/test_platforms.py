@@ -121,3 +121,22 @@ def test_windows_is_refused_even_with_substitutes_for_the_unix_modules(monkeypat
     monkeypatch.setattr(sys, "platform", "win32")
     with pytest.raises(UnsupportedPlatform, match="WSL"):
         Cluster()
+
+
+def test_each_new_directory_is_synced_into_its_parent(tmp_path, monkeypatch):
+    synced: list[Path] = []
+    monkeypatch.setattr(platforms, "sync_directory", synced.append)
+    platforms.make_directory(data := tmp_path / "a" / "b" / "data")
+    assert synced == [tmp_path, tmp_path / "a", data.parent]
+    assert data.stat().st_mode & 0o777 == 0o700
+
+    platforms.make_directory(data)  # an earlier process may have been killed before its sync
+    assert synced[3:] == [data.parent]
+
+
+def test_a_volume_may_be_mounted_on_a_file_system_that_cannot_be_synced(tmp_path, monkeypatch):
+    monkeypatch.setattr(platforms, "sync_directory", failing(errno.EROFS))
+    platforms.make_directory(tmp_path)
+    monkeypatch.setattr(platforms, "sync_directory", failing(errno.EIO))
+    with pytest.raises(OSError, match="Input/output"):
+        platforms.make_directory(tmp_path)

@@ -14,8 +14,8 @@ from zlib import crc32
 from ...config import ConfigError, NodeAddress, member_address
 from ...messages.client import ListedMember
 from ...messages.codec import MEMBERS_MAX
-from ...platforms import sync
-from ..net.keys import read_cluster_id, sync_directory
+from ...platforms import sync, sync_directory
+from ..net.keys import read_cluster_id
 
 FILE = "members.json"
 

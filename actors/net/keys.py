@@ -25,7 +25,7 @@ from zmq.utils import z85
 from ...config import ConfigError
 from ...kv.clerk.login import Credentials
 from ...messages.access import operator_secret
-from ...platforms import sync
+from ...platforms import sync, sync_directory
 
 FILE = "cluster.key"
 
@@ -301,15 +301,6 @@ def write_private_file(
     finally:
         Path(temporary).unlink(missing_ok=True)
     sync_directory(path.parent)
-
-
-def sync_directory(data: Path) -> None:
-    """Fsync a directory, which makes the creation and renaming of its files durable."""
-    directory = os.open(data, os.O_RDONLY | os.O_DIRECTORY)
-    try:
-        sync(directory)
-    finally:
-        os.close(directory)
 
 
 def _new_secret() -> bytes:

@@ -17,6 +17,7 @@ from ...cluster.handle import Selector
 from ...config import ConfigError
 from ...kv.clerk.op import key_range
 from ...messages.access import ADMIN, Permission
+from ...platforms import sync, sync_directory
 from ..commands import Group
 from ..files import FILE, STANDARD_STREAM
 from ..options import ConnectionOptions, connection_options, read_new_password
@@ -296,6 +297,8 @@ def _new_private_file(path: Path) -> Iterator[Callable[[str], None]]:
         on_failure.callback(path.unlink)
         yield partial(click.echo, file=file)
         on_failure.pop_all()
+        sync(descriptor)  # the file is the only copy of the key
+    sync_directory(path.parent)
 
 
 def _permission_object(permission: Permission) -> dict[str, str | None]:

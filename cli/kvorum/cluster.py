@@ -22,6 +22,7 @@ from ...cluster.regions import RegionReader
 from ...cluster.supervisor import Observer, StartupWaiter, Supervisor
 from ...cluster.view import StatusReader
 from ...config import ConfigError, is_loopback, seconds
+from ...platforms import make_directory
 from ..commands import Command
 from ..options import ConnectionOptions, connection_options
 from ..output import ExitCode, print_json, report, wants_json, warn
@@ -257,7 +258,7 @@ def _prepare(selector: Selector) -> ClusterHandle:
     cluster = select_to_start(selector)
     if data_directory.has_supervisor(cluster.data):
         raise ConfigError(f"a cluster is already running in {cluster.data}: see `kvorum status`")
-    cluster.data.mkdir(mode=0o700, parents=True, exist_ok=True)
+    make_directory(cluster.data)
     cluster.ensure_key()
     if not cluster.local_nodes:
         with MembersPoller(cluster) as poller:

@@ -20,6 +20,7 @@ from ...cluster import deployment, rotation
 from ...cluster.handle import ClusterHandle, Selector
 from ...cluster.operations import check_directory
 from ...config import ConfigError
+from ...platforms import make_directory
 from ..commands import Group
 from ..output import format_table, report, wants_json, warn
 from .actions import select_local
@@ -59,7 +60,7 @@ def create(selector: Selector) -> None:
     file = data / FILE
     if file.exists():
         raise ConfigError(f"{file} already exists: copy it to the data directory of every host")
-    data.mkdir(mode=0o700, parents=True, exist_ok=True)
+    make_directory(data)
     mark_first_start(data)
     cluster_id = make_key(data).cluster
     report(

@@ -134,7 +134,6 @@ def _make_private(data: Path) -> None:
         data.chmod(0o700)
     if not (data / GITIGNORE).exists():
         (data / GITIGNORE).write_text(GITIGNORE_TEXT)
-    keys.sync_directory(data.parent)
 
 
 def _new_settings(cluster: str) -> dict[str, Any]:

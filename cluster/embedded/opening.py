@@ -7,6 +7,7 @@ from pathlib import Path
 from ...actors.net.keys import ClusterKey, import_key, read_key
 from ...client.target import parse_endpoints
 from ...config import ConfigError
+from ...platforms import make_directory
 from ..data_directory import has_supervisor, is_attached
 from ..handle import ClusterHandle, OperationError
 from ..operations import shut_down
@@ -56,7 +57,7 @@ def _attach(data: Path, endpoint: str, others: list[str], key: ClusterKey | None
     directory.check(data, key)
     must_join = bool(endpoint or key) and directory.is_empty(data)
     remote = _find_cluster(data, endpoint, others, key) if must_join else None
-    data.mkdir(mode=0o700, parents=True, exist_ok=True)
+    make_directory(data)
     with startup.startup_lock(data):
         directory.check(data, key)  # another process may have set it up meanwhile
         if not directory.is_empty(data):

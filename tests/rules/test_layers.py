@@ -183,6 +183,16 @@ def test_only_the_platform_module_depends_on_the_operating_system():
     assert _not_portable("__init__", "launcher", *set(SHIPPED) - {"platforms"}) == []
 
 
+def test_directories_are_created_durably():
+    """The exceptions are temporary, or are synced together with their first contents."""
+    files = [file for package in SHIPPED for file in (ROOT / package).rglob("*.py")]
+    assert {str(file.relative_to(ROOT)) for file in files if ".mkdir(" in file.read_text()} == {
+        "cli/kvorum/torture.py",
+        "storage/directory.py",
+        "storage/lmdb_env.py",
+    }
+
+
 def test_only_the_cli_prints():
     assert list(_calls({"print", "input"}, *set(SHIPPED) - {"cli"})) == []
 
