@@ -8,6 +8,7 @@ from contextlib import closing
 from functools import partial
 from pathlib import Path
 from threading import Event
+from zlib import crc32
 
 from msgspec.structs import astuple
 
@@ -48,6 +49,8 @@ from .bootstrap import BootstrapActor, MemberSearch, join_names
 from .host.audit import AuditLog
 from .host.first_start import end_first_start
 from .host.logging import EventLog
+from .host.members_file import read_members_file
+from .host.outdated import describe_outdated, is_outdated
 from .host.resources import measure, sizes, tune_garbage_collector
 from .host.settings import reported_settings
 from .host.systemd import Notifier
@@ -120,6 +123,8 @@ def _serve_or_repair(process: NodeProcess, member: MemberFile) -> int:
 
     Returns the exit code, or `FINISHED` if the node has replaced its data and can start again.
     """
+    if is_outdated(process.path):
+        raise StorageUnusable(describe_outdated(process.path))
     try:
         directory = open_environments(member)
         try:
@@ -309,6 +314,7 @@ class Node:
         self._release_entries()
         bootstrap = new_bootstrap(self._process, self._directory.member.state)
         transport = self._transport = open_peer_port(self._process, self._member_keys, bootstrap)
+        transport.add_seeds(self._removed_founder())
         search = MemberSearch(self._process)
         store = Store(rafts, config.raft.tick_ms, time.monotonic_ns)
         if store.system.raft.membership.servers() == {self._server}:
@@ -322,6 +328,12 @@ class Node:
             self._log,
             lambda: self._process.key,
         )
+
+    def _removed_founder(self) -> dict[int, str]:
+        """Return the address of a removed node that was once alone, in case its copy returns."""
+        initial = [node for node, _ in self._directory.member.state.initial_members]
+        removed = read_members_file(self._process.path.parent).removed
+        return {node.node_id: node.peer for node in removed if [node.node_id] == initial}
 
     def _release_entries(self) -> None:
         """Drop the references to the loaded log entries, so that compaction can free them."""
@@ -360,6 +372,9 @@ class Node:
             self._cluster_id,
             self._server,
             names={node.node_id: node.name for node in config.nodes},
+            lineage=crc32(
+                f"{self._cluster_id} {self._directory.member.state.initial_members}".encode()
+            ),
         )
         quotas = config.quotas
         limits = Limits(

@@ -17,11 +17,13 @@ from ..kv.region.hash_check import StateMismatch
 from ..messages.history import CorruptRecord
 from ..messages.payload import UnsupportedFeatureLevel
 from ..raft.replication import LogRegressionError
+from ..raftstore.outdated import OutdatedCopy
 from ..storage.damage import mark_damaged
 from ..storage.errors import LOG, STATE, Damaged, StorageUnusable
 from ..storage.lmdb_env import ReadFailed
 from .host.key_generation import check_generation, record_generation
 from .host.logging import EventLog
+from .host.outdated import describe_outdated, mark_outdated
 from .host.systemd import Notifier
 from .loop import Actor, ActorThread
 from .net.curve import Encryption
@@ -126,6 +128,7 @@ class NodeProcess:
         Raises:
             Damaged: An actor has found the log or the state damaged.
             LogRegressionError: The log has lost entries that the node had acknowledged.
+            StorageUnusable: The node's data is an outdated copy.
         """
         for number in (signal.SIGTERM, signal.SIGINT):
             signal.signal(number, self._on_signal)
@@ -204,6 +207,10 @@ class NodeProcess:
         """
         for name, failure in failures.items():
             error = failure
+            if isinstance(failure, OutdatedCopy):
+                mark_outdated(self.path)
+                self.log.event("outdated_copy", "error", reason=failure)
+                return StorageUnusable(describe_outdated(self.path))
             if isinstance(failure, CORRUPTION_ERRORS):
                 error = Damaged(LOG if name == "logwriter" else STATE, failure)
             if isinstance(error, Damaged):

@@ -1422,7 +1422,7 @@ class Clerk(Linked, hints.ClerkHints, Generic[V]):
         return self.exists(key)
 
     def __repr__(self) -> str:
-        endpoints, credentials, _, space, _ = self.target
+        endpoints, credentials, _, space, *_ = self.target
         user = f"{credentials.user}@" if credentials and credentials.user else ""
         path = f"/{space.decode(errors='replace')}" if space else ""
         state = " closed" if self._transport.is_closed else ""

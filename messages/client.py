@@ -74,6 +74,9 @@ class Welcome(NamedTuple):
     key_bytes_max: Natural
     value_bytes_max: Natural
     open_before_ms: Natural  # the deadline to pass in OpenSession
+    lineage: Natural = 0  # differs after each bootstrap or recovery
+    nodes: Natural = 0  # how many nodes the cluster has ever had, as far as the server knows
+    is_only_voter: Natural = 0
 
 
 class Login(NamedTuple):

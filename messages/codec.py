@@ -15,6 +15,7 @@ from .peer import (
     NOOP,
     AppendEntries,
     AppendEntriesReply,
+    CommitNotice,
     Entry,
     Heartbeat,
     HeartbeatReply,
@@ -88,6 +89,7 @@ TAGS: dict[type, int] = {  # part of the wire format: append only, never renumbe
     StoreRemoved: 24,
     RegionNotices: 25,
     Ping: 26,
+    CommitNotice: 27,
 }
 
 
@@ -126,7 +128,7 @@ def decode(data: bytes) -> PeerMessage:
         raise CodecError(f"malformed {message_type.__name__}") from error
     if type(message) is AppendEntries:
         _check_append(message)
-    elif isinstance(message, (InstallSnapshot, StateChunk)):
+    elif isinstance(message, (InstallSnapshot, StateChunk, CommitNotice)):
         message = message._replace(membership=_checked_membership(message.membership))
         if type(message) is InstallSnapshot:
             _check_chunk(message)

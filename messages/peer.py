@@ -380,6 +380,17 @@ class PeerAddress(NamedTuple):
     endpoint: bytes
 
 
+class CommitNotice(NamedTuple):
+    """The sender's last committed entry and its membership there; see raftstore/outdated.py."""
+
+    group: int
+    source: int
+    target: int
+    commit_index: int
+    commit_term: int
+    membership: Membership
+
+
 Message = (
     RequestVote
     | RequestVoteReply
@@ -410,7 +421,7 @@ ServerMessage = (
 )
 """Any message that another node sends to a KVServer."""
 
-StoreMessage = PeerAddress | StoreHeartbeat | Ping
+StoreMessage = PeerAddress | StoreHeartbeat | Ping | CommitNotice
 """Any message that is for a node as a whole, and is handled by its Raft actor."""
 
 PeerMessage = Message | ServerMessage | StoreMessage

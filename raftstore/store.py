@@ -33,6 +33,7 @@ from ..messages.meta import ENDPOINT
 from ..messages.peer import (
     NOBODY,
     SYSTEM_REGION,
+    CommitNotice,
     HardState,
     Heartbeat,
     HeartbeatReply,
@@ -49,6 +50,7 @@ from ..raft import core, timeouts
 from ..raft.membership import membership_at
 from ..raft.state.record import LEADER, Raft, Role
 from .idle import IdleRegions
+from .outdated import check_notice, commit_notices
 from .pace import PERIOD_TICKS, Pace
 from .peer import Peer
 from .trace import RARE, MessageTrace, RaftCounters
@@ -190,6 +192,7 @@ class Store:
         if self._ticks % ANNOUNCE_TICKS == 0:
             self._endpoints = self._addresses.endpoints()
             self._to_peers += self._addresses.announcements()
+            self._to_peers += commit_notices(self.system.raft)
 
     def idle_ticks(self) -> int:
         """Return how many ticks the node can sleep through, provided that no message arrives."""
@@ -201,7 +204,7 @@ class Store:
         return ticks
 
     def on_remote(self, messages: Sequence[PeerMessage]) -> None:
-        """Handle messages from another node."""
+        """Handle messages from another node, or raise `OutdatedCopy`."""
         for trace in self._traces.values():
             if trace.is_watched or not RARE.isdisjoint(map(type, messages)):
                 trace.on_messages(RECEIVED, messages)
@@ -211,11 +214,12 @@ class Store:
                 self._on_region_message(message)
             elif type(message) is PeerAddress:
                 self._on_announcement(message)
+            elif type(message) is CommitNotice:
+                check_notice(system.raft, message)
             elif type(message) is StoreHeartbeat:
                 self._on_store_heartbeat(message)
             elif type(message) is Ping:
-                if self.is_member(message.source):
-                    self._to_peers += self._pace.on_ping(message, self._ticks)
+                self._on_ping(message)
             else:
                 system.on_remote(message)
                 # Only a heartbeat with a read round gets a reply, which ours can accompany.
@@ -336,6 +340,10 @@ class Store:
             self._addresses.on_announcement(message)
         elif self._is_removed(message.source):
             self._addresses.on_removed_announcement(message)
+
+    def _on_ping(self, message: Ping) -> None:
+        if self.is_member(message.source):
+            self._to_peers += self._pace.on_ping(message, self._ticks)
 
     def _on_store_heartbeat(self, message: StoreHeartbeat) -> None:
         if self._is_removed(message.source):

@@ -114,6 +114,7 @@ class Target(NamedTuple):
     encryption: Encryption = WITHOUT_KEY
     space: bytes = b""
     forwarding: Forwarding | None = None  # only for gateways
+    nodes_min: int = 0  # a single voter that knows fewer nodes is an outdated copy
 
 
 def check_public_key(target: Target, make_error: ErrorFactory) -> None:
@@ -219,6 +220,7 @@ class Connections:
             target.credentials,
             forwarding=target.forwarding,
             observer=_LoggingObserver(),
+            nodes_min=target.nodes_min,
         )
         self.bad_replies = 0
         self.follows_rotation = False  # whether a connection may have to change its key
@@ -418,6 +420,8 @@ class Connections:
             elif not (connection and connection.is_up):
                 code = faults.get(endpoint, ErrorCode.UNREACHABLE)
                 state = _STATES.get(code, "handshake failed")
+            elif needs_leader and endpoint in self.router.lineage.outdated:
+                code, state = ErrorCode.UNAVAILABLE, "skipped: it runs on an outdated copy"
             elif needs_leader and now - connection.received_at < RECENT_S:
                 code, state = ErrorCode.UNAVAILABLE, "reachable"
             else:

@@ -28,6 +28,7 @@ from ...messages.peer import (
     NOBODY,
     SYSTEM_REGION,
     AppendEntries,
+    CommitNotice,
     InstallSnapshot,
     PeerAddress,
     PeerMessage,
@@ -50,11 +51,12 @@ CONNECT_S = 2.0
 RECEIVED_BYTES_MAX = 4_096
 """The message size limit of an outgoing connection, which only ever receives the ZMTP handshake."""
 
-BULK_MESSAGES = frozenset({AppendEntries, InstallSnapshot, StateChunk, TimeoutNow})
+BULK_MESSAGES = frozenset({AppendEntries, InstallSnapshot, StateChunk, TimeoutNow, CommitNotice})
 """The message types sent on a second connection, so that they never delay heartbeats or votes.
 
 TimeoutNow is included so that it arrives after the leader's last entries. Otherwise the target of a
-leadership transfer would start its election without those entries.
+leadership transfer would start its election without those entries. CommitNotice is included so that
+a removed node is not reported as unreachable.
 """
 
 
@@ -234,7 +236,7 @@ class PeerTransport:
         """
         if self._partitioned.is_set():
             for message in messages:
-                self._traffic[node_of(message.target)].on_send_failed()
+                self._traffic[node_of(message.target)].on_send_failed([message])
             return set()
         by_connection: dict[tuple[bool, int], list[PeerMessage]] = {}
         by_node: Mapping[int, int] = {}
@@ -258,7 +260,7 @@ class PeerTransport:
                 if is_sent:
                     self._traffic[node].on_sent(len(frame), batch)
                 else:
-                    self._traffic[node].on_send_failed()
+                    self._traffic[node].on_send_failed(batch)
                     lost.add(peer)
                 if not is_bulk:
                     (self.unreachable.discard if is_sent else self.unreachable.add)(node)

@@ -4,7 +4,7 @@ import time
 from collections.abc import Iterable
 
 from ...messages.client import CounterList, Durations
-from ...messages.peer import SYSTEM_REGION, Heartbeat, HeartbeatReply, PeerMessage
+from ...messages.peer import SYSTEM_REGION, CommitNotice, Heartbeat, HeartbeatReply, PeerMessage
 
 
 class PeerTraffic:
@@ -25,8 +25,9 @@ class PeerTraffic:
             *self._round_trips.counters(f"peer_round_trips_{node}"),
         )
 
-    def on_send_failed(self) -> None:
-        self._send_failures += 1
+    def on_send_failed(self, messages: Iterable[PeerMessage]) -> None:
+        # Notices also go to a removed node, which must not set off alerts.
+        self._send_failures += any(type(message) is not CommitNotice for message in messages)
 
     def on_sent(self, size: int, messages: Iterable[PeerMessage]) -> None:
         self._sent_bytes += size

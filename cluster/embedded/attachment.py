@@ -41,7 +41,8 @@ class Attachment:
             startup.wait_for_lock(data, descriptor, fcntl.LOCK_SH)  # waits out a stopping node
             os.utime(descriptor)  # or the supervisor could miss a short attachment
             startup.ensure_running(data, keeps_address=keeps_address)
-            self.target: Target = operator_target(startup.load(data).config)
+            config = startup.load(data).config
+            self.target: Target = operator_target(config)._replace(nodes_min=len(config.nodes))
             self._configured_at = (data / EMBEDDED_CONFIG).stat().st_mtime_ns
             for endpoint in self.target.endpoints:  # another node may have moved away from there
                 redirect(endpoint, endpoint)

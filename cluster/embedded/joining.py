@@ -101,7 +101,8 @@ def check_not_a_copy(cluster: ClusterHandle, endpoints: Sequence[str]) -> None:
     node_id, others = cluster.config.nodes[0].node_id, {each: each for each in endpoints}
     encryption = configured_encryption(cluster.config)
     for endpoint, report in poll_once(others, ATTEMPT_S / 2, encryption).items():
-        if report.status.node == node_id or report.status.leader not in {0, node_id}:
+        voters = {node for kind, node in report.status.members if kind == "voter"}
+        if report.status.node == node_id or {*voters, report.status.leader} - {0, node_id}:
             raise ForeignDirectory(
                 f"{cluster.data} is a copy from the cluster that is running at {endpoint}: join"
                 " with an empty directory"

@@ -8,6 +8,7 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
+from ...actors.host.outdated import describe_outdated, is_outdated
 from ...actors.net.addresses import is_local
 from ...config import PREFIX, NodeAddress
 from ..data_directory import has_running_node, has_supervisor, read_record, try_lock
@@ -15,7 +16,7 @@ from ..detach import LAUNCHER, start_daemon
 from ..handle import ClusterHandle, NoSupervisorError, Selector
 from ..logs import log_path
 from . import directory
-from .errors import DirectoryLocked, OpenError
+from .errors import DirectoryLocked, ForeignDirectory, OpenError
 
 START_TIMEOUT_S = 60.0
 START_ATTEMPTS = 3
@@ -121,6 +122,8 @@ def _is_supervised(cluster: ClusterHandle) -> bool:
 
 def _check_can_start(cluster: ClusterHandle) -> None:
     data, name = cluster.data, cluster.embedded_node
+    if is_outdated(data / name):
+        raise ForeignDirectory(describe_outdated(data / name))
     if not cluster.local_nodes:
         raise OpenError(
             f"{name} was removed from its cluster, or its address is not this host's: check"

@@ -28,6 +28,7 @@ from ..commands.spans import LIST_PINNED
 from ..commands.validate import SizeLimits, Validator
 from .admin import NodeCalls, NodeRequest
 from .follow_up import PARTIAL_OPCODES, FollowedCall, follow_up, is_complete
+from .lineage import Lineage
 from .login import Authenticator, Credentials, Forwarding
 from .observer import Observer
 from .outcomes import NEVER, Completion, Failed, Ok, Outcome, Token, Unknown
@@ -61,6 +62,7 @@ class Router:
     Attributes:
         limits: The cluster's size limits. Until a server reports them, these are the largest values
             that the protocol allows.
+        lineage: Tells which servers are outdated copies.
         shards: Finds the region for each call outside the default keyspace.
     """
 
@@ -74,7 +76,9 @@ class Router:
         forwarding: Forwarding | None = None,
         observer: Observer | None = None,
         watch_check_s: float = CHECK_INTERVAL_S,
+        nodes_min: int = 0,
     ) -> None:
+        self.lineage = Lineage(nodes_min)
         self._set_limits(SizeLimits())
         self._initial_endpoints = tuple(endpoints)
         self._random = random
@@ -275,6 +279,8 @@ class Router:
     def on_reply(self, endpoint: str, reply: ClientReply, now: float) -> None:
         """Handle a message from a server."""
         self._now = now
+        if (self.lineage.outdated or type(reply) is Welcome) and self._is_ignored(endpoint, reply):
+            return
         if isinstance(reply, _WRITE_REPLIES) or (
             isinstance(reply, ErrorResponse) and reply.session
         ):
@@ -465,6 +471,19 @@ class Router:
         # A response for an expired session still shows that the server is up.
         if 0 in self._id_ranges:
             self._completed += self._id_ranges[0].on_reply(endpoint, reply, now)
+
+    def _is_ignored(self, endpoint: str, reply: ClientReply) -> bool:
+        """Leave a server that is outdated, and believe only what it says about itself."""
+        if type(reply) is Welcome and self.lineage.on_welcome(endpoint, reply):
+            for region, session in self._sessions.items():
+                if region != SYSTEM_REGION:  # its ID may now be that of another region
+                    session.forget_revision()
+        request_id = getattr(reply, "request_id", getattr(reply, "number", 0))
+        if endpoint not in self.lineage.outdated or request_id >> ID_BITS == NODE_CALLS_RANGE:
+            return False
+        for session in self._id_ranges.values() if type(reply) is Welcome else ():
+            session.on_unreachable(endpoint, self._now)
+        return True
 
     def _on_cluster_reply(self, reply: Welcome | MemberList) -> None:
         if isinstance(reply, Welcome):

@@ -199,6 +199,10 @@ class RegionSession:
             handler(endpoint, reply)
         return self._take_completed()
 
+    def forget_revision(self) -> None:
+        """Accept reads at any revision again."""
+        self.revision = 0
+
     def learn(self, members: Iterable[ListedMember]) -> None:
         """Update the known servers from a list of the cluster's members."""
         current = (member for member in members if member.kind != "removed")
@@ -424,8 +428,8 @@ class RegionSession:
         ):
             return
         is_write = self._writer.owns(reply)
-        if is_write and not reply.session and reply.code == ErrorCode.SESSION_EXPIRED:
-            self._handshake.repeat()  # the Welcome carries a new deadline for OpenSession
+        if is_write and reply.code == ErrorCode.SESSION_EXPIRED:
+            self._handshake.repeat()  # for a new OpenSession deadline, and to check the cluster
         if is_write:
             is_latest = self._writer.on_error(endpoint, reply, is_current=is_current)
         else:

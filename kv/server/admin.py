@@ -81,6 +81,7 @@ class NodeInfo(NamedTuple):
     names: Mapping[int, str] = {}  # the configured name of each node
     key_generation: int = 0
     key_fingerprint: str = ""
+    lineage: int = 0  # see `Welcome`
 
 
 class AdminService:
@@ -214,6 +215,11 @@ class AdminService:
         if request.version != VERSION:
             region.refuse(client, 0, request.request_id, ErrorCode.BAD_VERSION)
             return
+        system, membership = self._system.machine, self._system.machine.membership
+        nodes = {
+            *system.catalog.members,
+            *map(node_of, (*membership.servers(), *membership.removed)),
+        }
         welcome = Welcome(
             request_id=request.request_id,
             version=VERSION,
@@ -223,6 +229,9 @@ class AdminService:
             key_bytes_max=self._host.limits.key_bytes_max,
             value_bytes_max=self._host.limits.value_bytes_max,
             open_before_ms=region.machine.sessions.open_before_ms,
+            lineage=self._info.lineage,
+            nodes=len(nodes),
+            is_only_voter=int(membership.voters == (self._info.server_id,)),
         )
         self._reply(client, welcome)
 

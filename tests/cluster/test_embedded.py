@@ -19,6 +19,7 @@ import pytest
 import kvorum
 from kvorum.actors.net.addresses import is_free
 from kvorum.actors.net.resolver import resolve
+from kvorum.client.target import operator_target
 from kvorum.cluster.data_directory import (
     ATTACH_LOCK,
     LOCK,
@@ -27,6 +28,7 @@ from kvorum.cluster.data_directory import (
     read_record,
 )
 from kvorum.cluster.embedded import joining, startup
+from kvorum.cluster.logs import last_reason
 from kvorum.cluster.operations import shut_down
 from kvorum.cluster.testing import LAUNCHER
 from tests.cluster.harness.cluster import until
@@ -264,3 +266,53 @@ def test_a_node_grows_into_a_cluster_that_restarts_one_host_at_a_time(data, tmp_
         start(0).close()
         run(paths[1], "kvorum", "member", "remove", "node1")
         assert kinds(db) == 2 * ["voter"]
+
+
+@pytest.mark.slow
+def test_an_old_image_is_avoided_and_stays_stopped_once_a_member_reaches_it(data, tmp_path):
+    base = reserve_base_port()
+    addresses = [f"127.0.0.1:{base + number}" for number in (1, 2, 3)]
+    paths, image = [data, tmp_path / "second", tmp_path / "third"], tmp_path / "image"
+    run(data, "kvorum", "bootstrap", "--embedded")
+    key = run(data, "kvorum", "key", "export")
+
+    def start(host: int):
+        return kvorum.open(
+            paths[host], address=addresses[host], join=addresses, key=key, timeout=60
+        )
+
+    start(0).close()
+    shut_down(startup.load(data))
+    shutil.copytree(data, image, ignore=shutil.ignore_patterns("*.ipc"))
+    with start(0) as db, start(1) as second, start(2):
+        until(lambda: kinds(db) == 3 * ["voter"])
+        db.put("k", "later")
+        target = operator_target(startup.load(paths[1]).config)
+        witness = kvorum.Clerk(target, timeout=60)
+        assert witness.get("k") == second.get("k") == b"later"
+    for path in paths:
+        shut_down(startup.load(path))
+    shutil.rmtree(data)
+    image.rename(data)
+
+    with witness, start(0) as old:
+        old.put("k", "forked")
+        with pytest.raises(kvorum.Unavailable, match="outdated copy"):
+            witness.put("k", "lost", timeout=3)
+        with start(1) as second:  # it has no quorum
+            assert second.target.nodes_min == 3
+            until(lambda: not has_supervisor(data), what="the old image to stop")
+            with pytest.raises(kvorum.ForeignDirectory, match=r"outdated copy.*address, join"):
+                kvorum.open(data)
+            run(data, "kvorum", "up", code=2)
+            assert "outdated copy" in last_reason(data / "node1.log")
+            old.close()
+            with start(2):
+                assert second.get("k") == witness.get("k") == b"later"
+                run(paths[1], "kvorum", "member", "remove", "node1")
+        for path in paths[1:]:
+            shut_down(startup.load(path))
+
+    (data / "node1" / "outdated").unlink()
+    with start(0), start(1):
+        until(lambda: not has_supervisor(data), what="the image of a removed node to stop")

@@ -56,13 +56,14 @@ def test_a_copy_does_not_answer_at_the_address_of_its_original(data, tmp_path):
 
 @pytest.mark.parametrize("host", ["127.0.0.1", "localhost"], ids=["same address", "new address"])
 def test_a_copy_from_before_the_cluster_grew_is_refused(data, monkeypatch, start, host):
-    status = Mock(node=2, leader=3)
+    status = Mock(node=2, leader=0, members=[("voter", 2), ("voter", 3)])
     monkeypatch.setattr(joining, "poll_once", lambda *_: {"h2:7101": Mock(status=status)})
     here, key = address(data).replace("127.0.0.1", host), export_key(read_key(data))
     with pytest.raises(kvorum.ForeignDirectory, match="a copy"):
         kvorum.open(data, address=here, join="h2", key=key)
     start.assert_not_called()
 
+    status.members = [("voter", 1), ("learner", 2)]
     for status.leader in (0, 1):  # a learner that joined just before this node crashed
         kvorum.open(data, address=here, join="h2", key=key).close()
 

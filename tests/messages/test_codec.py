@@ -33,6 +33,7 @@ from kvorum.messages.peer import (
     NOOP,
     AppendEntries,
     AppendEntriesReply,
+    CommitNotice,
     Entry,
     Heartbeat,
     HeartbeatReply,
@@ -100,6 +101,7 @@ GOLDEN: list[tuple[PeerMessage, str]] = [
     (StoreRemoved(0, 1, 2), "9418000102"),
     (RegionNotices(0, 1, 2, b"a"), "9519000102 c40161"),
     (Ping(0, 1, 2, True, 3, 4, 5), "981a000102 c3 030405"),
+    (CommitNotice(0, 1, 2, 3, 4, Membership((1,))), "971b0001020304 95910190909090"),
 ]
 MESSAGES = [message for message, _ in GOLDEN]
 

@@ -792,3 +792,17 @@ def test_an_idle_session_learns_the_result_of_a_write_that_timed_out():
     client.turn()
 
     assert client.completed[-1] == ("next", Failed(ErrorCode.REGION_GONE))  # so it can be rerouted
+
+
+@pytest.mark.parametrize(("lineage", "is_believed"), [(7, False), (8, True)])
+def test_a_clerk_does_not_go_back_to_an_old_copy_but_follows_a_restore(lineage, is_believed):
+    harness = Harness(("a",))
+    harness.get("k")
+    hello, read, *_ = (request.request_id for _, request in harness.turn())  # type: ignore[union-attr]
+    harness.receive("b", welcome(hello, "")._replace(lineage=7, nodes=3))
+
+    harness.receive("a", welcome(hello, "a")._replace(lineage=lineage, nodes=1, is_only_voter=1))
+    harness.receive("a", ReadResponse(read, 9, 0, (b"v",)))
+
+    harness.turn()
+    assert bool(harness.completed) is is_believed

@@ -284,7 +284,7 @@ def test_hello_returns_the_leader_and_the_limits(follower):
     replies = follower.send(b"clerk", Hello(1, VERSION), Hello(2, VERSION + 1))
 
     assert replies[0][1] == Welcome(
-        1, VERSION, "kvorum", 1, "two:2", 100, 1_000, SESSION_IDLE_MS // 2
+        1, VERSION, "kvorum", 1, "two:2", 100, 1_000, SESSION_IDLE_MS // 2, nodes=3
     )
     assert replies[1][1] == ErrorResponse(0, 2, ErrorCode.BAD_VERSION, "two:2")
 

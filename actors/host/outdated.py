@@ -1,0 +1,30 @@
+"""The marker file that keeps a node stopped once it is known to be an outdated copy."""
+
+from contextlib import suppress
+from pathlib import Path
+
+from ...platforms import sync_directory
+
+FILE = "outdated"
+
+
+def mark_outdated(node: Path) -> None:
+    """Mark a node's directory. If the disk refuses that, the other members stop the node again."""
+    with suppress(OSError):
+        (node / FILE).touch()
+        sync_directory(node)
+
+
+def is_outdated(node: Path) -> bool:
+    return (node / FILE).exists()
+
+
+def describe_outdated(node: Path) -> str:
+    """Return why the node is stopped, and what to do."""
+    return (
+        f"{node} is an outdated copy from when it was the only voter, and its cluster has gone on"
+        " without it. Writes that the copy has accepted are not in that cluster. To rejoin, move"
+        f" {node} away and start the node again. With kvorum.open, move all of {node.parent} away,"
+        " and pass address, join and key. If the other nodes are lost, run `kvorum recover"
+        f" {node.name}` instead"
+    )
