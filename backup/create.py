@@ -123,7 +123,7 @@ class Backup:
         followers = [address for address, status in nodes.items() if status.role == "follower"]
         self._target = clerk.target._replace(endpoints=followers or list(nodes))
         self._throttle_budget_s = 0.0 if fast else THROTTLE_S_MAX
-        self._leased = 0
+        self._lease_ttls_ms: dict[int, int] = {}
 
     def _take_cut(self, clerk: Clerk, without: Collection[bytes]) -> tuple[int, Any]:
         """Note every region's revision and clock. Return the cluster's revision and its spaces."""
@@ -161,7 +161,7 @@ class Backup:
             return sum(clerk.space(space.name).count(consistency="stale") for space in self._spaces)
 
     def write(self, output: BinaryIO, on_progress: OnProgress) -> BackupSummary:
-        """Write the snapshot to a file, skipping keys that are attached to a lease.
+        """Write the snapshot to a file.
 
         Raises:
             BackupError: The snapshot's revision was compacted before the backup finished.
@@ -175,7 +175,7 @@ class Backup:
                 for entries in _split_into_blocks(read(clerk, name)):
                     writer.add(BackupBlock(name, None, entries))
                     on_progress(len(entries))
-        return writer.finish(self._leased, self._sharded)
+        return writer.finish(self._sharded)
 
     def record(self, clerk: Clerk) -> None:
         """Record in the cluster that this backup has succeeded. This changes no key or revision."""
@@ -189,7 +189,7 @@ class Backup:
         while (request := pages.next()) is not None:
             started, revision = time.monotonic(), clerk.revision
             items = pages.take(self._read_page(clerk, space, request))
-            yield from self._without_leased(items, self._clock_ms)
+            yield from self._to_entries(clerk, items, self._clock_ms)
             if clerk.revision > revision:
                 self._throttle(started)
 
@@ -222,14 +222,25 @@ class Backup:
         while (request := pages.next()) is not None:
             started, previous = time.monotonic(), latest
             latest, page = space.call(op.with_revision(request))
-            yield from self._without_leased(pages.take(page), region.clock_ms)
+            yield from self._to_entries(space, pages.take(page), region.clock_ms)
             if latest > previous:
                 self._throttle(started)
 
-    def _without_leased(self, items: list[Item], clock_ms: int) -> list[Entry]:
-        entries = [_entry(item, clock_ms) for item in items if not item.lease]
-        self._leased += len(items) - len(entries)
-        return entries
+    def _to_entries(self, clerk: Clerk, items: list[Item], clock_ms: int) -> Iterator[Entry]:
+        ttls_ms = self._lease_ttls_ms
+        unknown = list({item.lease for item in items if item.lease and item.lease not in ttls_ms})
+        for start in range(0, len(unknown), BLOCK_KEYS):
+            leases = unknown[start : start + BLOCK_KEYS]
+            reads = op.txn(
+                then=[op.time_to_live(lease, keys=False) for lease in leases],
+                consistency="linearizable",
+            )
+            for lease, info in zip(leases, clerk.space("").call(reads).results, strict=True):
+                ttls_ms[lease] = round(1000 * info.ttl) if info else 1
+        # What has expired since the backup began gets 1 ms, because 0 would mean no TTL.
+        for item in items:
+            remaining_ms = item.deadline_ms and max(1, item.deadline_ms - clock_ms)
+            yield Entry(item.key, item.value, ttls_ms.get(item.lease, remaining_ms), item.lease)
 
     def _throttle(self, started: float) -> None:
         delay = min(self._throttle_budget_s, THROTTLE_RATIO * (time.monotonic() - started))
@@ -249,17 +260,11 @@ class Backup:
                 time.sleep(CATCH_UP_POLL_S)
 
 
-def _entry(item: Item, clock_ms: int) -> Entry:
-    # A key that has expired but is not deleted yet gets 1 ms, because 0 would mean no TTL.
-    return item.key, item.value, item.deadline_ms and max(1, item.deadline_ms - clock_ms)
-
-
 def _split_into_blocks(entries: Iterable[Entry]) -> Iterator[tuple[Entry, ...]]:
     block: list[Entry] = []
     size = 0
     for entry in entries:
-        key, value, _ = entry
-        length = len(key) + len(value)
+        length = len(entry.key) + len(entry.value)
         if block and (len(block) == BLOCK_KEYS or size + length > BLOCK_BYTES):
             yield tuple(block)
             block, size = [], 0

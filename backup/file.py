@@ -18,6 +18,7 @@ from zlib import crc32
 import msgpack
 import zstandard
 
+from ..client import Item
 from ..messages.client import VALUE_BYTES_LIMIT
 from ..messages.codec import INTEGER_MAX
 
@@ -35,8 +36,19 @@ _KIND_AND_LENGTH = Struct(">BI")
 _DIGEST_BYTES = 32
 _BBOLT_MAGIC = bytes.fromhex("edda0ced")  # in an etcd snapshot, where a backup's signature ends
 
-Entry = tuple[bytes, bytes, int]
-"""A key, its value, and its remaining TTL in milliseconds (0 if it does not expire)."""
+
+class Entry(NamedTuple):
+    """A key in a backup."""
+
+    key: bytes
+    value: bytes
+    ttl_ms: int  # the time that the key had left, or the full TTL of its lease; 0 for neither
+    lease: int = 0  # its ID in the cluster that was backed up
+
+    def matches(self, item: Item[bytes]) -> bool:
+        """Return whether a stored key may be the restored form of this one."""
+        expires = bool(item.deadline_ms or item.lease)
+        return (item.key, item.value, expires) == (self.key, self.value, self.ttl_ms > 0)
 
 
 class BackupHeader(NamedTuple):
@@ -93,8 +105,8 @@ class BackupSummary(NamedTuple):
     """What a backup contains."""
 
     spaces: tuple[SpaceSummary, ...]  # starting with the default space
-    leased: int  # keys that were skipped because they are attached to a lease
-    expiring: int  # keys that have a TTL
+    leased: int  # keys that are attached to a lease
+    expiring: int  # keys that have a TTL or a lease
 
     @property
     def keys(self) -> int:
@@ -120,7 +132,7 @@ class BackupWriter:
         self._digest = blake2b(digest_size=_DIGEST_BYTES)
         self._compressor = zstandard.ZstdCompressor(level=COMPRESSION_LEVEL)
         self._spaces = {DEFAULT_SPACE.name: DEFAULT_SPACE}
-        self._expiring = 0
+        self._leased = self._expiring = 0
         self._write(MAGIC + VERSION)
         self._write_frame(HEADER, msgpack.packb(header))
 
@@ -130,22 +142,20 @@ class BackupWriter:
         if options:
             self._spaces[name] = SpaceSummary(name, *options)
         space = self._spaces[name]
-        size = space.size + sum(len(key) + len(value) for key, value, _ in items)
+        size = space.size + sum(len(key) + len(value) for key, value, *_ in items)
         self._spaces[name] = space._replace(keys=space.keys + len(items), size=size)
-        self._expiring += sum(ttl_ms > 0 for _, _, ttl_ms in items)
+        self._leased += sum(entry.lease > 0 for entry in items)
+        self._expiring += sum(entry.ttl_ms > 0 for entry in items)
         self._write_frame(BLOCK, msgpack.packb(block))
 
-    def finish(
-        self, leased: int, sharded: Mapping[bytes, ShardingSummary] | None = None
-    ) -> BackupSummary:
+    def finish(self, sharded: Mapping[bytes, ShardingSummary] | None = None) -> BackupSummary:
         """Write the summary that ends the backup file, and return that summary.
 
-        `leased` is the number of keys that were left out because they are attached to a lease.
         `sharded` describes the sharded spaces by name.
         """
         for name, sharding in (sharded or {}).items():
             self._spaces[name] = self._spaces[name]._replace(sharding=sharding)
-        summary = BackupSummary(tuple(self._spaces.values()), leased, self._expiring)
+        summary = BackupSummary(tuple(self._spaces.values()), self._leased, self._expiring)
         self._write_frame(SUMMARY, self._digest.digest() + msgpack.packb(summary))
         return summary
 
@@ -202,7 +212,8 @@ class BackupReader:
             digest.update(_FRAME_HEADER.pack(frame.kind, len(frame.payload), frame.crc))
             digest.update(frame.payload)
             if index >= start:
-                yield BackupBlock._make(_decode(self._decompress(frame)))
+                space, options, items = _decode(self._decompress(frame))
+                yield BackupBlock(space, options, tuple(Entry(*item) for item in items))
         if self._decompress(self._read_frame())[:_DIGEST_BYTES] != digest.digest():
             raise self._corrupt("blocks are missing, duplicated or out of order")
 

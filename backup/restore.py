@@ -5,10 +5,10 @@ before (see client/revisions.py), and records that value in the cluster. It then
 batch of keys (block) at revision base + n. The revision therefore shows how far an interrupted
 restore has come, and whether another client has written.
 
-Three kinds of data would break this numbering. Keys with a TTL advance the revision when they
-expire. User accounts and keys in sharded spaces (see sharded.py) do not advance it when they are
-written. All three are restored in an idempotent second pass. The restore then records that it has
-finished.
+Three kinds of data would break this numbering. Keys with a TTL or a lease advance the revision when
+they expire. User accounts and keys in sharded spaces (see sharded.py) do not advance it when they
+are written. All three are restored in an idempotent second pass. The restore then records that it
+has finished.
 """
 
 from collections import deque
@@ -23,6 +23,7 @@ from ..client.revisions import fresh_revision
 from ..messages.access import AUTH_ENABLED, USERS
 from .create import LIST_SPACES, OnProgress
 from .file import DEFAULT_SPACE, BackupBlock, BackupError, BackupReader, Entry
+from .leases import RestoredLeases
 from .sharded import OTHER_WRITER, ShardedRestore
 
 T = TypeVar("T")
@@ -94,7 +95,8 @@ class Restore:
     def run(self, on_progress: OnProgress) -> None:
         """Write the backup to the cluster, skipping what an earlier attempt wrote.
 
-        A key with a TTL gets the time that it had left when the backup was taken.
+        A key with a TTL gets the time that it had left when the backup was taken, and a lease its
+        full TTL.
 
         Raises:
             BackupError: Another client wrote to the cluster during the restore.
@@ -102,8 +104,15 @@ class Restore:
         if self.is_finished:  # repeating it would recreate users that have since been deleted
             return
         self._base = self._base or self._raise_revision(is_finished=False)
+        leased = self._backup.blocks() if self._backup.summary.leased else ()
+        entries = (entry for block in leased for entry in block.items)
+        # The revision of a cluster that is in use may be too close to that of its last restore.
+        leases = RestoredLeases(
+            self._clerk, entries, fresh_revision(0) if self._force else self._base
+        )
+        leases.create(end_originals=self._force)
         blocks = islice(self._numbered_blocks(), self.blocks_done, None)
-        writes = ((block, _write_block(block, force=self._force)) for block in blocks)
+        writes = ((block, _write_block(block, leases, force=self._force)) for block in blocks)
         revisions = self._send(writes, on_progress)
         for expected, revision in enumerate(revisions, self._base + self.blocks_done + 1):
             if revision != expected and not self._force:
@@ -111,11 +120,14 @@ class Restore:
         # All are created before any is split, or their revisions could be far ahead of the clock.
         created = [space for space in self._sharded.values() if space.create()]
         for space in self._sharded.values():
-            space.run(on_progress, split=space in created or not self._force, force=self._force)
+            space.run(
+                leases, on_progress, split=space in created or not self._force, force=self._force
+            )
         if self._has_second_pass:
-            creates = ((block, _create_keys(block)) for block in self._second_pass_blocks())
+            creates = ((block, _create_keys(block, leases)) for block in self._second_pass_blocks())
             for _ in self._send(creates, on_progress):
                 pass
+        leases.start()
         if not self._force:
             # While this restore was interrupted, another one may have finished and served clients.
             self._raise_revision(is_finished=True)
@@ -145,7 +157,7 @@ class Restore:
         return [
             op.in_space(USERS, op.create(key, value))
             for block in (self._backup.blocks() if self._has_users else ())
-            for key, value, _ in (block.items if block.space == USERS else ())
+            for key, value, *_ in (block.items if block.space == USERS else ())
             if key == AUTH_ENABLED
         ]
 
@@ -179,11 +191,7 @@ class Restore:
         """
         # Each block is written in one transaction, so the revision counts the restored blocks.
         for block in self._unsharded_blocks():
-            items = tuple(
-                (key, value, ttl_ms)
-                for key, value, ttl_ms in block.items
-                if self._force or not ttl_ms
-            )
+            items = tuple(entry for entry in block.items if self._force or not entry.ttl_ms)
             if block.space == USERS:
                 items = _without_auth_setting(items)
             if (items or block.options) and (self._force or block.space != USERS):
@@ -193,7 +201,7 @@ class Restore:
         for block in self._unsharded_blocks():
             if block.space == USERS:
                 yield block._replace(items=_without_auth_setting(block.items))
-            elif items := tuple((key, value, ttl) for key, value, ttl in block.items if ttl):
+            elif items := tuple(entry for entry in block.items if entry.ttl_ms):
                 yield block._replace(items=items)
 
     def _send(
@@ -255,40 +263,31 @@ class Restore:
             != len(spaces) - 1
         ):
             return False
-        entries = (
-            (block.space, key, value, ttl_ms > 0)
-            for block in self._backup.blocks()
-            for key, value, ttl_ms in block.items
-        )
+        entries = ((block.space, entry) for block in self._backup.blocks() for entry in block.items)
         permanent = 0
         for space in spaces:
             for item in self._clerk.space(space.name).scan():
                 # Both sides are in the same order, so each search continues where the last ended.
-                if (space.name, item.key, item.value, item.deadline_ms > 0) not in entries:
+                if not any(name == space.name and each.matches(item) for name, each in entries):
                     return False
-                permanent += not item.deadline_ms
+                permanent += not (item.deadline_ms or item.lease)
         expected = sum(len(block.items) for block in self._numbered_blocks())
         is_changed = self.is_finished and self._clerk.revision > self._base + summary.expiring
         return not is_changed and permanent == expected
 
 
-def _ttl(ttl_ms: int) -> float | None:
-    return ttl_ms / 1000 or None
-
-
 def _without_auth_setting(entries: Iterable[Entry]) -> tuple[Entry, ...]:
-    return tuple((key, value, ttl_ms) for key, value, ttl_ms in entries if key != AUTH_ENABLED)
+    return tuple(entry for entry in entries if entry.key != AUTH_ENABLED)
 
 
-def _create_keys(block: BackupBlock) -> Request[Any]:
+def _create_keys(block: BackupBlock, leases: RestoredLeases) -> Request[Any]:
     """Build a transaction that creates a block's missing keys, and leaves the others unchanged."""
     if block.options:
-        return _write_block(block, force=False)
-    creates = [op.create(key, value, ttl=_ttl(ttl_ms)) for key, value, ttl_ms in block.items]
-    return op.in_space(block.space, op.txn(then=creates))
+        return _write_block(block, leases, force=False)
+    return op.in_space(block.space, op.txn(then=map(leases.put_if_missing, block.items)))
 
 
-def _write_block(block: BackupBlock, *, force: bool) -> Request[int]:
+def _write_block(block: BackupBlock, leases: RestoredLeases, *, force: bool) -> Request[int]:
     """Build a transaction that restores one block (a batch of keys, or a keyspace) of a backup.
 
     Its result is the create revision of the keyspace or of the first key. Unless `force` is set,
@@ -303,9 +302,8 @@ def _write_block(block: BackupBlock, *, force: bool) -> Request[int]:
         when = []
         writes = [op.create_space(space, history=history, value_bytes_max=value_bytes_max)]
     else:
-        first_key, _, _ = items[0]
-        when = [] if force else [op.missing(first_key)]
-        writes = [op.put(key, value, ttl=_ttl(ttl_ms)) for key, value, ttl_ms in items]
+        when = [] if force else [op.missing(items[0].key)]
+        writes = list(map(leases.put, items))
     txn = op.txn(when, [*writes, read_revision], [read_revision])
     request: Request[int] = Request(txn.command, parse=lambda raw, _: txn.returns(raw).results[-1])
     return op.in_space(DEFAULT_SPACE.name if options else space, request)
@@ -323,7 +321,7 @@ def _read_create_revision(block: BackupBlock) -> Request[int]:
                 (created for name, created, *_ in rows if name == block.space), 0
             )
         )
-    key, _, _ = block.items[0]
+    key = block.items[0].key
     page = op.in_space(block.space, op.page(key, key + b"\0", keys_only=True))
 
     def parse(raw: object, _codec: object) -> int:

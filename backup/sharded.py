@@ -14,9 +14,7 @@ from ..client.revisions import fresh_revision
 from ..kv.commands.audit import RecordRegionRestore
 from .create import OnProgress
 from .file import BackupBlock, BackupError, BackupReader, Entry, SpaceSummary
-
-WRITE_TIMEOUT_S = 60.0
-"""The timeout for writing a key, which may have to wait behind several large values."""
+from .leases import WRITE_TIMEOUT_S, RestoredLeases
 
 OTHER_WRITER = (
     "another client is writing to this cluster: stop all clients, then restore into a new cluster,"
@@ -55,12 +53,8 @@ class ShardedRestore:
         item = next(stored, None)
         for index, block in enumerate(self.blocks()):
             found = 0
-            for key, value, ttl_ms in block.items:  # both sides are in key order
-                if item and (item.key, item.value, item.deadline_ms > 0) == (
-                    key,
-                    value,
-                    ttl_ms > 0,
-                ):
+            for entry in block.items:  # both sides are in key order
+                if item and entry.matches(item):
                     found, item = found + 1, next(stored, None)
             if found == len(block.items):
                 self.blocks_done.add(index)
@@ -87,10 +81,13 @@ class ShardedRestore:
         revision = fresh_revision(self._sharding.revision, self._backup.header.created_at_us)
         return self._clerk.call(request._replace(command=command._replace(revision=revision)))
 
-    def run(self, on_progress: OnProgress, *, split: bool, force: bool) -> None:
+    def run(
+        self, leases: RestoredLeases, on_progress: OnProgress, *, split: bool, force: bool
+    ) -> None:
         """Restore the backup's keys into the space. Call `create` first.
 
         Args:
+            leases: The backup's leases, which must exist.
             on_progress: Called with the number of keys in each block of the backup, once it is
                 done.
             split: Before writing, split the space into regions at the boundaries in the backup.
@@ -103,7 +100,7 @@ class ShardedRestore:
             self._split()
         for index, block in enumerate(self.blocks()):
             if index not in self.blocks_done:
-                self._write(block.items, force=force)
+                self._write(block.items, leases, force=force)
             on_progress(len(block.items))
 
     def _split(self) -> None:
@@ -116,11 +113,11 @@ class ShardedRestore:
             if error.code is not ErrorCode.TOO_MANY_PEERS:
                 raise
 
-    def _write(self, entries: Sequence[Entry], *, force: bool) -> None:
-        requests = (_write_key(entry, force=force) for entry in entries)
+    def _write(self, entries: Sequence[Entry], leases: RestoredLeases, *, force: bool) -> None:
+        requests = (_write_key(leases.put(entry), entry.key, force=force) for entry in entries)
         results = self._clerk.batch(requests)
-        for (_, value, _), result in zip(entries, results, strict=True):
-            if not (force or result.succeeded or result.results == [value]):
+        for entry, result in zip(entries, results, strict=True):
+            if not (force or result.succeeded or result.results == [entry.value]):
                 raise BackupError(OTHER_WRITER)
 
 
@@ -141,25 +138,30 @@ def restore_region(clerk: Clerk, backup: BackupReader, region: int, on_progress:
         raise BackupError(f"region {region} is in space {info.space}, which is not in the backup")
     name, created = names[info.space], 0
     clerk.call(Request(RecordRegionRestore(op.space_name(name), region)))
-    for block in backup.blocks():
-        requests = [
-            op.create(key, value, ttl=ttl_ms / 1000 or None, timeout=WRITE_TIMEOUT_S)
-            for key, value, ttl_ms in (block.items if block.space == name else ())
-            if info.start <= key and (not info.end or key < info.end)
-        ]
-        created += sum(map(bool, clerk.space(name).batch(requests)))
-        on_progress(len(block.items))
+
+    def in_region(block: BackupBlock) -> list[Entry]:
+        entries = block.items if block.space == name else ()
+        return [e for e in entries if info.start <= e.key and (not info.end or e.key < info.end)]
+
+    entries = (entry for block in backup.blocks() for entry in in_region(block))
+    leases = RestoredLeases(clerk, entries, fresh_revision(0))
+    leases.create(end_originals=False)  # the region's recovery has done that
+    try:
+        for block in backup.blocks():
+            results = clerk.space(name).batch(map(leases.put_if_missing, in_region(block)))
+            created += sum(result.succeeded for result in results)
+            on_progress(len(block.items))
+    finally:
+        leases.start()  # a second attempt would not find them
     return created
 
 
-def _write_key(entry: Entry, *, force: bool) -> Request[Any]:
+def _write_key(put: Request[int], key: bytes, *, force: bool) -> Request[Any]:
     """Build the request that restores one key. With `force`, it overwrites an existing key.
 
     Without `force`, the request leaves an existing key unchanged and returns its value. The caller
     can then check whether an interrupted restore wrote it, or another client.
     """
-    key, value, ttl_ms = entry
-    put = op.put(key, value, ttl=ttl_ms / 1000 or None, timeout=WRITE_TIMEOUT_S)
     return put if force else op.txn([op.missing(key)], [put], [op.get(key)], timeout=put.timeout)
 
 

@@ -15,6 +15,7 @@ from ..config import ConfigError
 from ..kv.clerk.op import set_member
 from ..kv.commands import encode
 from ..kv.commands.audit import RecordRecovery
+from ..kv.commands.backups import ReissueLeases, SkipIds
 from ..kv.commands.compact import RaiseRevision
 from ..kv.commands.regions import RecoverRegion
 from ..kv.region.replica import load_machine
@@ -84,11 +85,13 @@ def recover_cluster(data: Path, name: str, node: int, into: Path | None) -> Reco
             stage = directory.member.state.stage
             if stage is MemberStage.WAITING or (end := _last_position(_load(directory))) == (0, 0):
                 raise ConfigError(f"{name} has no data in {data}")
-            catalog = _replay(StateStore(directory.state), _load(directory)).catalog.regions
+            machine = _replay(StateStore(directory.state), _load(directory))
+            catalog, known = machine.catalog.regions, _surviving_members(data, machine)
+            del machine  # its memtables may be large, and the copy replays the log again
             held = intact_peers(directory, catalog)
             plan = plan_regions(catalog, node, held)
             if into is not None:
-                _copy(directory, name, into, read_members_file(data), plan)
+                _copy(directory, name, into, known, plan)
                 if (data / EMBEDDED_CONFIG).exists():
                     write_private_file(into / EMBEDDED_CONFIG, (data / EMBEDDED_CONFIG).read_text())
             return Recovery(*end, plan)
@@ -100,6 +103,13 @@ def recover_cluster(data: Path, name: str, node: int, into: Path | None) -> Reco
         raise ConfigError(f"{data / name} cannot be copied: {error}") from None
     except (StorageUnusable, OutOfSpace, DiskFailed, UnsupportedFeatureLevel) as error:
         raise ConfigError(str(error).replace(REBUILD_HINT, RECOVERY_HINT)) from None
+
+
+def _surviving_members(data: Path, machine: StateMachine) -> KnownMembers:
+    """Return members.json without the nodes whose addition is lost."""
+    known = read_members_file(data)
+    nodes = {*machine.catalog.members, *map(node_of, machine.membership.servers())}
+    return known._replace(updated=tuple(each for each in known.updated if each.node_id in nodes))
 
 
 def _open_verified(path: Path, identity: Identity, stack: ExitStack) -> NodeDirectory:
@@ -181,7 +191,7 @@ def _recovery_write(machine: StateMachine, node: int, plan: RegionPlan) -> Sessi
 
     The write makes that node a voter and starts the recovery of its regions. It also raises the
     revision above any that the old cluster can have reached, so that clients never see the revision
-    go backwards.
+    go backwards, and ends every lease that a client holds.
     """
     revision = fresh_revision(machine.revision)
     operations = [encode(RecordRecovery(node)), encode(RaiseRevision(revision))]
@@ -192,5 +202,6 @@ def _recovery_write(machine: StateMachine, node: int, plan: RegionPlan) -> Sessi
         encode(each._replace(skip=skip) if isinstance(each, RecoverRegion) else each)
         for each in plan.commands
     )
+    operations += encode(SkipIds(skip)), encode(ReissueLeases())  # last: it may use up the budget
     # Write as the administrator, in case authentication is enabled.
     return AuditedWrite(SESSION, 1, 1, tuple(operations), OPERATOR, int(time.time() * 1000))

@@ -108,6 +108,7 @@ class Payload(_Array, frozen=True):
     operations: tuple[Operation, ...] = ()  # the leader's own commands, run after the requests
     voters: Voters = ()  # only if the entry changes members; see `with_voters`
     peer_flags: PeerFlags = ()  # only if the entry changes members
+    first_id: int = 0  # where a new cluster starts its lease IDs and epochs; ignored afterwards
 
 
 class UnsupportedFeatureLevel(Exception):  # noqa: N818 - mirrors ErrorCode.UNSUPPORTED

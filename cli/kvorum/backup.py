@@ -389,8 +389,6 @@ def _report(
         f"{action} {summary.keys:,} keys of cluster {header.cluster} at revision"
         f" {header.revision:,} in {elapsed:,.1f} s"
     )
-    if summary.leased:
-        message += f"; {summary.leased:,} keys attached to leases are not included"
     fields = {**_fields(header, summary), **(files or {})}
     report(message + details, done=True, stderr=stderr, seconds=round(elapsed, 3), **fields)
 

@@ -42,7 +42,7 @@ class _Mirror:
     """Keeps a snapshot up to date, in one process and from one cluster."""
 
     def __init__(self, clerk: ClerkLike[bytes], prefix: Text) -> None:
-        self.snapshot = Snapshot([(*op.key_range(prefix), 0)], {})
+        self.snapshot = self._empty = Snapshot([(*op.key_range(prefix), 0)], {})
         self.stop_reason = ""
         self._clerk = clerk
         self._prefix = prefix
@@ -124,7 +124,7 @@ class _Mirror:
         return self._load_once(timeout)
 
     def _load_once(self, timeout: float | None) -> None:
-        paginator = op.Paginator(self._prefix, timeout=timeout)
+        paginator, before = op.Paginator(self._prefix, timeout=timeout), self.snapshot
         (_, end), values = op.key_range(self._prefix), dict[bytes, bytes]()
         revisions: dict[bytes, int] = {}  # by the start of each page
         while request := paginator.next():
@@ -135,7 +135,9 @@ class _Mirror:
         _, *ends = *revisions, end
         positions = list(zip(revisions, ends, revisions.values(), strict=True))
         with self._publishing:
-            self.snapshot = self.snapshot.with_scan(positions, values)
+            # The scan is newer than `before`, even if a restore has lowered the space's revision.
+            known = self._empty if self.snapshot is before else self.snapshot
+            self.snapshot = known.with_scan(positions, values)
 
     def _publish(self, positions: list[Position], events: list[Event]) -> None:
         with self._publishing:

@@ -159,12 +159,12 @@ class JobRunner:
             return 0
         due_ms = draft.state.due_ms(job, self._since_ms[job.name])
         if due_ms <= draft.now_ms and not self.is_stopping:
-            self._claim(job, draft, token=draft.stored.mod_revision)
+            self._claim(job, draft)
             return 0
         self._store.save(draft)  # records the attempts that were lost
         return seconds_until(due_ms, draft.now_ms)
 
-    def _claim(self, job: Definition, draft: Draft, token: int) -> None:
+    def _claim(self, job: Definition, draft: Draft) -> None:
         claim, since_ms, is_started = secrets.token_hex(8), self._since_ms[job.name], False
         attempt = draft.state.start(job, since_ms, draft.now_ms, claim, self._holder)
         draft.attempts.append(attempt)
@@ -172,7 +172,7 @@ class JobRunner:
         lease = self._clerk.lease(self._ttl, time_limit=job.options.time_limit)
         try:
             if self._store.save(draft, then=[op.put(key, b"", lease=lease)]):
-                run = Run(self._clerk, key, lease, job, attempt, token)
+                run = Run(self._clerk, key, lease, job, attempt, draft.revision)
                 self._group.spawn(partial(self._execute, job, run, claim), f"kvorum-job-{job.name}")
                 is_started = True
         finally:
@@ -199,7 +199,7 @@ class JobRunner:
         while True:
             try:
                 draft = self._store.load(run.name)
-                if claim not in draft.state.claims:
+                if claim not in draft.state.claims or draft.leases[claim] != run.lease.id:
                     return  # it was lost, or an earlier try was applied
                 outcome: Outcome = "failed" if failure else "succeeded"
                 draft.attempts.append(draft.state.finish(claim, outcome, draft.now_ms, failure))

@@ -28,14 +28,18 @@ class Draft:
     Attributes:
         state: The state, in which the attempts whose claims have expired are already lost.
         attempts: The attempts whose records in the history are to be written.
+        revision: The revision at which it was read.
+        leases: The lease of each live claim, by the claim's name.
         stored: The state's key as it was read, or None if the job is unknown.
     """
 
-    def __init__(self, name: str, items: list[Item[bytes]], now_ms: int) -> None:
+    def __init__(self, name: str, items: list[Item[bytes]], now_ms: int, revision: int = 0) -> None:
         by_suffix = {item.key.rpartition(b"/")[2].decode(): item for item in items}
         self.name = name
         self.now_ms = now_ms
+        self.revision = revision
         self.stored = by_suffix.pop("state", None)
+        self.leases = {claim: item.lease for claim, item in by_suffix.items()}
         self.state = json.decode(self.stored.value, type=JobState) if self.stored else JobState()
         self.attempts = self.state.expire(by_suffix, now_ms)
 
@@ -56,8 +60,8 @@ class JobStore:
 
     def load(self, job: str) -> Draft:
         read = op.sort(self.prefix + _directory(job))
-        _, (items, now_ms) = read_together(self.clerk, read, op.wall_clock())
-        return Draft(job, items, now_ms)
+        revision, (items, now_ms) = read_together(self.clerk, read, op.wall_clock())
+        return Draft(job, items, now_ms, revision)
 
     def load_all(self) -> list[Draft]:
         _, (items, now_ms) = read_together(self.clerk, op.sort(self.prefix), op.wall_clock())

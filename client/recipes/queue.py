@@ -365,7 +365,7 @@ class Queue(AttributeHints, Generic[V]):
         """Claim whichever job is first in a range by now. Return None if there is none left."""
         tickets, (start, end), job = self._tickets, source, None
         lease = self._clerk.lease(self._ttl, time_limit=self._time_limit)
-        name = secrets.token_hex(8).encode()  # a lease ID may be used again after a restore
+        name = secrets.token_hex(8).encode()
         taken, claim = tickets.taken + name, tickets.claims + name
         steps: list[Request[Any]] = [
             op.move_first(start, end, taken),

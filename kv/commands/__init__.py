@@ -12,7 +12,15 @@ from ...messages.client import Operation
 from ...messages.payload import UnsupportedFeatureLevel
 from .alarms import ListAlarms, SetAlarm
 from .audit import RecordDenial, RecordExport, RecordRecovery, RecordRegionRestore
-from .backups import Cut, GetBackupRecord, RecordBackup, RecordRestore
+from .backups import (
+    Cut,
+    GetBackupRecord,
+    RecordBackup,
+    RecordRestore,
+    ReissueLeases,
+    RestoreLease,
+    SkipIds,
+)
 from .command import Command, Noop
 from .compact import Compact, RaiseRevision
 from .delete import Delete, DeleteRange
@@ -169,6 +177,9 @@ COMMANDS: dict[int, Spec] = {
     81: Spec(PutPinned, Kind.WRITE, single_key=True, adds_data=True),
     82: Spec(DeletePinned, Kind.WRITE, Cost.HEAVY, on_full_disk=True, needs_admin=True),
     83: Spec(ListPinned, Kind.READ, Cost.HEAVY, on_full_disk=True),
+    90: Spec(RestoreLease, Kind.WRITE, adds_data=True, needs_admin=True),
+    91: Spec(SkipIds, Kind.WRITE, needs_admin=True),
+    92: Spec(ReissueLeases, Kind.WRITE, Cost.HEAVY, needs_admin=True),
 }
 """All commands by opcode. Opcodes are part of the wire and log formats: never reuse one."""
 

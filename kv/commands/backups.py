@@ -1,9 +1,16 @@
-"""Commands for backups and restores. They do not change any key or the revision."""
+"""Commands for backups, restores and recoveries."""
 
-from typing import NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 
+from ...messages.errors import ErrorCode
 from ...messages.meta import BackupRecord
-from .command import Bound, SpaceName, Txn, View
+from .command import Bound, Rejected, Sliced, SpaceName, Txn, View
+
+if TYPE_CHECKING:
+    from ..state.txn import WriteTxn
+
+SKIP_MAX = 2**53
+"""The most revisions or IDs that a recovery may skip on request."""
 
 BARRIER_GAP_MS = 500
 """For how long a region refuses new barriers after one has delayed a transaction."""
@@ -56,6 +63,47 @@ class RecordRestore(NamedTuple):
 
     def apply(self, txn: Txn) -> bool:
         txn.admin().record_restore(*self)
+        return True
+
+
+class RestoreLease(NamedTuple):
+    """Create a lease of a backup under the new ID `lease`, or restart it with this TTL.
+
+    If the cluster still has the `original` lease, its holder loses it.
+    """
+
+    lease: int
+    ttl_ms: int
+    original: int = 0
+
+    def apply(self, txn: "WriteTxn") -> Sliced[bool]:
+        txn.admin()
+        if not self.lease:
+            raise Rejected(ErrorCode.BAD_REQUEST)
+        yield from txn.leases().reissue(self.original)
+        txn.leases().restore(self.lease, self.ttl_ms)
+        return True
+
+
+class SkipIds(NamedTuple):
+    """Skip the lease IDs, epochs and revisions of sharded spaces that lost writes may have used."""
+
+    amount: int
+
+    def apply(self, txn: "WriteTxn") -> bool:
+        if self.amount > SKIP_MAX:
+            raise Rejected(ErrorCode.FUTURE_REVISION, SKIP_MAX)
+        txn.admin().skip_ids(self.amount)
+        return True
+
+
+class ReissueLeases(NamedTuple):
+    """Give every lease a new ID. A lost write may have ended it, and made another client owner."""
+
+    def apply(self, txn: "WriteTxn") -> Sliced[bool]:
+        txn.admin()
+        for lease in sorted(lease for lease, _ in txn.machine.leases.items()):
+            yield from txn.leases().reissue(lease, recreate_keys=True)
         return True
 
 

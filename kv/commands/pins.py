@@ -43,10 +43,15 @@ class PutPinned(NamedTuple):
 
 
 class DeletePinned(NamedTuple):
-    """Delete a region's unlocked keys of an ended lease. Only its leader proposes this command."""
+    """Delete a region's unlocked keys of an ended lease. Only its leader proposes this command.
+
+    If the lease was replaced by a `successor`, the keys are attached to that instead.
+    """
 
     lease: int
     pin: int
+    successor: int = 0
+    successor_pin: int = 0
 
     def apply(self, txn: "WriteTxn") -> Sliced[None]:
         txn.admin()

@@ -7,7 +7,7 @@ only records a decision in the catalog. Each node then applies that decision to 
 REGION_BUSY if the record has a different version. Operators pass 0, which skips this check.
 """
 
-from typing import Any, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from ...messages.errors import ErrorCode
 from ...messages.regions import (
@@ -17,8 +17,12 @@ from ...messages.regions import (
     RegionRecord,
     ShardedSpace,
     Sharding,
+    intersection,
 )
-from .command import Bound, Key, Name, Rejected, Signed, Txn, View
+from .command import Bound, Key, Name, Rejected, Signed, Sliced, Txn, View
+
+if TYPE_CHECKING:
+    from ..state.txn import WriteTxn
 
 PAGE_REGIONS, PAGE_BYTES = 1_000, 524_288
 """The limits of one ListRegions page: its regions, and the bytes of their start and end keys."""
@@ -165,7 +169,8 @@ class SetRegionLeader(NamedTuple):
 class RecoverRegion(NamedTuple):
     """Replace a region that has lost its quorum with a new one, and return the new region's ID.
 
-    The new region gets its keys from the old region's surviving replica on `node`.
+    The new region gets its keys from the old region's surviving replica on `node`. The leases that
+    may have keys there get new IDs, because a lost write may have been the one that took a lock.
     """
 
     region: int
@@ -174,12 +179,24 @@ class RecoverRegion(NamedTuple):
     is_copy: int = 0  # 1 if the node runs on a copy of its data, made by `kvorum recover`
     skip: int = 0  # revisions to skip, in addition to the usual gap
 
-    def apply(self, txn: Txn) -> int:
+    def apply(self, txn: "WriteTxn") -> Sliced[int]:
+        (region, node, is_empty, is_copy, skip), before = self, txn.regions
         with txn.admin().edit_regions() as catalog:
-            region, node, is_empty, is_copy, skip = self
-            return catalog.recover(
+            successor = catalog.recover(
                 region, node, is_empty=bool(is_empty), is_copy=bool(is_copy), skip=skip
             )
+        lost = [] if is_copy else [before.regions[region], *before.descendants(region)]
+        affected = {
+            lease
+            for record in lost
+            for lease, state in txn.machine.leases.items()
+            for space, first, last in state.ranges
+            if space == record.space
+            and intersection((first, last + b"\0"), (record.start, record.end))
+        }
+        for lease in sorted(affected):
+            yield from txn.leases().reissue(lease)
+        return successor
 
 
 class PlaceRegion(NamedTuple):

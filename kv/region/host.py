@@ -213,5 +213,5 @@ class Host(NamedTuple):
     timers: Timers
     wake: Callable[[int], None]  # gives a region a turn
     is_flush_behind: Callable[[], bool]  # whether writes must wait until a flush frees memory
-    wall_clock: Callable[[], float]  # the Unix time, which only clients use
+    wall_clock: Callable[[], float]  # the Unix time, for clients and a cluster's first IDs
     audit: Auditor

@@ -2,7 +2,6 @@
 
 from ...messages.access import OPERATOR
 from ..commands import encode
-from ..commands.pins import DeletePinned
 from .host import Host
 from .replica import Replica
 from .writes import Writes
@@ -34,6 +33,6 @@ class Sweeper:
             return True
         views = machine.read_view(OPERATOR), self._system.machine.read_view(OPERATOR)
         if ended := machine.pinned.find_ended(*views):
-            self._writes.submit_internal([encode(DeletePinned(*each)) for each in ended])
+            self._writes.submit_internal(list(map(encode, ended)))
             self._has_proposed = True
         return machine.pinned.has_work

@@ -151,6 +151,7 @@ class Writes:
         number = self.proposals.on_proposed(batch)
         renewed = self.renewals.for_entry(number, replica.clock.unlogged_ms, self.lease_grace.ms)
         changes_members = any(pending.changes_members for pending in batch)
+        is_new = replica.id == SYSTEM_REGION and not replica.machine.leases.last_id
         payload = Payload(
             self._agreed_level(),
             replica.clock.take(number),
@@ -163,6 +164,7 @@ class Writes:
             renewed=renewed,
             operations=self._internal,
             peer_flags=self._host.system.peer_flags() if changes_members else (),
+            first_id=int(self._host.wall_clock() * 1e6) if is_new else 0,
         )
         if self._internal:
             self._internal, self._internal_proposal = (), number

@@ -10,7 +10,7 @@ from ..commands.command import Rejected, Sliced, complete
 from ..commands.compact import REVISION_MAX
 from ..commands.imports import ImportHash
 from . import index
-from .leases import ALLOCATED_ID_MAX, Lease, encode_lease
+from .leases import Lease, encode_lease
 
 if TYPE_CHECKING:
     from .machine import StateMachine
@@ -56,7 +56,7 @@ class Importer:
         txn.check_quota()
         state = Lease(ttl_ms, txn.now_ms, None)
         txn.write_index(index.lease_key(lease), encode_lease(state))
-        leases.commit({lease: state}, max(leases.last_id, lease if lease < ALLOCATED_ID_MAX else 0))
+        leases.commit({lease: state}, leases.last_id)
         return True
 
     def add_key(self, key: bytes, record: Record) -> bool:

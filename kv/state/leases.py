@@ -28,12 +28,6 @@ UNSAVED_RENEWALS_MAX = 20_000
 Beyond this number, the oldest renewals are moved to the index database.
 """
 
-ALLOCATED_ID_MAX = 2**62
-"""Client-chosen lease IDs at or above this bound do not advance the lease ID allocator.
-
-If a client chooses an ID below this bound, the allocator skips past that ID to avoid a collision.
-"""
-
 PinnedLease = tuple[int, int]
 """A lease ID and its pin; see kv/commands/pins.py."""
 
@@ -46,6 +40,7 @@ class Lease(Struct, array_like=True, frozen=True, gc=False):
     owner: bytes | None  # the user who granted it
     pin: int = 0
     ranges: tuple[tuple[bytes, bytes, bytes], ...] = ()  # per sharded space: its first and last key
+    replaces: tuple[PinnedLease, ...] = ()  # the earlier leases whose sharded keys it inherits
 
 
 def encode_lease(lease: Lease) -> bytes:
@@ -69,7 +64,8 @@ class LeaseTable:
         dump: The result of `dump()` to restore, or None to start empty.
 
     Attributes:
-        last_id: The next allocated ID is above this one.
+        last_id: The next allocated ID is above this one. IDs that clients choose do not move it.
+        successors: The current ID and pin of each pinned lease that was replaced.
         owned: The number of leases that each user has granted.
     """
 
@@ -87,7 +83,10 @@ class LeaseTable:
                 self._leases[lease] = replace(state, renewed_ms=renewed_ms)
         self._ended: list[PinnedLease] = []
         self.owned = Counter([state.owner for state in self._leases.values()])
-        self.get = self._leases.get
+        self.get, self.items = self._leases.get, self._leases.items
+        self.successors = {
+            old: (lease, state.pin) for lease, state in self.items() for old in state.replaces
+        }
         self._scheduled = {lease: self.deadline(state) for lease, state in self._leases.items()}
         self._heap = sorted((deadline, lease) for lease, deadline in self._scheduled.items())
 
@@ -116,11 +115,15 @@ class LeaseTable:
                 self.owned[previous.owner] -= 1
                 if previous.pin and (state is None or state.pin != previous.pin):
                     self._ended.append((lease, previous.pin))
+                for old in previous.replaces:
+                    self.successors.pop(old, None)
             if state is None:
                 self._leases.pop(lease, None)
                 self._scheduled.pop(lease, None)
                 continue
             self.owned[state.owner] += 1
+            for old in state.replaces:
+                self.successors[old] = lease, state.pin
             if previous:
                 self._unsaved[lease] = state.renewed_ms
             self._leases[lease] = state

@@ -38,6 +38,7 @@ from ...messages.meta import (
 from ...messages.payload import (
     NO_QUOTAS,
     AuditedWrite,
+    Payload,
     PeerFlags,
     Quotas,
     SessionOpen,
@@ -442,12 +443,7 @@ class StateMachine:
             payload.value_bytes_max, payload.quotas, payload.voters, payload.peer_flags
         )
         yield from self.advance_clock(payload.elapsed_ms, payload.lease_grace_ms, payload.renewed)
-        if payload.compact:
-            self.compact(payload.compact, keep_events=False)
-        if payload.is_over_quota and not self.catalog.is_out_of_space:
-            self.catalog = self.catalog._replace(alarms=(QUOTA_ALARM, *self.catalog.alarms))
-        if payload.ends_sessions:
-            self.sessions.evict_all()
+        self._apply_flags(payload)
         budget, deadlines_before = EntryBudget(), self.deadlines.added
         responses: list[Response] = []
         for request in payload.requests:
@@ -465,6 +461,16 @@ class StateMachine:
             yield from self._execute_for_leader(payload.operations)
         yield from self._update_hash(revisions_before, payload.elapsed_ms, budget.total)
         return responses
+
+    def _apply_flags(self, payload: Payload) -> None:
+        if payload.first_id and not self.leases.last_id:
+            self.skip_ids(payload.first_id)
+        if payload.compact:
+            self.compact(payload.compact, keep_events=False)
+        if payload.is_over_quota and not self.catalog.is_out_of_space:
+            self.catalog = self.catalog._replace(alarms=(QUOTA_ALARM, *self.catalog.alarms))
+        if payload.ends_sessions:
+            self.sessions.evict_all()
 
     def _execute_for_leader(self, operations: tuple[Operation, ...]) -> Sliced[None]:
         """Apply the internal commands that the leader proposed on its own, without a client.
@@ -566,6 +572,11 @@ class StateMachine:
         self.revision = max(self.revision, revision)
         self.compact(self.revision, keep_events=keep_events)
         self._deleted_below = self._history_start
+
+    def skip_ids(self, count: int) -> None:
+        """Skip lease IDs and epochs, which clients may have from another history of the cluster."""
+        self.leases.commit({}, self.leases.last_id + count)
+        self.transactions.skip_epochs(count)
 
     def seal(self) -> None:
         """Make the region read-only after the current log entry, for a split or a drop.

@@ -53,8 +53,8 @@ class PinnedKeys:
         self._unchecked.update(dict.fromkeys(own))
         return bool(own)
 
-    def find_ended(self, region: ReadView, system: ReadView) -> list[PinnedLease]:
-        """Return some leases that have ended, and whose keys have not been deleted yet."""
+    def find_ended(self, region: ReadView, system: ReadView) -> list[DeletePinned]:
+        """Return the commands for some leases that have ended, and still have keys here."""
         if self._table is not system.machine.leases:  # a snapshot has replaced it
             self.reset()
             self._table = system.machine.leases
@@ -71,7 +71,8 @@ class PinnedKeys:
             elif complete(region.index_keys(index.attachments(lease), 1)):
                 self._unchecked[lease, pin] = None
                 if pin < system.next_pin:  # otherwise the replica has not seen the pin yet
-                    ended.append((lease, pin))
+                    successor = self._table.successors.get((lease, pin), (0, 0))
+                    ended.append(DeletePinned(lease, pin, *successor))
         self.has_work = bool(self._unread or ended) or 0 < len(self._unchecked) < count
         return ended
 
@@ -89,11 +90,15 @@ class PinnedKeys:
                     continue
                 if txn.machine.transactions.delays_expiry(key, txn.now_ms):
                     is_complete = False
+                elif command.successor:
+                    keys.reattach(key, command.successor, command.successor_pin)
                 else:
                     keys.delete(key)
             yield work + 8 * len(rows)
+        if command.successor:
+            self.on_attached((command.successor, command.successor_pin))
         if is_complete:
-            self._unchecked.pop(command, None)
+            self._unchecked.pop((command.lease, command.pin), None)
 
     def page(self, command: ListPinned, view: ReadView) -> Sliced[tuple[tuple[bytes, ...], bytes]]:
         """Return the result of `ListPinned`."""

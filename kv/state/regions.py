@@ -29,6 +29,7 @@ from ...messages.regions import (
     ShardedSpace,
     peer_id,
 )
+from ..commands.backups import SKIP_MAX
 from ..commands.command import Rejected
 from ..commands.compact import REVISION_MAX
 from .leases import NO_LEASES
@@ -45,9 +46,6 @@ A client that remembers a revision of a dropped space then cannot mistake it for
 
 RECOVERY_REVISIONS = 10**9
 """How far a recovery advances the revision, so that revisions of lost writes are never reused."""
-
-SKIP_MAX = 2**53
-"""The most revisions that a recovery may skip on request."""
 
 DRIFT_MS_MAX = 2_000
 """The most that a merge may add to a TTL."""
@@ -124,6 +122,8 @@ def initial_state(
         earliest_deadline_ms=min(deadlines, default=None),
         sessions=empty_sessions(clock_ms),
         shard=shard,
+        # Its epoch. A restored cluster reuses region IDs, but must not decide older transactions.
+        transactions=(revision,),
     )
     snapshot = Snapshot(1, 1, Membership(record.initial_peers))
     return InitialState(snapshot, encode_meta(meta), revision)
@@ -193,6 +193,10 @@ class CatalogEditor:
         self._set_space(space)
         self._change(next_revision=max(catalog.next_revision, revision + SPACE_REVISIONS))
         self._add(space.name, b"", b"", (), revision_offset=revision)
+
+    def skip_revisions(self, count: int) -> None:
+        """Make future spaces and empty regions start that much higher."""
+        self._change(next_revision=self.catalog.next_revision + count)
 
     def drop_space(self, name: bytes) -> bool:
         """Start dropping a sharded space. Return False if there is none with this name."""
@@ -461,7 +465,7 @@ class CatalogEditor:
         skipped = sum(each.revision_offset for each in discarded)
         skipped += sum(each.merge_lag.revisions for each in related.values() if each.merge_lag)
         if skipped:
-            self._change(next_revision=self.catalog.next_revision + skipped)
+            self.skip_revisions(skipped)
         # The other parent of a discarded merge may be sealed, so it needs a child of its own.
         for other in (each for each in related.values() if each not in lineage):
             if other.state is SPLITTING:

@@ -83,7 +83,7 @@ class Transactions:
 
     def __init__(self, dump: tuple[Any, ...] = ()) -> None:
         epoch, is_closing, next_barrier_ms, locks, waiters, decisions, aborts, finished = (
-            dump or _EMPTY
+            dump + _EMPTY[len(dump) :]  # a new region has only an epoch
         )
         self.epoch: int = epoch
         self.is_closing: bool = is_closing
@@ -114,6 +114,10 @@ class Transactions:
     def close(self) -> None:
         """Refuse new transactions from now on."""
         self.is_closing = True
+
+    def skip_epochs(self, count: int) -> None:
+        """Advance the epoch, which aborts the undecided transactions."""
+        self.epoch += count
 
     # Other requests
 

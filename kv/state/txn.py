@@ -43,7 +43,7 @@ from ..commands.compact import REVISION_MAX
 from . import index
 from .imports import Importer, hash_import
 from .keyspace import Keyspace
-from .leases import ALLOCATED_ID_MAX, Lease, encode_lease
+from .leases import Lease, encode_lease
 from .members import MemberEditor
 from .regions import CatalogEditor
 from .system import Catalog, Revisions
@@ -554,6 +554,16 @@ class SpaceWriter(SpaceReader):
         if expiry != old_expiry:
             self._reindex(key, old_expiry, expiry)
 
+    def reattach(self, key: bytes, lease: int, pin: int = 0, *, recreate: bool = False) -> None:
+        """Attach an existing key to another lease, regardless of permissions and quotas."""
+        value = self._keyspace.get(key, LATEST)
+        assert value is not None
+        if recreate:
+            self.delete_unchecked(key)
+        old_lease = self._keyspace.put(self.revision + 1, key, value, lease)
+        self._on_written()
+        self._reindex(key, old_lease, lease, msgpack.encode(pin) if pin else b"")
+
     def append(self, key: bytes, value: bytes) -> None:
         self._check_may_add_data(key)
         self._keyspace.append(self.revision + 1, key, value)
@@ -639,15 +649,38 @@ class LeaseWriter:
         ):
             raise Rejected(ErrorCode.LEASE_QUOTA_EXCEEDED, quota)
         self._gained += 1
-        unused = self._last_id + 1
-        while txn.lease(unused) is not None:  # only possible above ALLOCATED_ID_MAX
-            unused += 1
-        lease = lease or unused
-        if lease < ALLOCATED_ID_MAX or lease == unused:
-            self._last_id = max(self._last_id, lease)
-        state = self.changes[lease] = Lease(max(1, ttl_ms), txn.now_ms, txn.user)
-        txn.write_index(index.lease_key(lease), encode_lease(state))
+        lease = lease or self._allocate()
+        self._store(lease, Lease(max(1, ttl_ms), txn.now_ms, txn.user))
         return lease
+
+    def restore(self, lease: int, ttl_ms: int) -> None:
+        """Create a lease without an owner, or restart an existing one with another TTL."""
+        state = self._txn.lease(lease) or Lease(0, 0, None)
+        self._store(lease, replace(state, ttl_ms=max(1, ttl_ms), renewed_ms=self._txn.now_ms))
+
+    def reissue(self, lease: int, *, recreate_keys: bool = False) -> Sliced[None]:
+        """Move a lease's keys to a new lease with the full TTL, so that its holder loses it.
+
+        `recreate_keys` also fails the fences that compare a create revision, as etcd's clients do.
+        """
+        txn = self._txn
+        if (state := txn.lease(lease)) is None:
+            return
+        if state.pin:  # each region moves its own keys
+            state = replace(state, pin=txn.next_pin, replaces=(*state.replaces, (lease, state.pin)))
+        successor = self._allocate()
+        self.changes[lease] = None
+        txn.write_index(index.lease_key(lease), None)
+        self._store(successor, replace(state, renewed_ms=txn.now_ms))
+        rest: KeyRange | None = index.attachments(lease)
+        while rest is not None:
+            rows, rest, work = txn.index_chunk(rest)
+            for space_id, key in (index.attachment_in(row[KEY]) for row in rows):
+                if space := txn.catalog.space_by_id(space_id):
+                    SpaceWriter(txn, space).reattach(key, successor, recreate=recreate_keys)
+                else:
+                    txn.write_index(expiry_key(lease, space_id, key), None)
+            yield work + 16 * (1 + len(rows))
 
     def renew(self, lease: int) -> int:
         state = self._txn.lease(lease)
@@ -672,8 +705,7 @@ class LeaseWriter:
         ranges[space] = space, min(first, key), max(last, key)
         pinned = replace(state, pin=state.pin or txn.next_pin, ranges=tuple(ranges.values()))
         if pinned != state:
-            self.changes[lease] = pinned
-            txn.write_index(index.lease_key(lease), encode_lease(pinned))
+            self._store(lease, pinned)
         return pinned.pin
 
     def revoke(self, lease: int) -> Sliced[bool]:
@@ -726,6 +758,17 @@ class LeaseWriter:
     def commit(self) -> None:
         """Apply this transaction's lease grants, renewals and revocations to the lease table."""
         self._txn.machine.leases.commit(self.changes, self._last_id)
+
+    def _allocate(self) -> int:
+        self._last_id += 1
+        while self._txn.lease(self._last_id) is not None:  # a client chose it
+            self._last_id += 1
+            self._txn.steps += 1
+        return self._last_id
+
+    def _store(self, lease: int, state: Lease) -> None:
+        self.changes[lease] = state
+        self._txn.write_index(index.lease_key(lease), encode_lease(state))
 
     def _controls(self, state: Lease) -> bool:
         """Return whether the user owns a lease or is an administrator."""
@@ -828,6 +871,14 @@ class AdminWriter:
         self._txn.check_not_importing()
         record = BackupRecord(self._txn.backups.backup_time_ms, fingerprint, revision, is_finished)
         self._txn.update_catalog(self._txn.catalog._replace(backups=record))
+
+    def skip_ids(self, count: int) -> None:
+        txn = self._txn
+        txn.defer(partial(self._machine.skip_ids, count))
+        self.record_restore(0, txn.revision, is_finished=1)  # new sharded spaces start from it
+        if txn.regions.version:
+            with self.edit_regions() as catalog:
+                catalog.skip_revisions(count)
 
     def set_alarm(self, alarm: Alarm, *, active: bool) -> bool:
         catalog = self._txn.catalog

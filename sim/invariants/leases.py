@@ -51,9 +51,10 @@ class LeaseInvariants:
 
     def on_deletion(self, command: DeletePinned, model: Model) -> None:
         """Check a leader's deletion, and apply it to the model of its region."""
-        assert self._has_ended(command), f"leases: {command} comes before the end of the lease"
+        pinned = command.lease, command.pin
+        assert self._has_ended(pinned), f"leases: {command} comes before the end of the lease"
         state = model.contents.states[SHARD_SPACE_ID]
-        keys = {key for key, record in state.items() if self._lease_of(key, record) == command}
+        keys = {key for key, record in state.items() if self._lease_of(key, record) == pinned}
         deletions = [Delete(Key(key), Name(SPACE)) for key in sorted(keys - model.locked_keys())]
         model.do(encode(Transaction((), tuple(deletions), ())))
         self._stats["keys expired by lease"] += len(deletions)

@@ -271,9 +271,9 @@ class Model:
             return 0
         if 0 < self.quotas.leases_per_user <= len(contents.leases):  # the model has one user
             raise Rejected(ErrorCode.LEASE_QUOTA_EXCEEDED, self.quotas.leases_per_user)
-        lease = lease or contents.last_lease + 1
+        while not lease or lease in contents.leases:
+            lease = contents.last_lease = contents.last_lease + 1
         self.grants[lease] += 1
-        contents.last_lease = max(contents.last_lease, lease)
         contents.leases[lease] = max(1, ttl_ms), self.clock_ms
         return lease
 

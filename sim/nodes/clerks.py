@@ -17,7 +17,15 @@ from ...kv.commands import COMMANDS, Kind
 from ...kv.commands import encode as encode_operation
 from ...kv.commands.alarms import ListAlarms, SetAlarm
 from ...kv.commands.audit import RecordDenial, RecordExport, RecordRecovery, RecordRegionRestore
-from ...kv.commands.backups import Cut, GetBackupRecord, RecordBackup, RecordRestore
+from ...kv.commands.backups import (
+    Cut,
+    GetBackupRecord,
+    RecordBackup,
+    RecordRestore,
+    ReissueLeases,
+    RestoreLease,
+    SkipIds,
+)
 from ...kv.commands.command import Bound, Command, Key, Name, Noop, Signed, SpaceName, Value
 from ...kv.commands.delete import Delete
 from ...kv.commands.get import Get
@@ -67,6 +75,9 @@ OPERATOR_COMMANDS = (
     GetBackupRecord,
     *(RecordDenial, RecordExport, RecordRecovery, RecordRegionRestore),
     *IMPORT_COMMANDS,
+    RestoreLease,
+    SkipIds,
+    ReissueLeases,
 )
 
 _SHARDED_MODULES = {each.__module__ for each in (ListRegions, PinLease, Prepare)}

@@ -13,7 +13,7 @@ def header(year=2030, cluster_id="aa", revision=1):
 def add(path, year=2030, cluster_id="aa", revision=1):
     directory = BackupDirectory(path, header(year, cluster_id, revision))
     with directory.add() as output:
-        BackupWriter(output, header(year, cluster_id, revision)).finish(0)
+        BackupWriter(output, header(year, cluster_id, revision)).finish()
     return directory
 
 
@@ -66,7 +66,7 @@ def test_the_partial_file_of_a_killed_run_is_replaced(tmp_path):
 def test_concurrent_runs_do_not_disturb_each_other(tmp_path):
     first = BackupDirectory(tmp_path, header())
     with first.add() as output:
-        BackupWriter(output, header()).finish(0)
+        BackupWriter(output, header()).finish()
         output.flush()
         with pytest.raises(BackupError, match="another backup"):
             add(tmp_path)

@@ -13,14 +13,15 @@ from kvorum.backup.file import (
     BackupHeader,
     BackupReader,
     BackupWriter,
+    Entry,
     SpaceSummary,
 )
 
 HEADER = BackupHeader("5f3a91c2d07b", "kvorum", 812, "2026-11-20T21:27:38.076+00:00")
 BLOCKS = [
-    BackupBlock(b"", None, ((b"a", b"1", 0), (b"b", bytes(1_000), 60_000))),
+    BackupBlock(b"", None, (Entry(b"a", b"1", 0), Entry(b"b", bytes(1_000), 60_000, 7))),
     BackupBlock(b"one", (5, 100), ()),
-    BackupBlock(b"one", None, ((b"\xff", b"", 0),)),
+    BackupBlock(b"one", None, (Entry(b"\xff", b"", 0),)),
 ]
 
 
@@ -31,7 +32,7 @@ def written():
     writer = BackupWriter(output, HEADER)
     for block in BLOCKS:
         writer.add(block)
-    writer.finish(leased=3)
+    writer.finish()
     return output.getvalue()
 
 
@@ -46,7 +47,7 @@ def test_round_trip(written):
     assert (backup.header, blocks, backup.block_count) == (HEADER, BLOCKS, 3)
     default = DEFAULT_SPACE._replace(keys=2, size=1_003)
     assert backup.summary.spaces == (default, SpaceSummary(b"one", 5, 100, 1, 1))
-    assert (backup.summary.keys, backup.summary.leased, backup.summary.expiring) == (3, 3, 1)
+    assert (backup.summary.keys, backup.summary.leased, backup.summary.expiring) == (3, 1, 1)
 
 
 def test_reading_can_start_at_any_block(written):

@@ -45,4 +45,5 @@ def run_shell(command: str, gateway: str, directory: Path) -> str:
     lines = [line for line in output.splitlines(keepends=True) if not line.startswith("{")]
     output = "".join(lines).replace(gateway, "GATEWAY")
     output = re.sub(r"127\.0\.0\.1:\d+", "NODE", output)
+    output = re.sub(r"\b000[0-9a-f]{13}\b", "LEASE", output)
     return re.sub(r"took = \S+|remaining\(\d+s\)", "...", output)

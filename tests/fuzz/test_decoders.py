@@ -30,6 +30,7 @@ from kvorum.backup.file import (
     BackupWriter,
     _crc,
 )
+from kvorum.backup.file import Entry as BackupEntry
 from kvorum.cli.clerk.transfer import read_chunks
 from kvorum.client.target import resolve_target
 from kvorum.config import ConfigError, load, local_nodes
@@ -110,8 +111,8 @@ def valid_backup() -> bytes:
     """Return a valid backup with one key."""
     output = io.BytesIO()
     writer = BackupWriter(output, BackupHeader("id", "kvorum", 5, "2026"))
-    writer.add(BackupBlock(b"", None, ((b"a", b"1", 0),)))
-    writer.finish(0)
+    writer.add(BackupBlock(b"", None, (BackupEntry(b"a", b"1", 0),)))
+    writer.finish()
     return output.getvalue()
 
 

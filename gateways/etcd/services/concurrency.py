@@ -57,6 +57,8 @@ class Candidates:
         if response.succeeded:
             return Candidate(key, response.header.revision, lease, value)
         (existing,) = response.responses[0].response_range.kvs
+        if existing.lease != lease:  # it was restored under a new lease
+            raise failed(LEASE_NOT_FOUND)
         return Candidate(key, existing.create_revision, lease, existing.value)
 
     async def if_created_at(
@@ -91,7 +93,7 @@ class Candidates:
         except BaseException:
             await self.leave(candidate.key, candidate.create_revision)
             raise
-        if not own.kvs:
+        if not own.kvs or own.kvs[0].lease != candidate.lease:
             raise failed(LEASE_NOT_FOUND)
         return own.header
 

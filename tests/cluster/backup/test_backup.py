@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from kvorum import Clerk, Compacted, op
-from kvorum.backup.file import BackupBlock, BackupHeader, BackupReader, BackupWriter
+from kvorum.backup.file import BackupBlock, BackupHeader, BackupReader, BackupWriter, Entry
 from kvorum.backup.restore import Restore
 from kvorum.cli.kvorum import main as launcher
 from kvorum.cluster.testing import LAUNCHER
@@ -43,8 +43,8 @@ def test_backup_is_consistent_while_clients_write(make_cluster, tmp_path, capsys
         values = {restored.get("a"), restored.get("z"), restored.space("elsewhere").get("m")}
         assert len(values) == 1
         assert 10 <= int(values.pop()) <= written
-        assert restored.count() == clerk.count() - 1
-        assert restored.lookup("job") is None
+        assert restored.count() == clerk.count()
+        assert restored.get("job") == b"claimed"
         assert restored.get("long") == clerk.get("long")
         assert [space[2:] for space in restored.spaces()] == [space[2:] for space in clerk.spaces()]
         assert restored.revision > clerk.revision
@@ -147,7 +147,7 @@ def test_ttls_are_restored_with_their_remaining_time(make_cluster, tmp_path):
         after = remaining_s()
         with (tmp_path / "backup").open("rb") as file:
             *_, last_block = BackupReader(file).blocks()
-        ((_, _, ttl_ms),) = last_block.items
+        ((_, _, ttl_ms, _),) = last_block.items
         assert after <= ttl_ms / 1000 <= before
 
         for options in ((), ("--force",)):
@@ -166,8 +166,8 @@ def test_restore_can_be_repeated_although_restored_keys_have_expired(make_cluste
     with (tmp_path / "backup").open("wb") as file:
         writer = BackupWriter(file, BackupHeader("id", "kvorum", 5, "2026"))
         for entries in (((b"a", b"", 1), (b"b", b"", 600_000)), sessions, ((b"d", b"", 0),)):
-            writer.add(BackupBlock(b"", None, entries))
-        writer.finish(leased=0)
+            writer.add(BackupBlock(b"", None, tuple(Entry(*each) for each in entries)))
+        writer.finish()
 
     def interrupt_after_b(keys: int) -> None:
         if keys == 2:

@@ -15,7 +15,7 @@ from kvorum.kv.commands import (
     regions,
     two_phase,
 )
-from kvorum.kv.commands.backups import Cut
+from kvorum.kv.commands.backups import Cut, ReissueLeases, RestoreLease, SkipIds
 from kvorum.kv.commands.command import Bound, Key, Name, Noop, Signed, Value
 from kvorum.kv.commands.transaction import Transaction
 from kvorum.kv.commands.validate import SizeLimits, UnknownOperation, Validator
@@ -123,7 +123,10 @@ GOLDEN = [
     (op.Request(Cut(Bound(b"a"), Bound(b""), 5), consistency=0), (76, b"a", b"", 5, 0, None)),
     (op.Request(pins.PinLease(7, Key(b"k"), Name(b"s"))), (80, 7, b"k", b"s")),
     (op.Request(pins.PutPinned(Key(b"k"), Value(b"v"), 7, 9, 0)), (81, b"k", b"v", 7, 9, 0, None)),
-    (op.Request(pins.DeletePinned(7, 9)), (82, 7, 9)),
+    (op.Request(pins.DeletePinned(7, 9)), (82, 7, 9, 0, 0)),
+    (op.Request(RestoreLease(7, 9, 5)), (90, 7, 9, 5)),
+    (op.Request(SkipIds(7)), (91, 7)),
+    (op.Request(ReissueLeases()), (92,)),
     (
         op.Request(pins.ListPinned(Bound(b"a"), Bound(b"b"), 7, 9), consistency=0),
         (83, b"a", b"b", 7, 9, None),

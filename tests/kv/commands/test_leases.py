@@ -88,7 +88,7 @@ def test_revoke_deletes_keys_and_an_existing_id_is_not_granted_again(do):
     do(leased(b"a", 7))
     assert do(grant(99, lease=7)) == 0
     assert do(time_to_live(7)).ttl == 10
-    assert [do(grant(10)) for _ in range(7)] == list(range(8, 15))
+    assert [do(grant(10)) for _ in range(7)] == [1, 2, 3, 4, 5, 6, 8]
 
     assert (do(revoke(7)), do(revoke(7)), do(get("a", None))) == (True, False, None)
 

@@ -8,10 +8,11 @@ the corresponding property is that no report, however outdated, can corrupt it.
 from collections import Counter
 from contextlib import contextmanager, suppress
 from types import SimpleNamespace
+from typing import Any
 
 import pytest
 
-from kvorum.kv.commands.command import Key, Name, Rejected
+from kvorum.kv.commands.command import Key, Name, Rejected, complete, execute
 from kvorum.kv.commands.regions import (
     AdvanceRegion,
     CancelMove,
@@ -77,7 +78,9 @@ class Stores:
         self.catalog = editor.catalog
 
     def apply(self, command):
-        return command.apply(SimpleNamespace(admin=lambda: self))
+        machine = SimpleNamespace(leases={})
+        txn: Any = SimpleNamespace(admin=lambda: self, regions=self.catalog, machine=machine)
+        return complete(execute(command, txn))
 
     def status(self, store):
         reports = [

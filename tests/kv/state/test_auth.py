@@ -14,7 +14,6 @@ from kvorum.kv.clerk.op import Request
 from kvorum.kv.commands import encode
 from kvorum.kv.commands.command import Key, Name
 from kvorum.kv.commands.pins import PinLease
-from kvorum.kv.state.leases import ALLOCATED_ID_MAX
 from kvorum.kv.state.machine import StateMachine
 from kvorum.messages.access import (
     ADMIN,
@@ -239,14 +238,12 @@ def test_users_cannot_attach_keys_to_another_users_lease(cluster):
 
 
 def test_chosen_lease_ids_never_collide_with_allocated_ones(cluster):
-    cluster.run(
-        b"rita", op.grant(60, lease=ALLOCATED_ID_MAX - 1), op.grant(60, lease=ALLOCATED_ID_MAX + 1)
-    )
+    """Following a chosen ID would repeat the same IDs in every cluster where it is chosen."""
+    cluster.run(b"rita", op.grant(60, lease=2), op.grant(60, lease=2**63 - 1))
 
-    cluster.run(b"walt", op.grant(60), op.revoke(ALLOCATED_ID_MAX), op.grant(60), op.grant(60))
+    cluster.run(b"walt", op.grant(60), op.grant(60))
 
-    leases = read(cluster.machine, encode(op.leases().command))
-    assert [lease - ALLOCATED_ID_MAX for lease in leases] == [-1, 1, 2, 3]
+    assert read(cluster.machine, encode(op.leases().command)) == (1, 2, 3, 2**63 - 1)
 
 
 @pytest.mark.parametrize("damaged", [USER_PREFIX + b"ada", ROLE_PREFIX + b"admin"])

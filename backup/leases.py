@@ -1,0 +1,47 @@
+"""Restores the leases of a backup under new IDs, so that no earlier client holds one of them."""
+
+from collections.abc import Iterable
+
+from ..client import Clerk, Request, op
+from ..kv.commands.backups import RestoreLease
+from .file import Entry
+
+HOLD_MS = 86_400_000
+"""The least TTL of a lease while its keys are being written, during which it must not expire."""
+
+WRITE_TIMEOUT_S = 60.0
+"""The timeout for a write, which may have to wait behind several large values."""
+
+
+class RestoredLeases:
+    """The leases of `entries`, numbered from `first_id` so that a resumed restore finds them."""
+
+    def __init__(self, clerk: Clerk, entries: Iterable[Entry], first_id: int) -> None:
+        self._clerk = clerk.space("")
+        self._ttls_ms = {entry.lease: entry.ttl_ms for entry in entries if entry.lease}
+        self._ids = {old: new for new, old in enumerate(self._ttls_ms, first_id)}
+
+    def create(self, *, end_originals: bool) -> None:
+        """Create the leases. With `end_originals`, the holders of the old IDs lose them."""
+        self._send(
+            RestoreLease(self._ids[old], max(ttl_ms, HOLD_MS), old if end_originals else 0)
+            for old, ttl_ms in self._ttls_ms.items()
+        )
+
+    def start(self) -> None:
+        """Give each lease its full TTL, once all keys are written."""
+        self._send(RestoreLease(self._ids[old], ttl_ms) for old, ttl_ms in self._ttls_ms.items())
+
+    def put(self, entry: Entry) -> Request[int]:
+        """Build the request that writes a key with its TTL or its new lease."""
+        key, value, ttl_ms, lease = entry
+        if lease:
+            return op.put(key, value, lease=self._ids[lease], timeout=WRITE_TIMEOUT_S)
+        return op.put(key, value, ttl=ttl_ms / 1000 or None, timeout=WRITE_TIMEOUT_S)
+
+    def put_if_missing(self, entry: Entry) -> Request[op.TxnResult]:
+        """Like `put`, but leave an existing key unchanged."""
+        return op.txn([op.missing(entry.key)], [self.put(entry)], timeout=WRITE_TIMEOUT_S)
+
+    def _send(self, commands: Iterable[RestoreLease]) -> None:
+        self._clerk.batch(Request(command, WRITE_TIMEOUT_S) for command in commands)
