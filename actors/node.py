@@ -49,7 +49,6 @@ from .bootstrap import BootstrapActor, MemberSearch, join_names
 from .host.audit import AuditLog
 from .host.first_start import end_first_start
 from .host.logging import EventLog
-from .host.members_file import read_members_file
 from .host.outdated import describe_outdated, is_outdated
 from .host.resources import measure, sizes, tune_garbage_collector
 from .host.settings import reported_settings
@@ -314,7 +313,6 @@ class Node:
         self._release_entries()
         bootstrap = new_bootstrap(self._process, self._directory.member.state)
         transport = self._transport = open_peer_port(self._process, self._member_keys, bootstrap)
-        transport.add_seeds(self._removed_founder())
         search = MemberSearch(self._process)
         store = Store(rafts, config.raft.tick_ms, time.monotonic_ns)
         if store.system.raft.membership.servers() == {self._server}:
@@ -328,12 +326,6 @@ class Node:
             self._log,
             lambda: self._process.key,
         )
-
-    def _removed_founder(self) -> dict[int, str]:
-        """Return the address of a removed node that was once alone, in case its copy returns."""
-        initial = [node for node, _ in self._directory.member.state.initial_members]
-        removed = read_members_file(self._process.path.parent).removed
-        return {node.node_id: node.peer for node in removed if [node.node_id] == initial}
 
     def _release_entries(self) -> None:
         """Drop the references to the loaded log entries, so that compaction can free them."""

@@ -26,6 +26,7 @@ from ..messages.errors import ErrorCode
 from ..messages.hello import MemberState
 from ..raftstore.bootstrap import Bootstrap
 from .host.audit import AuditLog
+from .host.members_file import read_members_file
 from .loop import send
 from .net.curve import port_keys
 from .net.keys import CurveKeys
@@ -166,6 +167,10 @@ def open_peer_port(process: NodeProcess, keys: CurveKeys, bootstrap: Bootstrap) 
     """Listen for the other nodes, and connect to them at their configured addresses."""
     address, partitioned = process.address, process.partitioned
     others = {node.node_id: node.peer for node in process.config.nodes if node is not address}
+    # A copy of a removed node that was once alone could return, and must then be told to stop.
+    initial = [node for node, _ in bootstrap.state.initial_members]
+    removed = read_members_file(process.path.parent).removed
+    others |= {node.node_id: node.peer for node in removed if [node.node_id] == initial}
     bind = process.config.listen_address(address, "peer")
     return PeerTransport(
         process.context, process.key, keys, address.node_id, bind, others, bootstrap, partitioned

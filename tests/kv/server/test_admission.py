@@ -145,7 +145,7 @@ def test_revoking_a_secret_ends_its_logins(node):
 def test_an_unknown_read_from_a_user_is_unsupported(node):
     node.send(ANN, Login(1, "ann", SECRET.hex()))
 
-    ((_, response),) = node.send(ANN, ReadRequest(2, STALE, ((90,),)))
+    ((_, response),) = node.send(ANN, ReadRequest(2, STALE, ((126,),)))
 
     assert response.values == ((ErrorCode.UNSUPPORTED, 0),)
 
