@@ -32,6 +32,7 @@ from kvorum.messages.client import (
     WriteResponse,
 )
 from kvorum.messages.client_codec import decode_reply, encode
+from kvorum.messages.history import KEY, VALUE
 from tests.kv.conftest import NODE_INFO, Node, rows_of
 
 T = TypeVar("T")
@@ -81,6 +82,7 @@ class AuthNode(Node):
 
     def __init__(self) -> None:
         super().__init__(info=NODE_INFO._replace(operator_digest=digest_of(OPERATOR)))
+        self._is_shared = False  # the operator has moved the secret to one of Eve's keys
         self.run(OPERATOR, WriteRequest(self.session(OPERATOR), 1, 1, SET_UP))
         self.send(OPERATOR, Login(1, "", OPERATOR.hex()))
         self.send(EVE, Login(1, EVE.decode(), EVE.hex()))
@@ -102,7 +104,12 @@ class AuthNode(Node):
         before = self._protected_state()
         sent = [(to, encode(reply)) for to, reply in replies + self._settle(client, frame)]
         assert client != EVE or self._protected_state() == before
-        assert all(SECRET not in reply for to, reply in sent if to == EVE)
+        self._is_shared |= client == OPERATOR and any(
+            row[KEY] < b"c" and SECRET in row[VALUE]
+            for space in self.machine.catalog.spaces.values()
+            for row in rows_of(self.machine.keyspaces[space.database])
+        )
+        assert self._is_shared or all(SECRET not in reply for to, reply in sent if to == EVE)
         return [decode_reply(reply) for _, reply in sent]
 
     def _settle(self, client: bytes, frame: bytes) -> list[Any]:

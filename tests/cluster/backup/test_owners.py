@@ -52,9 +52,15 @@ def recover_from(cluster, old_data):
     shutil.rmtree(cluster.data(1))
     shutil.copytree(old_data, cluster.data(1))
     recover_cluster(cluster.directory, "node1", 1, into := old_data.with_name("recovered"))
+    take_over(cluster, into)
+
+
+def take_over(cluster, data):
+    """Serve another data directory at the cluster's address."""
+    cluster.stop()
     shutil.rmtree(cluster.data(1))
-    for name in ("node1", "cluster.key", "members.json"):
-        (into / name).replace(cluster.directory / name)
+    for name in ("node1", "cluster.key"):
+        (data / name).replace(cluster.directory / name)
     cluster.start()
 
 
@@ -167,7 +173,9 @@ def test_a_scheduled_run_ends_and_its_successor_has_a_higher_token(cluster, cler
     assert runs[1].token > runs[0].token
 
 
-def test_a_clerk_reads_from_a_region_whose_id_had_a_higher_revision(cluster, clerk, tmp_path):
+def test_a_clerk_reads_from_a_region_whose_id_had_a_higher_revision(
+    make_cluster, cluster, clerk, tmp_path
+):
     clerk.space("sharded").put("key", "saved")
     assert run("create", cluster, tmp_path) == 0
     start_empty(cluster)
@@ -175,10 +183,11 @@ def test_a_clerk_reads_from_a_region_whose_id_had_a_higher_revision(cluster, cle
     command = op.create_space("sharded", sharded=True).command
     clerk.call(op.Request(command._replace(revision=2**55)))  # type: ignore[attr-defined]
     clerk.space("sharded").put("key", "lost")
-    clerk.put("unsharded", "lost")  # so the clerk does not believe the empty cluster
+    (restored := make_cluster(1)).leader()
+    assert run("restore", restored, tmp_path) == 0
+    restored.stop()
     with clerk.space("sharded").cache() as cache:
-        start_empty(cluster)
-        assert run("restore", cluster, tmp_path) == 0
+        take_over(cluster, restored.directory)
 
         assert clerk.space("sharded").get("key") == b"saved"
         until(lambda: cache.get("key") == b"saved", what="the cache to reload")

@@ -6,7 +6,6 @@ from kvorum import op
 from kvorum.gateways.etcd.protobuf import etcdserverpb_pb2 as pb
 from kvorum.gateways.etcd.protobuf.v3lockpb_pb2 import LockRequest
 from kvorum.kv.commands.backups import ReissueLeases
-from kvorum.messages.meta import NOSPACE
 from tests.gateways.etcd.in_process import Gateway, run
 
 
@@ -17,12 +16,12 @@ def test_neither_a_holder_nor_a_waiter_has_a_lock_after_a_recovery():
         async with gateway.clerk.watch("door/") as watch:
             waiter = asyncio.create_task(gateway.error(LockRequest(name=b"door", lease=8)))
             await watch.poll()
-        await gateway.call(pb.AlarmRequest(action=pb.AlarmRequest.ACTIVATE, alarm=NOSPACE))
+        await gateway.call(pb.AlarmRequest(action=pb.AlarmRequest.ACTIVATE, alarm=pb.NOSPACE))
 
         await gateway.clerk.call(op.Request(ReissueLeases()))
 
         assert await waiter == "requested lease not found"
-        await gateway.call(pb.AlarmRequest(action=pb.AlarmRequest.DEACTIVATE, alarm=NOSPACE))
+        await gateway.call(pb.AlarmRequest(action=pb.AlarmRequest.DEACTIVATE, alarm=pb.NOSPACE))
         assert await gateway.error(LockRequest(name=b"door", lease=7)) == await waiter
         fence = op.create_revision(held.key) == held.header.revision
         assert not (await gateway.clerk.txn(when=[fence])).succeeded
