@@ -45,6 +45,13 @@ BACKLOG_REQUESTS_MAX = 4
 INSPECTION_GROWTH_BYTES = 33_554_432
 """The connections' backlogs are measured each time the heap grows by this much."""
 
+STALLED_BYTES_MIN, STALLED_GROWTH_BYTES, AMPLIFICATION_MAX = 65_536, 67_108_864, 8
+"""Recognizes an unfinished message of tiny frames, each of which takes 64 bytes in libzmq.
+
+A client is disconnected if it has this backlog and completes no request while the heap grows by
+this much, and by this multiple of all clients' backlogs.
+"""
+
 DISCARDED_PARTS_MAX = 500_000
 """The most frames of one multipart message to discard. Beyond that, all clients are disconnected.
 
@@ -98,6 +105,7 @@ class Inbox:
         self._closed: deque[bytes] = deque()
         self._held: deque[tuple[float, tcp.socket]] = deque()  # each with the time to close it
         self._inspected_bytes = allocated_bytes()
+        self._stalls: dict[tuple[int, int], int] = {}  # the heap's size, by descriptor and frames
         self._turn = 0
 
     def receive(self) -> Iterator[list[bytes]]:
@@ -173,7 +181,7 @@ class Inbox:
         size = allocated_bytes()
         if size - self._inspected_bytes >= INSPECTION_GROWTH_BYTES:
             self._inspected_bytes = size
-            self._expel_backlogged()
+            self._expel_backlogged(size)
         self._inspected_bytes = min(self._inspected_bytes, size)
 
     def forget_connections(self) -> None:
@@ -184,6 +192,7 @@ class Inbox:
         self._connections.clear()
         self._latest.clear()
         self._closed.clear()
+        self._stalls.clear()
 
     def close(self) -> None:
         """Close the remaining sockets of clients that were cut off for abusing the server.
@@ -205,21 +214,28 @@ class Inbox:
 
     def _expel(self, client: bytes) -> None:
         connection = self._connections[client]
+        descriptor = connection.descriptor
         was_expelled, connection.is_expelled = connection.is_expelled, True
         # The frame may have waited while its connection closed and another took the descriptor.
-        if not was_expelled and self._latest.get(connection.descriptor) == client:
-            self._cut_off(connection.descriptor, connection.payload_bytes)
+        if (
+            not was_expelled
+            and self._latest.get(descriptor) == client
+            and self._is_client(descriptor)
+        ):
+            self._cut_off(descriptor, connection.payload_bytes)
 
     def _discard_parts(self, client: bytes) -> None:
         self.multipart_messages += 1
+        connection = self._connections[client]
         for _ in range(DISCARDED_PARTS_MAX):
             part = receive_frame(self._listener.router, _NOBLOCK, copy=False)
-            self.on_malformed(client, len(part))
+            if not connection.is_expelled:
+                self.on_malformed(client, len(part))
             if not part.more:
                 return
         self._listener.disconnect_all()
 
-    def _expel_backlogged(self) -> None:
+    def _expel_backlogged(self, heap_bytes: int) -> None:
         """Stop reading from each client that has sent far more bytes than the node has handled.
 
         The bytes received are taken from the kernel's socket statistics, because libzmq buffers an
@@ -228,24 +244,40 @@ class Inbox:
         """
         listener = self._listener
         framing = CURVE_FRAMING_BYTES if listener.is_encrypted else FRAMING_BYTES
+        allowed = BACKLOG_REQUESTS_MAX * listener.message_bytes_max
+        backlogs: list[tuple[int, _Connection | None, int, int]] = []
         for descriptor in open_descriptors():
             connection = self._connections.get(self._latest.get(descriptor, b""))
-            allowed = BACKLOG_REQUESTS_MAX * listener.message_bytes_max
-            if connection:
-                allowed += connection.payload_bytes + framing * connection.frames
-            is_over = (bytes_received(descriptor) or 0) > allowed
-            if is_over and self._cut_off(descriptor, allowed) and connection:
-                connection.is_expelled = True
+            handled = connection.payload_bytes + framing * connection.frames if connection else 0
+            backlog = (bytes_received(descriptor) or 0) - handled
+            if backlog > min(STALLED_BYTES_MIN, allowed) and self._is_client(descriptor):
+                backlogs.append((descriptor, connection, handled, backlog))
+        amplified = AMPLIFICATION_MAX * sum(backlog for *_, backlog in backlogs)
+        earlier, self._stalls = self._stalls, {}
+        for descriptor, connection, handled, backlog in backlogs:
+            stall = descriptor, connection.frames if connection else 0
+            since_bytes = self._stalls[stall] = earlier.get(stall, heap_bytes)
+            is_amplified = heap_bytes - since_bytes >= max(STALLED_GROWTH_BYTES, amplified)
+            if (is_amplified or backlog > allowed) and self._cut_off(descriptor, handled + backlog):
+                del self._stalls[stall]
+                if connection:
+                    connection.is_expelled = True
+
+    def _is_client(self, descriptor: int) -> bool:
+        """Return whether a descriptor is a connection to this port that is still being read."""
+        if any(held.fileno() == descriptor for _, held in self._held):
+            return False
+        with suppress(OSError), tcp.fromfd(descriptor, tcp.AF_INET, tcp.SOCK_STREAM) as socket:
+            return bool(socket.getsockname()[1] == self._listener.port)
+        return False
 
     def _cut_off(self, descriptor: int, received_bytes_min: int) -> bool:
         """Stop reading from an abusive client's socket, and return whether that was done.
 
         The socket stays open for `HOLD_S` seconds, so that the client does not reconnect at once.
         Descriptors get reused, so this first checks that `descriptor` is a client connection that
-        has received at least `received_bytes_min` bytes and is not already cut off.
+        has received at least `received_bytes_min` bytes.
         """
-        if any(held.fileno() == descriptor for _, held in self._held):
-            return False
         try:
             socket = tcp.fromfd(descriptor, tcp.AF_INET, tcp.SOCK_STREAM)  # cannot be reused
         except OSError:

@@ -36,8 +36,8 @@ CLIENT_DOMAIN, PEER_DOMAIN = b"clients", b"peers"
 IO_THREADS = 2
 """The number of libzmq I/O threads in a node.
 
-The second thread serves only encrypted clients. A handshake takes about a millisecond, and when 900
-clients connected at once, peer traffic on the same thread waited for up to 7 s.
+The second thread serves only clients, so that nothing they send delays the peers' heartbeats. On a
+shared thread, 900 encrypted handshakes did that for 7 s, and a flood of frames caused elections.
 """
 
 FIRST_THREAD, SECOND_THREAD = 1, 2
@@ -137,13 +137,14 @@ def tcp_router(
     given, all connections are encrypted with CURVE.
     """
     socket = context.socket(zmq.ROUTER)
-    has_many_handshakes = domain == CLIENT_DOMAIN and keys is not None
     options: dict[zmq.SocketOption, int] = {
         zmq.MAXMSGSIZE: message_bytes_max,
         zmq.ROUTER_MANDATORY: 1,  # report an error when the client has gone
         zmq.ROUTER_HANDOVER: 0,
         zmq.ZAP_ENFORCE_DOMAIN: 1,
-        zmq.AFFINITY: SECOND_THREAD if has_many_handshakes else FIRST_THREAD,
+        zmq.AFFINITY: SECOND_THREAD
+        if domain == CLIENT_DOMAIN and context.get(zmq.IO_THREADS) > 1
+        else FIRST_THREAD,
         zmq.USE_FD: os.dup(port.fileno()),  # libzmq closes it with the socket
     }
     _set(socket, _TCP_OPTIONS | options)

@@ -3,6 +3,7 @@
 import socket
 import time
 from contextlib import ExitStack, closing, suppress
+from itertools import count
 
 import pytest
 import zmq
@@ -11,7 +12,13 @@ from kvorum.actors.host.logging import EventLog
 from kvorum.actors.net import inbox
 from kvorum.actors.net.inbox import HOLD_S, MALFORMED_BYTES_MAX, Inbox
 from kvorum.actors.net.listener import Listener
-from kvorum.actors.net.sockets import CLIENT_DOMAIN
+from kvorum.actors.net.sockets import (
+    CLIENT_DOMAIN,
+    FIRST_THREAD,
+    IO_THREADS,
+    PEER_DOMAIN,
+    SECOND_THREAD,
+)
 from kvorum.actors.net.zap import ZapActor
 from tests.cluster.harness.flooder import GREETING, READY, encode_frame
 
@@ -128,6 +135,34 @@ def test_a_message_that_never_ends_expels_only_its_connection(port, monkeypatch)
     port.until(lambda: port.inbox.tick(0) or port.inbox.expelled)
     assert port.inbox.expelled == 1
     port.deliver(busy, b"served")
+
+
+def test_empty_frames_expel_their_connections_long_before_they_fill_the_heap(port, monkeypatch):
+    heap = count(0, inbox.INSPECTION_GROWTH_BYTES)
+    monkeypatch.setattr(inbox, "allocated_bytes", lambda: next(heap))
+    monkeypatch.setattr(inbox, "BACKLOG_REQUESTS_MAX", 10**6)
+    monkeypatch.setattr(inbox, "STALLED_BYTES_MIN", FRAME_BYTES_MAX)
+    *abusers, other = [port.connect() for _ in range(4)]
+    port.deliver(other, bytes(FRAME_BYTES_MAX))
+
+    for abuser in abusers:
+        abuser.sendall(b"\x01\x00" * FRAME_BYTES_MAX)
+
+    port.until(lambda: port.inbox.tick(0) or port.inbox.expelled == len(abusers))
+    port.deliver(other, b"served")
+    assert (port.inbox.expelled, port.listener.floods) == (len(abusers), 0)
+
+
+def test_clients_and_peers_have_separate_threads_in_libzmq():
+    context = zmq.Context(IO_THREADS)
+    with ExitStack() as resources:
+        resources.callback(context.destroy, linger=0)
+        clients, peers = (
+            resources.enter_context(closing(Listener(context, "127.0.0.1", 0, 1, domain, None)))
+            for domain in (CLIENT_DOMAIN, PEER_DOMAIN)
+        )
+
+        assert (clients.router.affinity, peers.router.affinity) == (SECOND_THREAD, FIRST_THREAD)
 
 
 @pytest.mark.parametrize(("parts", "expelled", "floods"), [(2, 0, 0), (1_500, 1, 0), (2_500, 1, 1)])

@@ -90,6 +90,10 @@ def endless() -> bytes:
     return encode_frame(bytes(100_000), is_last=False)
 
 
+def endless_empty() -> bytes:
+    return b"\x01\x00"
+
+
 def read(number: int, *commands: Command, consistency: int = LINEARIZABLE) -> ReadRequest:
     return ReadRequest(number, consistency, tuple(map(encode_operation, commands)))
 
@@ -153,7 +157,7 @@ SCAN = Scan(Bound(b"key"), Bound(b"kez"), 0, 1_000, 0)
 ATTACKS: dict[str, Attack] = {
     **{
         frames.__name__: partial(flood, frames)
-        for frames in (malformed, disguised, tiny, empty, multipart, endless)
+        for frames in (malformed, disguised, tiny, empty, multipart, endless, endless_empty)
     },
     "gets": partial(pipeline_reads, GETS[:OPERATIONS_MAX]),
     "too-many-gets": partial(pipeline_reads, GETS),
