@@ -11,7 +11,7 @@ from typing import Any
 import zmq
 
 from ..kv.audit.records import AuditRecord, Details
-from ..kv.region.host import LargeReply, ResponseBudget
+from ..kv.region.host import LARGE_BYTES, LargeReply, ResponseBudget
 from ..kv.server.server import Server
 from ..kv.timers import Timers
 from ..messages import local_codec
@@ -45,6 +45,9 @@ count, because fair queueing already keeps them from delaying other clients.
 
 LARGE_RESPONSE_POLL_MS = 10
 """How often to check whether ZeroMQ has sent large responses, to release their reserved memory."""
+
+SMALL_BYTES, UNCHARGED_CLIENTS_MAX = 1_024, 65_536
+"""Smaller responses are limited only by the length of ZeroMQ's queue."""
 
 TICK_MS = 50
 
@@ -193,9 +196,13 @@ class KVServerActor(Actor):
         router = self._listener.router
         for client, reply in replies:
             if isinstance(reply, LargeReply):
-                self._large_responses.send(router, client, reply)
+                self._large_responses.send(
+                    router, client, encode(reply.reply), reply.reserved_bytes
+                )
+            elif len(frame := encode(reply)) >= SMALL_BYTES:
+                self._large_responses.send_unreserved(router, client, frame)
             else:
-                send(router, [client, encode(reply)])
+                send(router, [client, frame])
         if to_raft:
             for message in to_raft:
                 if type(message) is Propose:
@@ -287,10 +294,28 @@ class LargeResponses:
         self._timers = timers
         self._budget = budget
         self._unsent: list[tuple[zmq.MessageTracker, bytes, int]] = []
+        self._uncharged: dict[bytes, int] = {}  # bytes, by connection
 
-    def send(self, socket: Socket, client: bytes, large: LargeReply) -> None:
+    def send_unreserved(self, socket: Socket, client: bytes, frame: bytes) -> None:
+        """Send any other response, or drop it if the client has left its share unread.
+
+        Tracking is slow, so one response is charged for those before it, which are sent first.
+        """
+        size = self._uncharged.pop(client, 0) + len(frame)
+        if size < LARGE_BYTES:
+            self._uncharged[client] = size
+            send(socket, [client, frame])
+        elif self._budget.has_capacity(client, size):
+            self._budget.charge(client, size)
+            self.send(socket, client, frame, size)
+        else:
+            self._uncharged[client] = LARGE_BYTES
+        if len(self._uncharged) > UNCHARGED_CLIENTS_MAX:
+            self._uncharged.clear()
+
+    def send(self, socket: Socket, client: bytes, data: bytes, size: int) -> None:
         """Send a response, or drop it if the client is gone or its queue is full."""
-        frame, size = encode(large.reply), large.reserved_bytes
+        frame = zmq.Frame(data, track=True, copy=False)
         try:
             tracker = socket.send_multipart([client, frame], zmq.NOBLOCK, copy=False, track=True)
         except zmq.ZMQError as error:

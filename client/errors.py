@@ -228,6 +228,7 @@ EXCEPTIONS: dict[ErrorCode, type[NotApplied]] = {
     ErrorCode.SPACE_QUOTA_EXCEEDED: QuotaExceeded,
     ErrorCode.LEASE_QUOTA_EXCEEDED: QuotaExceeded,
     ErrorCode.WATCH_QUOTA_EXCEEDED: QuotaExceeded,
+    ErrorCode.SHARE_EXCEEDED: QuotaExceeded,
     ErrorCode.TOO_LARGE: TooLarge,
     ErrorCode.TOO_MANY_SPACES: TooLarge,
     ErrorCode.COMPACTED: Compacted,

@@ -56,6 +56,13 @@ class ErrorCode(IntEnum):
     SPACE_QUOTA_EXCEEDED = 27, "the space would exceed quotas.bytes_per_space; delete keys"
     LEASE_QUOTA_EXCEEDED = 28, "the user has reached quotas.leases_per_user; revoke a lease"
     WATCH_QUOTA_EXCEEDED = 29, "the user has reached quotas.watches_per_user; close a watch"
+    SHARE_EXCEEDED = (
+        61,
+        (
+            "this user or connection holds its full share of the watches, leases or transactions;"
+            " end some of them, or retry later"
+        ),
+    )
 
     # Sharded spaces and their regions.
     SHARDED = 30, "the space is sharded, so the request must be sent to one of its regions"

@@ -38,6 +38,7 @@ class SessionOpen(_Array, tag=1, frozen=True):
     session: int
     before_ms: int
     user: bytes | None = None  # whose quota the session counts against
+    connection: bytes = b""  # the account of its transactions, if there is no user
 
 
 class SessionWrite(_Array, tag=2, frozen=True):

@@ -23,6 +23,7 @@ REJECTED = {
     ErrorCode.SPACE_QUOTA_EXCEEDED,
     ErrorCode.LEASE_QUOTA_EXCEEDED,
     ErrorCode.WATCH_QUOTA_EXCEEDED,
+    ErrorCode.SHARE_EXCEEDED,
     ErrorCode.SHARDED,
     ErrorCode.REGION_SEALED,
     ErrorCode.REGION_GONE,

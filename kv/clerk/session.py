@@ -35,7 +35,7 @@ from .observer import Observer
 from .outcomes import NEVER, Completion
 from .reads import ReadQueue
 from .selector import AVOID_UNREACHABLE_S, CHECK_S, Action, ServerSelector
-from .subscriptions import RETRIED, Subscriptions
+from .subscriptions import REFUSALS, Subscriptions
 from .writer import CALLS_MAX, Writer
 
 MEMBERS_S = 5.0
@@ -394,8 +394,8 @@ class RegionSession:
             return
         self.revision = max(self.revision, reply.revision)
         self._completed += self.watches.on_events(reply, self._now)
-        refused = [update for update in reply.updates if update.code in RETRIED]
-        for update in refused:
+        refused = [update for update in reply.updates if update.code in REFUSALS]
+        for update in refused:  # this ignores the watches that have ended
             self._on_error(endpoint, ErrorResponse(0, update.watch, update.code, ""))
         # Events must not postpone the resending of a lost request.
         is_waiting = self.writes.pending or self.reads.pending or self._handshake.is_logging_in

@@ -30,8 +30,16 @@ CHECK_INTERVAL_S = 5.0
 WAIT_S_MAX = 60.0
 """A waiting read returns after about this long even without events."""
 
+REOPEN_S = 45.0
+"""For how long a watch that has been served retries SHARE_EXCEEDED.
+
+A node goes on charging a user for the watches of a lost connection for 30 seconds.
+"""
+
 RETRIED = ErrorCode.NOT_LEADER, ErrorCode.OVERLOADED, ErrorCode.UNAUTHENTICATED
 """The errors after which a stream is reopened. The session handles them as for any request."""
+
+REFUSALS = (*RETRIED, ErrorCode.SHARE_EXCEEDED)
 
 
 @dataclass(slots=True)
@@ -40,6 +48,7 @@ class _Subscription:
     command: Changes
     stream: Stream
     started_at: float = NEVER
+    served_at: float = -NEVER
     id: int = 0  # 0 unless it is open on the current server
     granted_bytes: int = 0  # the stream's `consumed_bytes` when it last got credit
 
@@ -136,6 +145,8 @@ class Subscriptions:
             else:
                 batch, call = batches[update.page], subscription.call
                 subscription.stream.deliver(batch, update.revision, update.offset)
+                if not update.code:
+                    subscription.served_at = now
                 may_end = update.code or call.stream is None
                 if may_end and (outcome := _outcome(subscription, update, batch, message, now)):
                     completed.append((call.token, outcome))
@@ -193,6 +204,8 @@ def _outcome(
 ) -> Outcome | None:
     """Return the outcome with which an update completes a call, if it does."""
     is_failed, command = update.code and update.code not in RETRIED, subscription.command
+    if update.code == ErrorCode.SHARE_EXCEEDED and now - subscription.served_at < REOPEN_S:
+        is_failed = False
     if subscription.call.stream is None:
         has_advanced = update.revision > command.after
         is_overdue = now - subscription.started_at >= WAIT_S_MAX and not is_failed

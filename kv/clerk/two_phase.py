@@ -42,7 +42,13 @@ RESERVE_S = 0.5
 FINISH_S = 1.0
 """The least time for unlocking, even if the call's deadline has passed."""
 
-_RETRIED = {ErrorCode.LOCKED, ErrorCode.CONFLICT, ErrorCode.REGION_BUSY, ErrorCode.SESSION_EXPIRED}
+_RETRIED = {
+    ErrorCode.LOCKED,
+    ErrorCode.CONFLICT,
+    ErrorCode.REGION_BUSY,
+    ErrorCode.SESSION_EXPIRED,
+    ErrorCode.SHARE_EXCEEDED,
+}
 
 
 class Send(NamedTuple):
@@ -120,7 +126,8 @@ class TwoPhaseCommit:
             if is_barrier(self._transaction.then):  # or some region would always be in its gap
                 pause_s = 2 * BARRIER_GAP_MS / 1_000
             if not (yield from self._pause(pause_s)):
-                return Failed(ErrorCode.CONFLICT)
+                is_over_share = outcome.code is ErrorCode.SHARE_EXCEEDED
+                return outcome if is_over_share else Failed(ErrorCode.CONFLICT)
             pause_s = min(2 * pause_s + TURN_S, PAUSE_S_MAX)
 
     def _follow_earlier_writes(self) -> Steps[None]:

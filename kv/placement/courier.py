@@ -6,6 +6,7 @@ or the decision that the notice is about.
 
 from collections import defaultdict
 from collections.abc import Iterator, Mapping
+from itertools import islice
 
 from ...messages.notices import Addressed, Notice, NoticeKind, encode_notices
 from ...messages.peer import SYSTEM_REGION, RegionNotices
@@ -27,6 +28,9 @@ ROUNDS_PER_REPORT, REPEAT_ROUNDS = 50, 12
 NOTICES_MAX = 4_096
 """The most notices that wait for a region's next log entry. Further ones are dropped."""
 
+ROUND_NOTICES_MAX = 512
+"""The budget of a round: how many notices the node considers sending, and a region proposes."""
+
 _DEFAULT_REPLIES = {NoticeKind.RESOLVE: NoticeKind.ABORT, NoticeKind.COMMIT: NoticeKind.FORGET}
 """How a sealed region would reply, because it has neither locks nor decisions."""
 
@@ -45,7 +49,8 @@ class Courier:
         self._report_ms = report_ms
         self._round_ms = max(1, report_ms // ROUNDS_PER_REPORT)
         self._run_at_ms = self._repeat_at_ms = 0
-        self._since_ms: dict[tuple[int, Notice], int] = {}  # by sender
+        self._since_ms: dict[int, dict[Notice, int]] = {}  # by sender
+        self._walks: dict[int, Iterator[Notice]] = {}  # those in progress, by region
         self._inboxes: defaultdict[int, dict[Notice, None]] = defaultdict(dict)  # by region
         self._outboxes: defaultdict[int, list[Addressed]] = defaultdict(list)  # by store
 
@@ -69,20 +74,22 @@ class Courier:
             self._run(now_ms)
 
     def _run(self, now_ms: int) -> None:
-        if now_ms >= self._repeat_at_ms:
+        if is_repeat := now_ms >= self._repeat_at_ms:
             self._repeat_at_ms = now_ms + REPEAT_ROUNDS * self._round_ms
-            self._send_overdue(now_ms)
+            self._since_ms = {n: each for n, each in self._since_ms.items() if n in self._regions}
+            self.stuck &= self._regions.keys()
         for region in self._regions.values():
             transactions = region.replica.machine.transactions
             notices = transactions.take_replies() if transactions.replies else []
-            if (
-                transactions.is_closing
-                and not transactions.is_drained
-                and region.id not in self.stuck
-            ):
-                notices += _unanswered(region)  # a split or a merge is waiting
             for notice in notices if region.replica.is_leader else ():
                 self._send(region.id, notice)
+            has_work = region.id in self._since_ms or not transactions.is_drained
+            if has_work and region.id not in self._walks and (is_repeat or self._is_urgent(region)):
+                self._walks[region.id] = self._walk(region)
+        share = max(1, ROUND_NOTICES_MAX // max(1, len(self._walks)))
+        for number, walk in list(self._walks.items()):
+            if number not in self._regions or len(list(islice(walk, share))) < share:
+                del self._walks[number]
         self._propose()
         own = self._regions[SYSTEM_REGION].replica.server_id
         for store, addressed in self._outboxes.items():
@@ -90,31 +97,34 @@ class Courier:
             self._host.outbox.to_raft.append(message)
         self._outboxes.clear()
 
-    def _send_overdue(self, now_ms: int) -> None:
-        earlier, self._since_ms, self.stuck = self._since_ms, {}, set()
-        for region in self._regions.values():
-            if region.replica.machine.transactions.is_drained:
-                continue
-            record = self._host.system.machine.catalog.regions.regions.get(region.id)
-            for notice in _unanswered(region):
-                key = region.id, notice
-                self._since_ms[key] = earlier.get(key, now_ms)
-                reports = (now_ms - self._since_ms[key]) // self._report_ms
-                if reports >= STUCK_REPORTS:
-                    self.stuck.add(region.id)
-                if reports >= PATIENCE_REPORTS and region.replica.is_leader:
-                    self._send(region.id, notice)
-                if record and record.is_recovering and region.replica.is_leader:
-                    self._limit_wait(region.id, notice, earlier, now_ms)
+    def _is_urgent(self, region: Region) -> bool:
+        """Return whether a split or a merge waits for a region's transactions."""
+        return region.machine.transactions.is_closing and region.id not in self.stuck
 
-    def _limit_wait(
-        self, region: int, notice: Notice, earlier: Mapping[tuple[int, Notice], int], now_ms: int
-    ) -> None:
-        """Keep the recovery of one lost region from waiting forever for another lost region."""
-        reply = notice._replace(kind=_DEFAULT_REPLIES[notice.kind])
-        since_ms = self._since_ms[region, reply] = earlier.get((region, reply), now_ms)
-        if now_ms - since_ms >= STUCK_REPORTS * self._report_ms:
-            self.receive(region, reply)
+    def _walk(self, region: Region) -> Iterator[Notice]:
+        """Send those of a region's notices that are due, and pause after considering each."""
+        earlier, since_ms, is_stuck = self._since_ms.get(region.id, {}), {}, False
+        record = self._host.system.machine.catalog.regions.regions.get(region.id)
+        for notice in _unanswered(region):
+            now_ms, is_leader = self._host.timers.now_ms, region.replica.is_leader
+            since_ms[notice] = earlier.get(notice, now_ms)
+            reports = (now_ms - since_ms[notice]) // self._report_ms
+            is_stuck |= reports >= STUCK_REPORTS
+            if is_leader and (reports >= PATIENCE_REPORTS or self._is_urgent(region)):
+                self._send(region.id, notice)
+            if is_leader and record and record.is_recovering:
+                # The recovery of one lost region must not wait forever for another lost region.
+                reply = notice._replace(kind=_DEFAULT_REPLIES[notice.kind])
+                since_ms[reply] = earlier.get(reply, now_ms)
+                if now_ms - since_ms[reply] >= STUCK_REPORTS * self._report_ms:
+                    self.receive(region.id, reply)
+            yield notice
+        self._since_ms.pop(region.id, None)
+        self.stuck.discard(region.id)
+        if since_ms:
+            self._since_ms[region.id] = since_ms
+        if is_stuck:
+            self.stuck.add(region.id)
 
     def _send(self, source: int, notice: Notice) -> None:
         system, target = self._regions[SYSTEM_REGION].replica, notice.region
@@ -140,14 +150,18 @@ class Courier:
             if region is None:
                 del self._inboxes[target]
             elif not region.writes.has_internal_operations:
-                notices = self._inboxes.pop(target)
+                waiting = list(self._inboxes.pop(target))
+                notices, rest = waiting[:ROUND_NOTICES_MAX], waiting[ROUND_NOTICES_MAX:]
+                if rest:
+                    self._inboxes[target] = dict.fromkeys(rest)
                 region.propose_internal([encode(HandleNotice(*each)) for each in notices])
 
 
 def _unanswered(region: Region) -> Iterator[Notice]:
+    """Yield a region's notices, those about locks first. The region may change meanwhile."""
     transactions = region.machine.transactions
-    for transaction, lock in transactions.locks.items():
+    for transaction, lock in transactions.locks.copy().items():
         yield Notice(NoticeKind.RESOLVE, transaction, lock.decider, lock.epoch)
-    for transaction, participants in transactions.decisions.items():
-        for participant in participants:
+    for transaction, decision in transactions.decisions.copy().items():
+        for participant in decision.participants:
             yield Notice(NoticeKind.COMMIT, transaction, participant)

@@ -39,7 +39,7 @@ class Flushes:
         """Return whether writes have to wait for a flush, either for memory or for the quota."""
         if self._quota_index and self._flush_for_quota():
             return True
-        return self._host.write_budget.used_bytes > 0 and self._host.is_flush_behind()
+        return self._host.write_budget.total > 0 and self._host.is_flush_behind()
 
     def start(self) -> None:
         """Start writing the applied changes to disk, unless a flush is running or none is needed.

@@ -10,6 +10,7 @@ from ...messages.local import DiskSpace, ToRaft, ToStateWriter
 from ...messages.payload import NO_QUOTAS, LogRequest, PeerFlags, Quotas, SessionOpen
 from ..audit.auditor import Auditor
 from ..commands import specs_in
+from ..shares import Shares, is_within_share
 from ..state.machine import StateMachine
 from ..timers import Timers
 
@@ -20,10 +21,13 @@ UNSENT_BYTES_MAX = 33_554_432
 """The limit for large responses that are queued for one client. Further reads are OVERLOADED."""
 
 TOTAL_UNSENT_BYTES_MAX = 268_435_456
-"""The limit for large responses that are queued for all clients together."""
+"""The memory that accounts share for their large responses that are queued."""
 
-USER_UNSENT_BYTES_MAX = TOTAL_UNSENT_BYTES_MAX // 2
-"""The limit for large responses that are queued for all connections of one user."""
+JOBS_BYTES_MAX = 134_217_728
+"""The memory that accounts share for the reads, renewals and watches that await their turn."""
+
+WATCHES_BYTES_MAX = 134_217_728
+"""The memory that accounts share for their open watches, in all regions."""
 
 _ALERTING_CODES = ErrorCode.NOT_LEADER, ErrorCode.OVERLOADED, ErrorCode.DISK_FULL
 """The error codes whose counters are exported from startup, even while they are 0.
@@ -84,22 +88,6 @@ class Outbox:
         return outgoing
 
 
-class WriteBudget:
-    """Limits the total memory that a node's pending write requests may use."""
-
-    def __init__(self, bytes_max: int) -> None:
-        self.used_bytes = 0
-        self._bytes_max = bytes_max
-
-    def has_capacity(self, size: int) -> bool:
-        """Return whether the node's memory limit for pending writes allows `size` more bytes."""
-        return self.used_bytes + size <= self._bytes_max
-
-    def add(self, size: int) -> None:
-        """Add `size` bytes to the memory used by pending writes. A negative `size` frees memory."""
-        self.used_bytes += size
-
-
 class ResponseBudget:
     """Bounds the memory of large responses that have not been sent yet.
 
@@ -119,21 +107,23 @@ class ResponseBudget:
         fits_client = (
             client not in self._by_client or self._by_client[client] + size <= UNSENT_BYTES_MAX
         )
-        if not fits_client or self._total + size > TOTAL_UNSENT_BYTES_MAX:
-            return False
-        if self._total + size <= USER_UNSENT_BYTES_MAX:
-            return True
+        if not fits_client or self._total + size <= TOTAL_UNSENT_BYTES_MAX // 2:
+            return fits_client
         account, unsent = self._account_of(client), self._by_client.items()
         used = sum(each for other, each in unsent if self._account_of(other) == account)
-        return used + size <= USER_UNSENT_BYTES_MAX
+        return is_within_share(used, self._total, size, TOTAL_UNSENT_BYTES_MAX)
 
     def reserve(self, client: bytes, reply: ClientReply, size: int) -> ClientReply | LargeReply:
         """Charge a response of `size` bytes if it is large, and return what to queue for it."""
         if size < LARGE_BYTES:
             return reply
+        self.charge(client, size)
+        return LargeReply(reply, size)
+
+    def charge(self, client: bytes, size: int) -> None:
+        """Take `size` bytes from the memory budget."""
         self._total += size
         self._by_client[client] = self._by_client.get(client, 0) + size
-        return LargeReply(reply, size)
 
     def release(self, client: bytes, size: int) -> None:
         """Return `size` bytes to the memory budget, after a response was sent or dropped."""
@@ -203,7 +193,9 @@ class Host(NamedTuple):
 
     limits: Limits
     outbox: Outbox
-    write_budget: WriteBudget
+    write_budget: Shares  # the memory of pending writes
+    job_budget: Shares
+    watch_budget: Shares
     response_budget: ResponseBudget
     disk: DiskStatus
     endpoints: Mapping[int, str]  # the client address of each node, kept up to date by the server

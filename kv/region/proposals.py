@@ -9,15 +9,15 @@ proposed immediately. If more is queued than a batch can hold, each *account* ge
 user if authentication is enabled, and otherwise a connection.
 """
 
-from collections.abc import Collection
+from collections.abc import Callable, Collection
 from operator import attrgetter
 
 from msgspec import Struct
 
 from ...messages.payload import PAYLOAD_BYTES_MAX, REQUESTS_MAX, LogRequest
 from ..fair_queue import FairQueue
+from ..shares import Shares
 from .batch_delay import BatchDelay
-from .host import WriteBudget
 
 BATCH_MS_MAX = 50
 """The longest that a batch of writes waits for the previous batch to commit.
@@ -69,7 +69,7 @@ class Proposals:
         is_delayed: Whether the next batch is waiting briefly for more requests.
     """
 
-    def __init__(self, budget: WriteBudget, account_requests_max: int) -> None:
+    def __init__(self, budget: Shares, account_requests_max: int) -> None:
         self.queue = FairQueue[Pending]()
         self.delay = BatchDelay()
         self.is_delayed = False
@@ -89,6 +89,10 @@ class Proposals:
         """The connections that are waiting for a response."""
         return self._count_by_client.keys()
 
+    def unanswered(self) -> Batch:
+        """Return all pending requests."""
+        return [each for batch in self._in_flight.values() for each in batch] + self.queue.items()
+
     @property
     def is_idle(self) -> bool:
         """Whether nothing is queued or waiting to be committed."""
@@ -97,12 +101,12 @@ class Proposals:
     def add(self, pending: Pending) -> bool:
         """Queue a request for the next batch. Return False if too many are pending."""
         count = self._count_by_account.get(pending.account, 0)
-        # All regions share the budget, and one that has lost its quorum can use all of it. A region
-        # with no pending requests ignores the budget, so that its writes are not blocked as well.
-        is_over_budget = self._bytes and not self._budget.has_capacity(pending.size)
+        # All regions share the budget, and one that has lost its quorum can use up an account's
+        # share. A region with no pending requests ignores it, so that it is not blocked as well.
+        is_over_budget = self._bytes and not self._budget.allows(pending.account, pending.size)
         if is_over_budget or count >= self._account_requests_max:
             return False
-        self._budget.add(pending.size)
+        self._budget.add(pending.account, pending.size)
         self._bytes += pending.size
         self._count_by_account[pending.account] = count + 1
         self._count_by_client[pending.client] = self._count_by_client.get(pending.client, 0) + 1
@@ -194,23 +198,25 @@ class Proposals:
         self._in_flight, self._appended, self._cost_in_flight = {}, {}, 0
         return queued, in_flight
 
+    def drop_queued(self, is_unwanted: Callable[[Pending], bool]) -> Batch:
+        """Remove and return the queued requests for which `is_unwanted` holds."""
+        dropped = self.queue.remove(is_unwanted)
+        self._cost_in_flight += sum(pending.cost for pending in dropped)  # undone by _release
+        return self._release(dropped)
+
     def _drop_superseded(self) -> None:
         """Keep only the latest copy of each queued request, or retries would feed a backlog."""
         latest = {_IDENTITY(pending): pending for pending in self.queue.items()}
         if len(latest) < self.queue.size:
-            dropped = self.queue.remove(lambda pending: latest[_IDENTITY(pending)] is not pending)
-            self._cost_in_flight += sum(pending.cost for pending in dropped)  # undone by _release
-            self._release(dropped)
+            self.drop_queued(lambda pending: latest[_IDENTITY(pending)] is not pending)
 
     def _release(self, batch: Batch) -> Batch:
-        released_bytes = 0
         for pending in batch:
-            released_bytes += pending.size
+            self._bytes -= pending.size
+            self._budget.add(pending.account, -pending.size)
             self._cost_in_flight -= pending.cost
             if remaining := self._count_by_account.pop(pending.account) - 1:
                 self._count_by_account[pending.account] = remaining
             if remaining := self._count_by_client.pop(pending.client) - 1:
                 self._count_by_client[pending.client] = remaining
-        self._bytes -= released_bytes
-        self._budget.add(-released_bytes)
         return batch

@@ -24,6 +24,9 @@ OPERATION_STEPS = 2
 READY_PER_ACCOUNT_MAX = 8_192
 """The most read requests of one account that may wait for their turn."""
 
+REQUEST_BYTES = 2_048
+"""A request's charge besides its size, by which an account gets half of the default `reads_max`."""
+
 REQUEST_STEPS_MAX = 20_000
 """A request with several reads fails with TOO_LARGE after visiting about this many keys.
 
@@ -70,12 +73,13 @@ class Reads:
         """The number of partly executed long reads, paused to let other requests run."""
         return self._scheduler.sizes[Lane.LONG_READ]
 
-    def submit(self, client: bytes, request: ReadRequest) -> None:
-        """Queue a validated request, or refuse it if the queue is full."""
+    def submit(self, client: bytes, request: ReadRequest, size: int) -> None:
+        """Queue a validated request of `size` bytes, or refuse it if the queue is full."""
         consistency, scheduler = request.consistency, self._scheduler
         is_renewal = consistency == RENEW
         lane, run = (Lane.RENEWAL, self._renewals.serve) if is_renewal else (Lane.READ, self._serve)
-        job = Job(lane, self._host.account_of(client), client, request.request_id, run, request)
+        account = self._host.account_of(client)
+        job = Job(lane, account, client, request.request_id, run, request, REQUEST_BYTES + size)
         if consistency == STALE and self._replica.is_joining:
             self._refuse(client, request.request_id, ErrorCode.NOT_LEADER)
         elif not scheduler.has_capacity(job, self._host.limits.reads_max, READY_PER_ACCOUNT_MAX):

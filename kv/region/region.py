@@ -129,7 +129,7 @@ class Region:
         self._on_role_changed(RoleChanged(self.id, "follower", 0, self.replica.role.term))
         self.replica.release_parked(0)
         self.watches.redirect_all()
-        for job in self._scheduler.jobs():
+        for job in self._scheduler.stop():
             if job.lane is not Lane.WATCH:
                 self.replica.refuse(job.client, 0, job.request_id, ErrorCode.NOT_LEADER)
 
@@ -213,6 +213,9 @@ class Region:
             self._audit(index, entry)
         target = self.replica.machine.take_leader_transfer()
         if self.replica.is_leader:
+            if self.replica.machine.long_writes:
+                readers = [job.account for job in self._scheduler.awaiting_entries()]
+                self.writes.on_long_writes(readers)
             self.writes.on_applied(index, entry.term, responses)
             self._may_propose = True
             if target is not None:

@@ -14,6 +14,7 @@ from typing import NamedTuple
 
 from ...messages.client import ReadRequest, ReadResponse
 from ...messages.errors import ErrorCode
+from ..shares import is_within_share
 from .host import Host
 from .proposals import Proposals
 from .replica import Replica
@@ -21,7 +22,7 @@ from .replica import Replica
 PROMISED_MAX = 50_000
 """The most leases whose renewal the leader has accepted but not yet applied through the log.
 
-Their IDs must fit into one log entry together with the largest request.
+Their IDs must fit into one log entry together with the largest request. Accounts share them.
 """
 
 REQUEST_LEASES_MAX = 10_000
@@ -61,6 +62,7 @@ class Renewals:
         self._replica = replica
         self._host = host
         self._promised: dict[int, int] = {}  # from lease ID to the first proposal that includes it
+        self._by_account: dict[bytes, set[int]] = {}  # those leases, by who renewed them
         self._responses: deque[_DelayedResponse] = deque()
         self._last_needed = 0  # the proposal that the latest request waits for
         self._applied_clock_ms = 0  # the replicated clock after the last complete entry
@@ -78,11 +80,12 @@ class Renewals:
         """
         replica, user = self._replica, self._host.user_of(client)
         count = sum([len(leases) for _, leases in request.operations])
+        account = self._host.account_of(client)
         if not replica.is_leader:
             replica.redirect(client, 0, request.request_id)
         elif count > REQUEST_LEASES_MAX:
             replica.refuse(client, 0, request.request_id, ErrorCode.TOO_LARGE)
-        elif len(self._promised) + count > PROMISED_MAX or not replica.is_caught_up_leader:
+        elif not (replica.is_caught_up_leader and self._has_room(account, request)):
             replica.refuse(client, 0, request.request_id, ErrorCode.OVERLOADED)
         elif replica.machine.catalog.backups.is_importing:  # the leases may be yet to come
             errors = ((ErrorCode.IMPORTING, 0),) * len(request.operations)
@@ -93,7 +96,7 @@ class Renewals:
             self._last_needed = self._proposals.last_proposed + 1
             guard, expired_ms = replica.machine.auth.guard(user), self._latest_expired_deadline()
             values = [
-                self._renew(leases, expired_ms)
+                self._renew(leases, expired_ms, self._by_account.setdefault(account, set()))
                 if guard is None or self._may_renew(user, leases)
                 else self._deny(client, user)
                 for _, leases in request.operations
@@ -102,6 +105,11 @@ class Renewals:
             due_ms = self._host.timers.now_ms + RESPONSE_DELAY_MS_MAX
             self._responses.append(_DelayedResponse(self._last_needed, due_ms, client, response))
         return count
+
+    def _has_room(self, account: bytes, request: ReadRequest) -> bool:
+        promised, held = self._promised, len(self._by_account.get(account, ()))
+        new = {each for _, leases in request.operations for each in leases if each not in promised}
+        return not new or is_within_share(held, len(promised), len(new), PROMISED_MAX)
 
     def _deny(self, client: bytes, user: bytes | None) -> tuple[int, int]:
         self._host.audit.on_attempt(client, user, ("renew", {}), ErrorCode.PERMISSION_DENIED)
@@ -137,6 +145,9 @@ class Renewals:
             self._promised = {
                 lease: proposal for lease, proposal in self._promised.items() if proposal > applied
             }
+        if self._by_account:
+            held = ((key, own & self._promised.keys()) for key, own in self._by_account.items())
+            self._by_account = {account: own for account, own in held if own}
         if self._responses:
             self.send_responses()
 
@@ -157,6 +168,7 @@ class Renewals:
     def on_deposed(self) -> None:
         """Drop all pending renewals, because the next leader's first entry renews every lease."""
         self._promised.clear()
+        self._by_account.clear()
         self._unapplied.clear()
         self._last_needed = 0
 
@@ -164,7 +176,7 @@ class Renewals:
         view = self._replica.machine.read_view(user)
         return all(view.may_renew(lease, user) for lease in set(leases))
 
-    def _renew(self, leases: tuple[int, ...], expired_ms: int) -> tuple[int, ...]:
+    def _renew(self, leases: tuple[int, ...], expired_ms: int, held: set[int]) -> tuple[int, ...]:
         """Accept lease renewals, which the leader will include in its next log entries.
 
         A lease is not renewed if it does not exist, or is about to be revoked because its deadline
@@ -176,6 +188,7 @@ class Renewals:
             state = table.get(lease)
             if state and (lease in self._promised or table.deadline(state) > expired_ms):
                 self._promised[lease] = self._last_needed
+                held.add(lease)
                 result.append(state.ttl_ms)
             else:
                 result.append(0)

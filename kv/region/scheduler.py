@@ -43,6 +43,7 @@ class Job(Struct):
     request_id: int
     run: Callable[[bytes, Any], int]  # takes the client and the subject, and returns its steps
     subject: Any
+    size: int = 0  # the memory that it holds
 
 
 class Scheduler:
@@ -64,6 +65,7 @@ class Scheduler:
         self.sizes = dict.fromkeys(Lane, 0)
         self._replica = replica
         self._host = host
+        self._budget = host.job_budget
         self._startup_index = startup_index
         self._unbatched: dict[bool, list[Job]] = {}  # by whether the leader's lease suffices
         self._batches: dict[int, list[Job]] = {}  # waiting for Raft, by context
@@ -72,20 +74,23 @@ class Scheduler:
         self._ready = FairQueue[Job]()
 
     def has_capacity(self, job: Job, lane_max: int, account_max: int) -> bool:
-        """Return whether a job's lane, and its account's ready jobs there, are below limits."""
+        """Return whether a job's lane, and its account's jobs there, are below their limits."""
         ready = self._ready.size and self._ready.size_of((job.lane, job.account))
-        return self.sizes[job.lane] < lane_max and ready < account_max
+        fits = self._budget.allows((job.lane, job.account), job.size)
+        return fits and self.sizes[job.lane] < lane_max and ready < account_max
 
     def add(self, job: Job) -> None:
         """Queue a job that may read a stale state."""
         self.size += 1
         self.sizes[job.lane] += 1
+        self._budget.add((job.lane, job.account), job.size)
         self._ready.add((job.lane, job.account), job)
 
     def add_linearizable(self, job: Job, *, lease: bool = False) -> None:
         """Queue a job behind a read index. With `lease`, Raft need not contact a quorum for it."""
         self.size += 1
         self.sizes[job.lane] += 1
+        self._budget.add((job.lane, job.account), job.size)
         self._unbatched.setdefault(lease, []).append(job)
 
     def on_read_index(self, context: int, index: int, may_overtake: Callable[[Job], bool]) -> None:
@@ -107,10 +112,20 @@ class Scheduler:
     def on_refused(self, context: int) -> list[Job]:
         """Remove and return the jobs of a batch for which Raft has no read index."""
         jobs = self._batches.pop(context)
+        self._release(jobs)
+        return jobs
+
+    def stop(self) -> list[Job]:
+        """Give up all jobs and return them. The scheduler must not be used afterwards."""
+        jobs = self.jobs()
+        self._release(jobs)
+        return jobs
+
+    def _release(self, jobs: list[Job]) -> None:
         self.size -= len(jobs)
         for job in jobs:
             self.sizes[job.lane] -= 1
-        return jobs
+            self._budget.add((job.lane, job.account), -job.size)
 
     def turn(self, now_ms: int) -> bool:
         """Start the next batch and run ready jobs. Return whether some did not fit in this turn."""
@@ -147,4 +162,5 @@ class Scheduler:
     def _run(self, job: Job) -> int:
         self.size -= 1
         self.sizes[job.lane] -= 1
+        self._budget.add((job.lane, job.account), -job.size)
         return JOB_STEPS + job.run(job.client, job.subject)

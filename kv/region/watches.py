@@ -26,6 +26,7 @@ from ..commands import decode, encode
 from ..commands.command import Rejected
 from ..commands.scan import PINNED
 from ..commands.watch import ESTABLISHED, Changes
+from ..shares import watch_bytes
 from ..state.txn import LAG_REVISIONS_MAX, ReadView
 from .host import Host
 from .range_index import RangeIndex
@@ -33,8 +34,8 @@ from .replica import Replica
 from .scheduler import Job, Lane, Scheduler
 from .watch_pages import EMPTY_PAGE, EventPage, MessageBuilder, PageReader
 
-WATCHES_MAX = 65_536
-"""The most watches in one region. Further ones are refused as OVERLOADED."""
+LISTED_PER_MS = 20
+"""A connection's `CheckWatches` are answered at no more than this rate of watches."""
 
 SILENCE_MS_MAX = 30_000
 """A connection's watches are dropped after this long without `OpenWatch` or `CheckWatches`."""
@@ -69,6 +70,8 @@ class ServedWatch:
     client: bytes
     id: int
     user: bytes | None  # whose quota it counts against
+    account: bytes
+    size: int  # what that account is charged
     space: bytes
     command: Changes  # the range and options that it was opened with
     credit: int
@@ -89,6 +92,7 @@ class Watcher:
 
     account: bytes
     checked_ms: int
+    next_list_ms: int = 0
     check_id: int = 0  # of the `CheckWatches` that waits for its turn
     watches: dict[int, ServedWatch] = field(default_factory=dict)
 
@@ -130,20 +134,34 @@ class Watches:
         self.close(client, request.request_id)
         connection, user = self._keep_alive(client), self._host.user_of(client)
         space, start = command.space or b"", (command.after, command.offset)
+        account = connection.account
+        size = watch_bytes(command.start, command.end)
         watch = ServedWatch(
-            client, request.request_id, user, space, command, request.credit, start, start
+            client,
+            request.request_id,
+            user,
+            account,
+            size,
+            space,
+            command,
+            request.credit,
+            start,
+            start,
         )
         if command.offset:  # the client holds back the first part of that revision
             watch.report_revision = command.after + 1
+        has_room = self._host.watch_budget.allows(account, size)
+        self._host.watch_budget.add(account, size)
         connection.watches[watch.id] = watch
         self.count += 1
         self._count_by_user[user] += 1
         quota = self._host.limits.watches_per_user
-        total = max(self.count, self._scheduler.sizes[Lane.WATCH])  # closed ones may be queued
         if user != OPERATOR and 0 < quota < self._count_by_user[user]:
             self._end(watch, ErrorCode.WATCH_QUOTA_EXCEEDED, quota)
-        elif total > WATCHES_MAX or len(connection.watches) > WATCHES_PER_CLIENT_MAX:
-            self._end(watch, ErrorCode.OVERLOADED)
+        elif not has_room or len(connection.watches) > WATCHES_PER_CLIENT_MAX:
+            self._end(watch, ErrorCode.SHARE_EXCEEDED)
+        elif not self._host.job_budget.allows((Lane.WATCH, account), size):
+            self._end(watch, ErrorCode.OVERLOADED)  # closed watches keep their place in the queue
         elif self._is_in_named_space(watch) or self._is_far_ahead(watch):
             # A lagging node may lack the space, still have an older one of the same name, or not
             # know that the region has merged with one whose revisions are much higher.
@@ -165,12 +183,20 @@ class Watches:
                 self._idle[watch.space].index.remove(watch.trigger, watch)
             watch.state = WatchState.CLOSED
             del self.connections[client].watches[watch_id]
+            self._host.watch_budget.add(watch.account, -watch.size)
             self.count -= 1
             self._count_by_user[watch.user] -= 1
 
     def check(self, client: bytes, request: CheckWatches) -> None:
         """Keep a connection's watches alive, and queue a job that lists them."""
+        if client not in self.connections:  # it may not have logged in, so nothing is kept for it
+            if request.request_id:
+                self._send(client, MessageBuilder(request.request_id))
+            return
         connection = self._keep_alive(client)
+        if request.request_id and connection.checked_ms < connection.next_list_ms:
+            self._replica.refuse(client, 0, request.request_id, ErrorCode.OVERLOADED)
+            return
         if request.request_id and not connection.check_id:
             job = Job(Lane.WATCH, connection.account, client, 0, self._list, connection)
             self._scheduler.add(job)
@@ -272,8 +298,9 @@ class Watches:
         return idle.index.all() if keys is None else idle.index.matching([b"", *keys])
 
     def _job(self, watch: ServedWatch) -> Job:
-        account = self.connections[watch.client].account
-        return Job(Lane.WATCH, account, watch.client, watch.id, self._serve, watch)
+        return Job(
+            Lane.WATCH, watch.account, watch.client, watch.id, self._serve, watch, watch.size
+        )
 
     def _queue(self, watch: ServedWatch) -> None:
         if watch.state is WatchState.IDLE:
@@ -358,6 +385,9 @@ class Watches:
                 watch.position = max(watch.position, (self._idle[watch.space].revision, 0))
             self._update(watch, EMPTY_PAGE)
         connection.check_id = 0
+        connection.next_list_ms = (
+            self._host.timers.now_ms + len(connection.watches) // LISTED_PER_MS
+        )
         return 2 * len(connection.watches)
 
     def _end(self, watch: ServedWatch, code: int, limit: int = 0) -> None:

@@ -7,7 +7,7 @@ from ...messages.errors import ErrorCode
 from ...messages.local import ProposalRefused, Propose
 from ...messages.payload import LogRequest, Payload, SessionWrite, encode_payload
 from ...messages.peer import SYSTEM_REGION
-from ..commands import specs_in
+from ..commands import Cost, cost_of, specs_in
 from ..state.machine import Response
 from ..timers import NEVER_MS
 from .compaction import AutoCompaction
@@ -23,6 +23,9 @@ TTL_CLOCK_UPDATES, TTL_CLOCK_MS_MIN = 100, 1_000
 The time since the last entry is lost when the leader changes, which would otherwise reset TTLs. A
 fixed interval would keep every region with a long TTL from being suspended.
 """
+
+PAUSE_STEPS_PER_MS, PAUSE_MS_MAX = 200, 1_000
+"""After a long command has made others wait, its account's next one waits about as long."""
 
 
 class Writes:
@@ -41,6 +44,7 @@ class Writes:
         self._replica = replica
         self._host = host
         self._internal: tuple[Operation, ...] = ()  # queued for the next entry
+        self._paused_until_ms: dict[bytes, int] = {}  # by account
         self._internal_proposal = 0  # the last one that carried internal operations
 
     @property
@@ -63,7 +67,9 @@ class Writes:
             self._replica.redirect(pending.client, pending.session, pending.number)
         elif not self._host.disk.accepts(pending.request):
             self._refuse([pending], ErrorCode.DISK_FULL)
-        elif not self.proposals.add(pending):
+        elif (self._paused_until_ms and self._is_paused(pending)) or not self.proposals.add(
+            pending
+        ):
             self._refuse([pending], ErrorCode.OVERLOADED)
 
     def submit_internal(self, operations: Sequence[Operation]) -> None:
@@ -102,6 +108,28 @@ class Writes:
         else:  # another leader overwrote the entry that was proposed here
             self._refuse(batch, ErrorCode.NOT_LEADER)
         self.renewals.on_applied()
+
+    def on_long_writes(self, readers: list[bytes]) -> None:
+        """Give others a turn after the long commands of an entry. Call this before `on_applied`.
+
+        A batch cannot share the log fairly, because a command's cost is known only afterwards.
+        `readers` are the accounts whose reads have waited for the entry.
+        """
+        steps, now_ms = self._replica.machine.long_writes, self._host.timers.now_ms
+        unanswered = self.proposals.unanswered()
+        if len({*readers, *[each.account for each in unanswered]}) > 1:
+            for each in unanswered:
+                if pause_ms := min(steps.get(each.session, 0) // PAUSE_STEPS_PER_MS, PAUSE_MS_MAX):
+                    self._paused_until_ms[each.account] = now_ms + pause_ms
+            self._refuse(self.proposals.drop_queued(self._is_paused), ErrorCode.OVERLOADED)
+
+    def _is_paused(self, pending: Pending) -> bool:
+        now_ms, request = self._host.timers.now_ms, pending.request
+        if self._paused_until_ms and now_ms >= max(self._paused_until_ms.values()):
+            self._paused_until_ms.clear()
+        if now_ms >= self._paused_until_ms.get(pending.account, 0):
+            return False
+        return isinstance(request, SessionWrite) and Cost.HEAVY in map(cost_of, request.operations)
 
     def on_deposed(self) -> None:
         """Refuse all pending requests.

@@ -1,7 +1,7 @@
 """Answers requests about the node itself: handshakes, status, members and metrics."""
 
 from collections import deque
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from typing import Any, NamedTuple
 
 from ...messages.access import USERS
@@ -37,6 +37,7 @@ from ..placement.placement import Placement
 from ..region.host import Host
 from ..region.region import Region
 from ..region.watches import RANGES_MAX
+from ..shares import is_within_share
 from .metrics import SAMPLE_MS, HostProbe, OperationTotals, SampleHistory, ServerMetrics
 
 JOINING = "the node is catching up with the cluster and does not vote yet"
@@ -54,8 +55,8 @@ INITIAL_MEMBER = MemberAddress("", "", "")
 
 SESSIONS_LISTED = 100
 
-QUEUED_MAX = 64
-"""The length limit for each queue of admin requests: `ListingRequest` and `RaftViewRequest`."""
+QUEUED_MAX, STATUS_QUEUED_MAX = 128, 1_024
+"""The places that accounts share in the queues of listings, Raft views and status requests."""
 
 LISTINGS_PER_TURN, RAFT_VIEW_INTERVAL_MS = 4, 10
 """Rate limits for listing requests (per event loop iteration) and for `RaftViewRequest`.
@@ -145,15 +146,30 @@ class AdminService:
             region = request.region if isinstance(request, StatusRequest) else SYSTEM_REGION
             if region not in self._status_requests:
                 self._host.outbox.to_raft.append(LogStatusRequest(region))
-            self._status_requests.setdefault(region, []).append((client, request))
-        elif isinstance(request, RaftViewRequest) and len(self._raft_views) < QUEUED_MAX:
+            queue = self._status_requests.setdefault(region, [])
+            if self._has_room(queue, client, STATUS_QUEUED_MAX):
+                queue.append((client, request))
+            else:
+                self._system.refuse(client, 0, request.request_id, ErrorCode.OVERLOADED)
+        elif isinstance(request, RaftViewRequest) and self._has_room(
+            self._raft_views, client, QUEUED_MAX
+        ):
             self._raft_views.append((client, request))
             self._schedule_raft_view()
-        elif isinstance(request, ListingRequest) and len(self._listings) < QUEUED_MAX:
+        elif isinstance(request, ListingRequest) and self._has_room(
+            self._listings, client, QUEUED_MAX
+        ):
             self._listings.append((client, request))
             self._host.timers.call_within(0, self._serve_listings)
         else:
             self._system.refuse(client, 0, request.request_id, ErrorCode.OVERLOADED)
+
+    def _has_room(self, queue: Collection[tuple[bytes, Any]], client: bytes, places: int) -> bool:
+        if len(queue) < places // 2:
+            return True
+        account_of = self._host.account_of
+        held = [account_of(other) for other, _ in queue].count(account_of(client))
+        return is_within_share(held, len(queue), 1, places)
 
     def on_raft(self, message: LogStatus | RaftView) -> None:
         """Answer the client requests that were waiting for this report from the Raft thread."""
@@ -314,7 +330,7 @@ class AdminService:
             ("leases", len(machine.leases)),
             ("watches", sum(region.watches.count for region in regions)),
             ("spaces", len(machine.catalog.spaces) + len(machine.catalog.regions.spaces)),
-            ("waiting_write_bytes", self._host.write_budget.used_bytes),
+            ("waiting_write_bytes", self._host.write_budget.total),
             ("waiting_reads", sum(region.reads.waiting for region in regions)),
             ("waiting_for_leader", sum(len(region.replica.parked) for region in regions)),
             ("data_bytes", self._system.state.data_bytes),

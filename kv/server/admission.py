@@ -34,6 +34,7 @@ from ..region.host import Limits, Outbox, SystemReplica
 from ..region.proposals import OPERATION_COST, Pending
 from ..region.region import Region
 from ..region.replica import Replica
+from ..shares import user_account
 
 LOGINS_MAX = 65_536
 """The maximum number of authenticated connections. At the limit, a new login evicts the oldest."""
@@ -156,8 +157,10 @@ class Admission:
         )
         return True
 
-    def admit_read(self, region: Region, client: bytes, request: ReadRequest | OpenWatch) -> bool:
-        """Submit a read or a watch to its region. Return False if it is refused.
+    def admit_read(
+        self, region: Region, client: bytes, request: ReadRequest | OpenWatch, size: int
+    ) -> bool:
+        """Submit a read or a watch of `size` bytes to its region. Return False if it is refused.
 
         Raises:
             CodecError: An operation is malformed.
@@ -176,7 +179,7 @@ class Admission:
             region.watches.open(client, request)
             return True
         else:
-            region.reads.submit(client, request)
+            region.reads.submit(client, request, size + OPERATION_OVERHEAD_BYTES * len(operations))
             return True
         return False
 
@@ -196,7 +199,9 @@ class Admission:
             self._session_opens.add(opener)
             size += len(user or b"")
             account, cost = self.account_of(client), size + OPERATION_COST
-            opening = SessionOpen(request.session, request.before_ms, user)
+            opening = SessionOpen(
+                request.session, request.before_ms, user, client if user is None else b""
+            )
             region.submit(Pending(client, account, 0, request.request_id, size, cost, opening))
 
     def account_of(self, client: bytes) -> bytes:
@@ -206,7 +211,7 @@ class Admission:
         connection has its own.
         """
         login = self._logins.get(client)
-        return b"user " + login[0] if login and self.system.machine.auth.is_enabled else client
+        return user_account(login[0]) if login and self.system.machine.auth.is_enabled else client
 
     def user_of(self, client: bytes) -> bytes | None:
         """Return the name of the user who is logged in on a connection.
@@ -309,25 +314,41 @@ class Admission:
             if any(spec.feature_level > level for spec in specs_in(operation)):
                 return index, ErrorCode.UNSUPPORTED
         is_part = operations and operations[0][OPCODE] in PART_OPCODES  # it is alone in its request
-        if is_part and not self._can_reach_others(operations[0]):
-            return 0, ErrorCode.OVERLOADED
+        if is_part and (code := self._check_other_regions(replica, user, operations[0])):
+            return 0, code
         if replica.id != SYSTEM_REGION:
             return self._check_sharded_write(replica, user, operations)
         return self._first_denied(replica, user, operations) if user else None
 
-    def _can_reach_others(self, operation: Operation) -> bool:
-        """Return whether the other regions of a Prepare or a Decide have started.
+    def _check_other_regions(
+        self, replica: Replica, user: bytes | None, operation: Operation
+    ) -> ErrorCode | None:
+        """Check the regions to which a Prepare or a Decide would make this one send notices.
 
-        One that has not might never reply to a notice, which would keep keys locked forever.
+        They must have started, or they might never reply, which would keep keys locked forever. The
+        user needs a permission in the space of each, except the system region as a decider.
+
+        Raises:
+            CodecError: A participant is repeated, or is the system region.
         """
         command: Any = decode(operation)
-        catalog = self.system.machine.catalog.regions
-        for region in [command.decider] if type(command) is Prepare else command.participants:
-            record = catalog.regions.get(region)
+        catalog, guard = self.system.machine.catalog.regions, self.system.machine.auth.guard(user)
+        if type(command) is Prepare:
+            regions = {replica.id, command.decider} - {SYSTEM_REGION}
+        else:
+            regions = set(command.participants) - {SYSTEM_REGION}
+            if len(regions) < len(command.participants):
+                raise CodecError("the participants must be distinct regions of sharded spaces")
+        allowed = {name for name in catalog.spaces if guard is None or guard.has_access_to(name)}
+        for region in regions:
+            record = catalog.regions.get(region)  # None once the region has been dropped
             is_pending = record is not None and record.state is RegionState.PENDING
             if is_pending or not 0 <= region <= catalog.last_region:
-                return False
-        return True
+                return ErrorCode.OVERLOADED
+            if guard is not None and not (record.space in allowed if record else allowed):
+                is_current = replica.id == SYSTEM_REGION or self._may_serve(replica, user)
+                return ErrorCode.PERMISSION_DENIED if is_current else ErrorCode.OVERLOADED
+        return None
 
     def _may_serve(self, replica: Replica, user: bytes | None) -> bool:
         """Return whether a region of a sharded space may accept a user's requests right now.

@@ -59,9 +59,19 @@ from ...messages.peer import (
 from ..audit.auditor import Auditor
 from ..placement.peers import StoreSetup
 from ..placement.placement import CONFIRMATION, Placement
-from ..region.host import DiskStatus, Host, Limits, Outbox, Outgoing, ResponseBudget, WriteBudget
+from ..region.host import (
+    JOBS_BYTES_MAX,
+    WATCHES_BYTES_MAX,
+    DiskStatus,
+    Host,
+    Limits,
+    Outbox,
+    Outgoing,
+    ResponseBudget,
+)
 from ..region.region import Region
 from ..region.replica import RegionSetup
+from ..shares import Shares
 from ..timers import Timers
 from .admin import AdminService, NodeInfo
 from .admission import Admission
@@ -122,7 +132,7 @@ class Server:
         self.timers = Timers()
         self.audit = Auditor(self.timers, wall_clock)
         self._outbox = Outbox()
-        self._write_budget = WriteBudget(limits.pending_bytes_max)
+        self._write_budget = Shares(limits.pending_bytes_max)
         self._admission = Admission(
             self.regions, limits, info.operator_digest, self._outbox, self.audit
         )
@@ -139,6 +149,8 @@ class Server:
             limits,
             self._outbox,
             self._write_budget,
+            Shares(JOBS_BYTES_MAX),
+            Shares(WATCHES_BYTES_MAX),
             self.response_budget,
             self.disk,
             endpoints,
@@ -169,7 +181,7 @@ class Server:
         """The requests that await a response, in all regions."""
         reads = sum(region.reads.waiting + region.reads.paused for region in self.regions.values())
         parked = sum(len(region.replica.parked) for region in self.regions.values())
-        return Backlog(self._write_budget.used_bytes, reads, parked, self._admin.waiting_for_raft)
+        return Backlog(self._write_budget.total, reads, parked, self._admin.waiting_for_raft)
 
     @property
     def can_stop(self) -> bool:
@@ -210,7 +222,7 @@ class Server:
             is_admitted = self._admission.admit_write(region, client, request, size)
             self.admitted_writes += is_admitted
         elif isinstance(request, (ReadRequest, OpenWatch)):
-            is_admitted = self._admission.admit_read(region, client, request)
+            is_admitted = self._admission.admit_read(region, client, request, size)
         else:
             if isinstance(request, OpenSession):
                 self._admission.admit_open(region, client, request, size, self.timers.now_ms)

@@ -19,6 +19,7 @@ from msgspec import Struct, msgpack
 from msgspec.structs import replace
 
 from ...messages.history import KeyRange
+from ..shares import Shares
 from .index import LEASES, number_in
 from .keyspace import Keyspace
 
@@ -27,6 +28,9 @@ UNSAVED_RENEWALS_MAX = 20_000
 
 Beyond this number, the oldest renewals are moved to the index database.
 """
+
+LEASES_BYTES_MAX, LEASE_BYTES = 268_435_456, 256
+"""The memory that the owners of leases share, and what a lease needs without its `ranges`."""
 
 PinnedLease = tuple[int, int]
 """A lease ID and its pin; see kv/commands/pins.py."""
@@ -41,6 +45,11 @@ class Lease(Struct, array_like=True, frozen=True, gc=False):
     pin: int = 0
     ranges: tuple[tuple[bytes, bytes, bytes], ...] = ()  # per sharded space: its first and last key
     replaces: tuple[PinnedLease, ...] = ()  # the earlier leases whose sharded keys it inherits
+
+    @property
+    def size(self) -> int:
+        """Its approximate memory use."""
+        return LEASE_BYTES + sum([LEASE_BYTES + len(a) + len(b) for _, a, b in self.ranges])
 
 
 def encode_lease(lease: Lease) -> bytes:
@@ -67,6 +76,7 @@ class LeaseTable:
         last_id: The next allocated ID is above this one. IDs that clients choose do not move it.
         successors: The current ID and pin of each pinned lease that was replaced.
         owned: The number of leases that each user has granted.
+        shares: The memory of those leases.
     """
 
     def __init__(self, index: Keyspace, dump: tuple[Any, ...] | None = None) -> None:
@@ -87,6 +97,9 @@ class LeaseTable:
         self.successors = {
             old: (lease, state.pin) for lease, state in self.items() for old in state.replaces
         }
+        self.shares = Shares(LEASES_BYTES_MAX)
+        for state in self._leases.values():
+            self.shares.add(state.owner, state.size)
         self._scheduled = {lease: self.deadline(state) for lease, state in self._leases.items()}
         self._heap = sorted((deadline, lease) for lease, deadline in self._scheduled.items())
 
@@ -117,6 +130,13 @@ class LeaseTable:
                     self._ended.append((lease, previous.pin))
                 for old in previous.replaces:
                     self.successors.pop(old, None)
+            if not (
+                previous
+                and state
+                and previous.ranges == state.ranges
+                and previous.owner == state.owner
+            ):
+                self._recharge(previous, state)
             if state is None:
                 self._leases.pop(lease, None)
                 self._scheduled.pop(lease, None)
@@ -134,6 +154,12 @@ class LeaseTable:
                 heappush(self._heap, (deadline, lease))
         if len(self._heap) > 2 * len(self._scheduled) + 1_000:  # mostly revoked leases
             self._heap = sorted((due, lease) for lease, due in self._scheduled.items())
+
+    def _recharge(self, old: Lease | None, new: Lease | None) -> None:
+        if old:
+            self.shares.add(old.owner, -old.size)
+        if new:
+            self.shares.add(new.owner, new.size)
 
     def renew(self, leases: Iterable[int], now_ms: int) -> None:
         """Restart the TTLs of these leases. Those that no longer exist are ignored."""

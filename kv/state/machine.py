@@ -144,6 +144,7 @@ class StateMachine:
         shard: Which part of a sharded space the region holds. It is None in the system region, and
             in a new replica that has yet to receive a snapshot.
         is_sealed: Whether the region has been split or dropped, so that its state is final.
+        long_writes: The steps of each session that exceeded its budget in the last entry.
         trail: The audit records that the owner has yet to take. They are not part of the state.
 
     Raises:
@@ -178,6 +179,7 @@ class StateMachine:
         self.pinned = PinnedKeys()
         self.hashes = HashChain(scrub_interval_ms, self.applied_index)
         self.operations_executed = 0
+        self.long_writes: dict[int, int] = {}
         self.trail = AuditTrail()
         self._committing: SessionWrite | None = None  # whose transaction is being published
         self._transfer_to: int | None = None
@@ -452,6 +454,7 @@ class StateMachine:
             else:
                 responses.append(self._open(request))
         self._store_puts()
+        self.long_writes = budget.overdrafts() if budget.total else {}
         # Expire one extra key for each TTL that this entry set, so that expiry keeps up.
         if added := self.deadlines.added - deadlines_before:
             yield from self._expire_keys(added)
@@ -485,6 +488,7 @@ class StateMachine:
                 yield from txn.rollback()
             else:
                 txn.commit()
+            yield EXPIRY_STEPS
 
     def advance_clock(
         self, elapsed_ms: int, lease_grace_ms: int = 0, renewed: Sequence[int] = ()
@@ -599,7 +603,9 @@ class StateMachine:
 
     def _open(self, request: SessionOpen) -> SessionOpened | ErrorResponse:
         quota = 0 if request.user == OPERATOR else self.settings.quotas.sessions_per_user
-        if self.sessions.open(request.session, request.before_ms, request.user, quota):
+        if self.sessions.open(
+            request.session, request.before_ms, request.user, quota, request.connection
+        ):
             return SessionOpened(0, request.session)
         return ErrorResponse(0, 0, ErrorCode.SESSION_EXPIRED, "")
 
@@ -626,7 +632,10 @@ class StateMachine:
                 return ErrorResponse(session_id, expected, ErrorCode.OVERLOADED, "")
             transactions = self.transactions
             if (transactions.locks or transactions.waiters) and transactions.delays_writes(
-                session_id, new_operations, self.sessions.clock_ms
+                session_id,
+                self.sessions.account_of(session_id, user),
+                new_operations,
+                self.sessions.clock_ms,
             ):
                 return ErrorResponse(session_id, expected, ErrorCode.LOCKED, "")
             yield from self._execute(session, new_operations, request, budget)
@@ -682,7 +691,13 @@ class StateMachine:
 
         Return the code and the value of its `Result`, and the work done, roughly in keys visited.
         """
-        txn = WriteTxn(self, self.auth.guard(request.user), self.sessions.clock_ms, request.user)
+        txn = WriteTxn(
+            self,
+            self.auth.guard(request.user),
+            self.sessions.clock_ms,
+            request.user,
+            request.session,
+        )
         try:
             value = decode(operation).apply(txn)
             if hasattr(value, "__next__"):
@@ -805,6 +820,10 @@ class EntryBudget(Struct):
             self._beyond_limit += steps
         self.total += steps
         self._by_session[session_id] = self._by_session.get(session_id, 0) + steps
+
+    def overdrafts(self) -> dict[int, int]:
+        """Return the steps of the sessions that have used up their budget."""
+        return {key: steps for key, steps in self._by_session.items() if steps >= SESSION_STEPS_MAX}
 
     def is_exhausted(self, session_id: int, operation: Operation) -> bool:
         """Return whether `operation` must be skipped because a work budget is used up.

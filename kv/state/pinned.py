@@ -50,7 +50,8 @@ class PinnedKeys:
         """Handle the end of leases, and return whether any of them may have keys here."""
         own = [each for each in leases if each in self._alive or each in self._unchecked]
         self._alive.difference_update(own)
-        self._unchecked.update(dict.fromkeys(own))
+        if own:  # first, because a client can add any number of pins that are never granted
+            self._unchecked = dict.fromkeys(own) | self._unchecked
         return bool(own)
 
     def find_ended(self, region: ReadView, system: ReadView) -> list[DeletePinned]:

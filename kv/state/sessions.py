@@ -6,6 +6,7 @@ early is refused. The session table is replicated, and so is its clock: the lead
 time in each entry, so that applying an entry never reads a local clock.
 """
 
+from collections import Counter
 from dataclasses import dataclass, field
 from heapq import nsmallest
 from itertools import islice
@@ -14,9 +15,10 @@ from typing import Any
 
 from ...messages.client import BatchResult, Result
 from ..commands.command import approximate_size
+from ..shares import user_account
 
 SESSIONS_MAX = 100_000
-"""The maximum number of sessions. At this limit, the least recently used ones are evicted."""
+"""The maximum number of sessions. At this limit, the user with the most loses its oldest ones."""
 
 EVICTION_BATCH = 1_000
 """How many sessions are evicted at once when the session table is full.
@@ -44,8 +46,8 @@ RESULT_BYTES_MAX = 1_048_576
 TOTAL_RESULT_BYTES_MAX = 16_777_216
 """The limit for the total size of the write results that all sessions have cached.
 
-Beyond it, the sessions with the largest results are evicted. Each flush serializes all results and
-blocks every thread while it does, for 10 ms per megabyte.
+Beyond it, the user with the most results loses its largest sessions. Each flush serializes all
+results and blocks every thread while it does, for 10 ms per megabyte.
 """
 
 
@@ -63,6 +65,7 @@ class Session:
     results: list[BatchResult] = field(default_factory=list)
     result_bytes: int = 0
     user: bytes | None = None  # who opened it
+    connection: bytes = b""  # over which connection
 
 
 class Sessions:
@@ -109,7 +112,12 @@ class Sessions:
         return list(islice(reversed(self._sessions.values()), count))
 
     def open(
-        self, session_id: int, before_ms: int, user: bytes | None = None, quota: int = 0
+        self,
+        session_id: int,
+        before_ms: int,
+        user: bytes | None = None,
+        quota: int = 0,
+        connection: bytes = b"",
     ) -> bool:
         """Open a client session, unless the request is too old. Return whether it is open.
 
@@ -129,11 +137,18 @@ class Sessions:
         if quota:
             self._displace(user, keep=quota - 1)
         if len(self._sessions) >= SESSIONS_MAX:
-            for _ in range(min(EVICTION_BATCH, SESSIONS_MAX)):
-                self._remove_oldest()
+            counts = {name: len(each) for name, each in self._by_user.items()}
+            largest = max(counts, key=lambda name: (counts[name], name is None, name))
+            own = (each for each in self._sessions.values() if each.user == largest)
+            for session in list(islice(own, EVICTION_BATCH)):
+                self._remove(session)
             self._evicted_at_ms = self.clock_ms
-        self._add(Session(session_id, self.clock_ms, user=user))
+        self._add(Session(session_id, self.clock_ms, user=user, connection=connection))
         return True
+
+    def account_of(self, session_id: int, user: bytes | None) -> bytes:
+        """Return who is charged for what a user's write in a session makes the region hold."""
+        return self._sessions[session_id].connection if user is None else user_account(user)
 
     def get(self, session_id: int) -> Session | None:
         """Return a session without resetting its idle time, or None if it does not exist."""
@@ -204,7 +219,14 @@ class Sessions:
         Replicas that have applied the same log entries return identical values.
         """
         rows = tuple(
-            (each.id, each.used_at_ms, each.user, each.last_sequence, tuple(each.results))
+            (
+                each.id,
+                each.used_at_ms,
+                each.user,
+                each.connection,
+                each.last_sequence,
+                tuple(each.results),
+            )
             for each in self._sessions.values()
         )
         return self.clock_ms, (self._evicted_at_ms, tuple(self._displaced_ms.items())), rows
@@ -215,13 +237,15 @@ class Sessions:
         table = cls(idle_ms)
         table.clock_ms, (table._evicted_at_ms, displaced_ms), rows = dump
         table._displaced_ms = dict(displaced_ms)
-        for session_id, used_at_ms, user, last_sequence, raw_batches in rows:
+        for session_id, used_at_ms, user, connection, last_sequence, raw_batches in rows:
             batches = [
                 BatchResult(last, revision, tuple(Result(*result) for result in results))
                 for last, revision, results in raw_batches
             ]
             size = sum(map(_size, batches))
-            table._add(Session(session_id, used_at_ms, last_sequence, batches, size, user))
+            table._add(
+                Session(session_id, used_at_ms, last_sequence, batches, size, user, connection)
+            )
         return table
 
     def _evict_largest(self, keep: Session) -> None:
@@ -229,7 +253,11 @@ class Sessions:
 
         An eighth of the memory limit is freed at once, because sorting the sessions is slow.
         """
-        for session in sorted(self._sessions.values(), key=lambda each: -each.result_bytes):
+        holders = [each for each in self._sessions.values() if each.result_bytes]
+        held = Counter[bytes | None]()
+        for session in holders:
+            held[session.user] += session.result_bytes
+        for session in sorted(holders, key=lambda each: (-held[each.user], -each.result_bytes)):
             if self.result_bytes <= TOTAL_RESULT_BYTES_MAX * 7 // 8:
                 return
             if session is not keep:

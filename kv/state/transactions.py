@@ -4,7 +4,7 @@ As a *participant*, a region holds locks. As a *decider*, it holds decisions. It
 it has neither, so a split or a merge copies none of this state.
 """
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from typing import Any, NamedTuple
 
 from ...messages.client import Operation
@@ -16,16 +16,20 @@ from ..commands.command import Rejected, Sliced, approximate_size, execute
 from ..commands.footprint import Footprint, footprint_of, footprint_of_part
 from ..commands.transaction import Transaction
 from ..commands.two_phase import Decide, Finish, HandleNotice, Prepare, Vote
+from ..shares import Shares
 from .system import Revisions
 from .txn import WriteTxn
 
-LOCKS_MAX, WAITERS_MAX, DECISIONS_MAX = 1_024, 1_024, 16_384
+LOCKS_MAX, WAITERS_MAX = 1_024, 1_024
 
 BYTES_MAX = 4 * 2**20
-"""The limit on the prepared parts, on the waiters, and on the kept results. The last may exceed it.
+"""What accounts share for their prepared parts, for their waiters, and for their kept results.
 
 Every flush serializes them.
 """
+
+DECISIONS_MAX = 32_768
+"""What accounts share for their decisions, each of which counts once per participant."""
 
 ABORTS_MAX = 256
 """After this many aborts, a new epoch replaces their IDs, and so aborts whatever is undecided."""
@@ -39,6 +43,18 @@ STUCK_MS = 3_000
 The waiter would block its other keys for as long.
 """
 
+OVERDUE_MS, OVERDUE_REFUSALS = 50, 5
+"""A lock is *overdue* once it has this age, and another account's request was refused this often.
+
+Each refusal takes a log entry, so locks get more time in a slow cluster.
+"""
+
+BAN_FACTOR, ABANDONED_BAN_FACTOR = 2, 4
+"""For this multiple of an overdue lock's age, its account cannot lock the disputed keys again.
+
+The first is lower, because an election in the decider's region also makes locks overdue.
+"""
+
 RESULT_MS = 60_000
 """How long the result of a part that was applied without its clerk is kept."""
 
@@ -50,6 +66,7 @@ class Lock(NamedTuple):
     """A prepared part."""
 
     footprint: Footprint
+    account: bytes
     size: int
     since_ms: int
     decider: int
@@ -57,14 +74,30 @@ class Lock(NamedTuple):
     writes: Operation  # a transaction without compares
 
 
+class Decision(NamedTuple):
+    """A committed transaction."""
+
+    account: bytes
+    participants: tuple[int, ...]  # those that may still need to know
+
+
 class _Waiter(NamedTuple):
     footprint: Footprint
+    account: bytes
     size: int
+    until_ms: int
+    locked_ms: int  # when it was last refused for a lock, or else when it arrived
+    refusals: int
+
+
+class _Ban(NamedTuple):
+    footprint: Footprint  # of the request that had to wait
     until_ms: int
 
 
 class _Finished(NamedTuple):
     result: Any
+    account: bytes
     size: int
     until_ms: int
 
@@ -75,14 +108,14 @@ class Transactions:
     Attributes:
         locks: The prepared parts, by transaction.
         waiters: The refused requests, oldest first. No later transaction may take their keys.
-        decisions: For each committed transaction, the participants that may still need to know.
+        decisions: The committed transactions that a participant may still ask about.
         epoch: Transactions that name another epoch count as aborted.
         is_closing: Whether the region refuses new transactions, because it is to be sealed.
         replies: The notices that applied entries have produced. They are not part of the state.
     """
 
     def __init__(self, dump: tuple[Any, ...] = ()) -> None:
-        epoch, is_closing, next_barrier_ms, locks, waiters, decisions, aborts, finished = (
+        epoch, is_closing, next_barrier_ms, locks, waiters, decisions, aborts, finished, bans = (
             dump + _EMPTY[len(dump) :]  # a new region has only an epoch
         )
         self.epoch: int = epoch
@@ -94,7 +127,13 @@ class Transactions:
         self.waiters: dict[Owner, _Waiter] = {
             owner: _Waiter(Footprint(*keys), *fields) for owner, (keys, *fields) in waiters
         }
-        self.decisions: dict[int, tuple[int, ...]] = dict(decisions)
+        self.decisions: dict[int, Decision] = {}
+        self._decision_shares = Shares(DECISIONS_MAX)
+        for transaction, decision in decisions:
+            self._record(transaction, Decision(*decision))
+        self._bans: dict[bytes, _Ban] = {
+            account: _Ban(Footprint(*keys), until_ms) for account, (keys, until_ms) in bans
+        }
         self._aborts: list[int] = list(aborts)
         self._finished: dict[int, _Finished] = {key: _Finished(*each) for key, each in finished}
         self.replies: list[Notice] = []
@@ -103,7 +142,7 @@ class Transactions:
         """Return the state as plain values, which the constructor accepts."""
         tables = self.locks.items(), self.waiters.items(), self.decisions.items()
         state = self.epoch, self.is_closing, self._next_barrier_ms, *map(tuple, tables)
-        state += tuple(self._aborts), tuple(self._finished.items())
+        state += tuple(self._aborts), tuple(self._finished.items()), tuple(self._bans.items())
         return () if state == _EMPTY else state
 
     @property
@@ -125,18 +164,20 @@ class Transactions:
         """Return whether a read or a write conflicts with a prepared part."""
         return any(footprint.conflicts_with(lock.footprint) for lock in self.locks.values())
 
-    def delays_writes(self, session: int, operations: Sequence[Operation], now_ms: int) -> bool:
+    def delays_writes(
+        self, session: int, account: bytes, operations: Sequence[Operation], now_ms: int
+    ) -> bool:
         """Return whether a session's request must wait for a lock, and queue it if so."""
         ordinary = (each for each in operations if each[OPCODE] not in TWO_PHASE_OPCODES)
-        return self._delays(session, footprint_of(map(decode, ordinary)), now_ms)
+        return self._delays(session, account, footprint_of(map(decode, ordinary)), now_ms)
 
     def delays_expiry(self, key: bytes, now_ms: int) -> bool:
         """Return whether a key's expiry must wait for a lock, and queue it if so."""
-        return self._delays(key, Footprint((), ((key, key + b"\0"),)), now_ms)
+        return self._delays(key, b"", Footprint((), ((key, key + b"\0"),)), now_ms)
 
-    def _delays(self, owner: Owner, footprint: Footprint, now_ms: int) -> bool:
+    def _delays(self, owner: Owner, account: bytes, footprint: Footprint, now_ms: int) -> bool:
         if self.is_locked(footprint):
-            self._queue(owner, footprint, now_ms)
+            self._queue(owner, account, footprint, now_ms)
             return True
         self.waiters.pop(owner, None)
         self._expire_waiters(now_ms)
@@ -149,20 +190,24 @@ class Transactions:
         transaction, decider, epoch, expected, part = command
         if txn.machine.shard is None or transaction in self.locks or not _is_repeatable(part):
             raise Rejected(ErrorCode.BAD_REQUEST)
-        is_full = sum(lock.size for lock in self.locks.values()) >= BYTES_MAX
-        if self.is_closing or is_full or len(self.locks) >= LOCKS_MAX:
+        if self.is_closing:
             raise Rejected(ErrorCode.REGION_BUSY)
-        footprint = footprint_of_part(part)
-        self._check_barriers(transaction, footprint, txn.now_ms)
-        self._await_turn(transaction, footprint, txn.now_ms)
+        footprint, account = footprint_of_part(part), _account_of(txn)
+        writes = Transaction((), part.then, ())
+        size = _charge((footprint, encode(writes)), LOCKS_MAX)
+        is_banned = self._is_banned(account, footprint, txn.now_ms)
+        if is_banned or not _shares(self.locks.values()).allows(account, size):
+            raise Rejected(ErrorCode.SHARE_EXCEEDED)
+        self._check_barriers(transaction, account, footprint, txn.now_ms)
+        self._await_turn(transaction, account, footprint, txn.now_ms)
         failing = yield from _evaluate(part, txn)
         if failing != expected:
             return Vote(failing)
-        writes = Transaction((), part.then, ())
         rejection = yield from _rehearse(writes, txn)
         operation = encode(writes._replace(then=()) if rejection else writes)
-        size = approximate_size((footprint, operation))
-        self.locks[transaction] = Lock(footprint, size, txn.now_ms, decider, epoch, operation)
+        self.locks[transaction] = Lock(
+            footprint, account, size, txn.now_ms, decider, epoch, operation
+        )
         return Vote(failing, rejection)
 
     def decide(self, command: Decide, txn: WriteTxn) -> Sliced[Vote]:
@@ -172,18 +217,23 @@ class Transactions:
         if epoch and (epoch != self.epoch or transaction in self._aborts):
             self.waiters.pop(transaction, None)
             raise Rejected(ErrorCode.CONFLICT)
-        if participants and (self.is_closing or len(self.decisions) >= DECISIONS_MAX):
+        if participants and self.is_closing:
             raise Rejected(ErrorCode.REGION_BUSY)
+        if participants and transaction in self.decisions:
+            raise Rejected(ErrorCode.BAD_REQUEST)
+        account = _account_of(txn)
+        if participants and not self._decision_shares.allows(account, len(participants)):
+            raise Rejected(ErrorCode.SHARE_EXCEEDED)
         if (shard := txn.machine.shard) and (self.locks or self.waiters):
             footprint = footprint_of_part(part, shard.sharding)
-            self._check_barriers(transaction, footprint, txn.now_ms)
-            self._await_turn(transaction, footprint, txn.now_ms)
+            self._check_barriers(transaction, account, footprint, txn.now_ms)
+            self._await_turn(transaction, account, footprint, txn.now_ms)
         failing = yield from _evaluate(part, txn)
         if failing != expected:
             return Vote(failing)
         result = yield from Transaction((), part.then, ()).apply(txn)
         if participants:
-            txn.defer(lambda: self.decisions.update({transaction: participants}))
+            txn.defer(lambda: self._record(transaction, Decision(account, participants)))
         return Vote(failing, result=result)
 
     def finish(self, command: Finish, txn: WriteTxn) -> Sliced[Any]:
@@ -200,7 +250,13 @@ class Transactions:
             del self.locks[command.transaction]
         return result, txn.revision + (Revisions.KEYS in txn.written.values())
 
-    def _check_barriers(self, transaction: int, footprint: Footprint, now_ms: int) -> None:
+    def _record(self, transaction: int, decision: Decision) -> None:
+        self.decisions[transaction] = decision
+        self._decision_shares.add(decision.account, len(decision.participants))
+
+    def _check_barriers(
+        self, transaction: int, account: bytes, footprint: Footprint, now_ms: int
+    ) -> None:
         """Make a writer start again if a barrier is here, so that it holds no lock meanwhile."""
         self._expire_waiters(now_ms)
         is_new_barrier = footprint.is_barrier and transaction not in self.waiters
@@ -209,35 +265,77 @@ class Transactions:
         others: list[Lock | _Waiter] = [*self.locks.values(), *self.waiters.values()]
         if footprint.writes and any(other.footprint.is_barrier for other in others):
             self._next_barrier_ms = now_ms + BARRIER_GAP_MS  # or barriers could starve it
+            for lock in self.locks.values():
+                if (
+                    lock.footprint.is_barrier
+                    and BARRIER_GAP_MS <= now_ms - lock.since_ms < STUCK_MS
+                ):
+                    self._ban(lock, account, footprint, now_ms)
             raise Rejected(ErrorCode.REGION_BUSY)
 
-    def _await_turn(self, transaction: int, footprint: Footprint, now_ms: int) -> None:
-        if ahead := self._queue(transaction, footprint, now_ms):
+    def _await_turn(
+        self, transaction: int, account: bytes, footprint: Footprint, now_ms: int
+    ) -> None:
+        if ahead := self._queue(transaction, account, footprint, now_ms):
             raise Rejected(ErrorCode.LOCKED, ahead)
 
-    def _queue(self, owner: Owner, footprint: Footprint, now_ms: int) -> int:
+    def _queue(self, owner: Owner, account: bytes, footprint: Footprint, now_ms: int) -> int:
         """Return how many locks and waiters are ahead of a request, and keep its place if any."""
         self._expire_waiters(now_ms)
         locks = [each for each in self.locks.values() if footprint.conflicts_with(each.footprint)]
         if any(now_ms - lock.since_ms >= STUCK_MS for lock in locks):
             self.waiters.pop(owner, None)
             return WAITERS_MAX
+        refusals = self.waiters[owner].refusals + 1 if owner in self.waiters else 1
         if owner in self.waiters and self.waiters[owner].footprint != footprint:
             del self.waiters[owner]  # or it could stay first forever, by waiting for ever new locks
-        ahead, position, size = len(locks), 0, 0
-        for other, waiter in self.waiters.items():
+        place = self.waiters.get(owner)
+        locked_ms = place.locked_ms if place and not locks else now_ms
+        for lock in locks if refusals >= OVERDUE_REFUSALS else ():
+            if now_ms - lock.since_ms >= OVERDUE_MS:
+                self._ban(lock, account, footprint, now_ms)
+        ahead = len(locks)
+        # Otherwise a chain of waiters that never take their turn could block a key for minutes.
+        for other, waiter in self.waiters.items() if now_ms - locked_ms < PLACE_MS else ():
             if other == owner:
                 break
             ahead += footprint.conflicts_with(waiter.footprint)
-            position, size = position + 1, size + waiter.size
-        if ahead and position < WAITERS_MAX and size < BYTES_MAX:
-            self.waiters[owner] = _Waiter(footprint, approximate_size(footprint), now_ms + PLACE_MS)
+        size = _charge(footprint, WAITERS_MAX)
+        if ahead and (place or _shares(self.waiters.values()).allows(account, size)):
+            self.waiters[owner] = _Waiter(
+                footprint, account, size, now_ms + PLACE_MS, locked_ms, refusals
+            )
         else:
             self.waiters.pop(owner, None)
         return ahead
 
+    def _ban(self, lock: Lock, victim: bytes, footprint: Footprint, now_ms: int) -> None:
+        """Make an overdue lock's account leave the keys to others, for longer than it held them."""
+        if lock.account == victim:
+            return
+        until_ms = now_ms + BAN_FACTOR * (now_ms - lock.since_ms)
+        if ban := self._bans.get(lock.account):
+            until_ms = max(until_ms, ban.until_ms)
+        if (ban and ban.footprint != footprint) or approximate_size(
+            footprint
+        ) > BYTES_MAX // LOCKS_MAX:
+            footprint = _ALL_KEYS
+        self._bans[lock.account] = _Ban(footprint, until_ms)
+
+    def _extend_ban(self, abandoned: int, now_ms: int) -> None:
+        lock = self.locks.get(abandoned)
+        if lock and (ban := self._bans.get(lock.account)) and now_ms - lock.since_ms < STUCK_MS:
+            until_ms = now_ms + ABANDONED_BAN_FACTOR * (now_ms - lock.since_ms)
+            self._bans[lock.account] = ban._replace(until_ms=max(until_ms, ban.until_ms))
+
+    def _is_banned(self, account: bytes, footprint: Footprint, now_ms: int) -> bool:
+        self._expire_waiters(now_ms)
+        ban = self._bans.get(account)
+        return ban is not None and footprint.conflicts_with(ban.footprint)
+
     def _expire_waiters(self, now_ms: int) -> None:
         self.waiters = {key: each for key, each in self.waiters.items() if each.until_ms > now_ms}
+        self._bans = {key: each for key, each in self._bans.items() if each.until_ms > now_ms}
 
     # Finishing without the clerk
 
@@ -247,16 +345,22 @@ class Transactions:
         if kind == NoticeKind.RESOLVE:
             self.replies.append(Notice(self._resolve(transaction, epoch), transaction, source))
         elif kind == NoticeKind.FORGET:
-            remaining = tuple(one for one in self.decisions.pop(transaction, ()) if one != source)
-            if remaining:
-                self.decisions[transaction] = remaining
+            account, participants = self.decisions.pop(transaction, (b"", ()))
+            self._decision_shares.add(account, -len(participants))
+            if remaining := tuple(one for one in participants if one != source):
+                self._record(transaction, Decision(account, remaining))
+            yield len(participants) // 16
         elif kind == NoticeKind.ABORT:
+            self._extend_ban(transaction, txn.now_ms)
             yield from self.finish(Finish(transaction, 0), txn)
         else:
             # The Prepare was committed before the decision, so it cannot follow this entry.
             self.replies.append(Notice(NoticeKind.FORGET, transaction, source))
-            if result := (yield from self.finish(Finish(transaction, 1), txn)):
-                self._keep_result(transaction, result, txn.now_ms)
+            if lock := self.locks.get(transaction):
+                result = yield from self.finish(Finish(transaction, 1), txn)
+                self._keep_result(transaction, lock.account, result, txn.now_ms)
+                yield len(self._finished) // 4
+            self.waiters.pop(transaction, None)
 
     def take_replies(self) -> list[Notice]:
         """Remove and return the replies to the notices that have been applied."""
@@ -278,18 +382,38 @@ class Transactions:
                 self.epoch, self._aborts = self.epoch + 1, []
         return NoticeKind.ABORT
 
-    def _keep_result(self, transaction: int, result: object, now_ms: int) -> None:
-        size = sum(each.size for each in self._finished.values())
-        for key, oldest in list(self._finished.items()):
-            if oldest.until_ms > now_ms and size < BYTES_MAX and len(self._finished) < LOCKS_MAX:
-                break
-            size -= self._finished.pop(key).size
-        self._finished[transaction] = _Finished(
-            result, approximate_size(result), now_ms + RESULT_MS
+    def _keep_result(self, transaction: int, account: bytes, result: object, now_ms: int) -> None:
+        """Keep a result, in place of its account's oldest ones if that is necessary."""
+        kept = {key: each for key, each in self._finished.items() if each.until_ms > now_ms}
+        self._finished, size = kept, _charge(result, LOCKS_MAX)
+        own, shares = (
+            [key for key in reversed(kept) if kept[key].account == account],
+            _shares(kept.values()),
         )
+        while own and not shares.allows(account, size):
+            shares.add(account, -kept.pop(own.pop()).size)
+        if shares.allows(account, size):
+            kept[transaction] = _Finished(result, account, size, now_ms + RESULT_MS)
 
 
-_EMPTY: tuple[Any, ...] = 1, False, 0, (), (), (), (), ()
+_EMPTY: tuple[Any, ...] = 1, False, 0, (), (), (), (), (), ()
+_ALL_KEYS = Footprint((), ((b"", b""),))
+
+
+def _account_of(txn: WriteTxn) -> bytes:
+    return txn.machine.sessions.account_of(txn.session, txn.user)
+
+
+def _charge(value: object, count_max: int) -> int:
+    """Return a size by which at most `count_max` values fit a table, and any one fits a share."""
+    return min(max(approximate_size(value), BYTES_MAX // count_max), BYTES_MAX // 4)
+
+
+def _shares(table: Iterable[Lock | _Waiter | _Finished]) -> Shares:
+    shares = Shares(BYTES_MAX)
+    for row in table:
+        shares.add(row.account, row.size)
+    return shares
 
 
 def _is_repeatable(part: Transaction) -> bool:

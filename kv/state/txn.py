@@ -43,7 +43,7 @@ from ..commands.compact import REVISION_MAX
 from . import index
 from .imports import Importer, hash_import
 from .keyspace import Keyspace
-from .leases import Lease, encode_lease
+from .leases import LEASE_BYTES, Lease, encode_lease
 from .members import MemberEditor
 from .regions import CatalogEditor
 from .system import Catalog, Revisions
@@ -287,6 +287,7 @@ class WriteTxn(ReadView):
         guard: The user's permissions, or None if the user may do everything.
         now_ms: The time according to the Raft log, which is the same on every replica.
         user: The user's name, or None if the client has not logged in.
+        session: The session of a client's write.
 
     Attributes:
         written: Maps each changed keyspace to its revision counter. Keys, users and indexes each
@@ -301,10 +302,16 @@ class WriteTxn(ReadView):
     _leases: "LeaseWriter | None" = None
 
     def __init__(
-        self, machine: "StateMachine", guard: Guard | None, now_ms: int, user: bytes | None = None
+        self,
+        machine: "StateMachine",
+        guard: Guard | None,
+        now_ms: int,
+        user: bytes | None = None,
+        session: int = 0,
     ) -> None:
         super().__init__(machine, guard, now_ms)
         self.user = user
+        self.session = session
         self.written: dict[Keyspace, Revisions] = {}
 
     def keys(self, space: bytes | None) -> "SpaceWriter":
@@ -648,6 +655,8 @@ class LeaseWriter:
             and txn.machine.leases.owned[txn.user] + self._gained >= quota
         ):
             raise Rejected(ErrorCode.LEASE_QUOTA_EXCEEDED, quota)
+        if not quota:
+            self._check_share(LEASE_BYTES * (self._gained + 1), txn.user)
         self._gained += 1
         lease = lease or self._allocate()
         self._store(lease, Lease(max(1, ttl_ms), txn.now_ms, txn.user))
@@ -705,6 +714,7 @@ class LeaseWriter:
         ranges[space] = space, min(first, key), max(last, key)
         pinned = replace(state, pin=state.pin or txn.next_pin, ranges=tuple(ranges.values()))
         if pinned != state:
+            self._check_share(pinned.size - state.size, state.owner)
             self._store(lease, pinned)
         return pinned.pin
 
@@ -769,6 +779,10 @@ class LeaseWriter:
     def _store(self, lease: int, state: Lease) -> None:
         self.changes[lease] = state
         self._txn.write_index(index.lease_key(lease), encode_lease(state))
+
+    def _check_share(self, size: int, owner: bytes | None) -> None:
+        if self._txn.user != OPERATOR and not self._txn.machine.leases.shares.allows(owner, size):
+            raise Rejected(ErrorCode.SHARE_EXCEEDED)
 
     def _controls(self, state: Lease) -> bool:
         """Return whether the user owns a lease or is an administrator."""

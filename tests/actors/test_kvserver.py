@@ -1,5 +1,6 @@
 """The KVServer actor's accounting of large responses, and its timing of writes."""
 
+import time
 from contextlib import closing
 
 import pytest
@@ -7,12 +8,12 @@ import zmq
 
 from kvorum.actors.host.audit import AuditLog
 from kvorum.actors.host.logging import EventLog
-from kvorum.actors.kvserver import KVServerActor
+from kvorum.actors.kvserver import KVServerActor, LargeResponses
 from kvorum.actors.net.keys import ClusterKey
 from kvorum.kv.commands import encode as encode_operation
 from kvorum.kv.commands.command import Bound
 from kvorum.kv.commands.scan import PAGE_KEYS, Scan
-from kvorum.kv.region.host import UNSENT_BYTES_MAX
+from kvorum.kv.region.host import LARGE_BYTES, UNSENT_BYTES_MAX
 from kvorum.messages import local_codec
 from kvorum.messages.client import STALE, ReadRequest
 from kvorum.messages.client_codec import encode
@@ -41,6 +42,33 @@ def test_a_response_is_refunded_even_if_it_is_smaller_than_estimated(value_bytes
 
     assert node.region.reads.operations_served == 1
     assert node.server.response_budget.has_capacity(b"gone", UNSENT_BYTES_MAX)
+
+
+def test_medium_responses_are_dropped_until_their_client_reads_again(monkeypatch):
+    monkeypatch.setattr("kvorum.kv.region.host.UNSENT_BYTES_MAX", 2 * LARGE_BYTES)
+    server, frame = Node().server, bytes(LARGE_BYTES // 4)
+    responses = LargeResponses(server.response_budget, server.timers)
+    with (
+        zmq.Context() as context,
+        context.socket(zmq.PAIR) as node,
+        context.socket(zmq.PAIR) as client,
+    ):
+        node.bind("inproc://client")
+        client.connect("inproc://client")
+
+        for _ in range(100):
+            responses.send_unreserved(node, b"client", frame)
+            responses.release_sent()
+        received = 0
+        while client.poll(0):
+            received += len(client.recv_multipart()[1])
+        assert 2 * LARGE_BYTES <= received < 3 * LARGE_BYTES
+
+        deadline = time.monotonic() + 30
+        while not client.poll(1):
+            assert time.monotonic() < deadline
+            responses.release_sent()
+            responses.send_unreserved(node, b"client", frame)
 
 
 def test_a_batch_is_timed_by_the_messages_of_its_own_region(tmp_path):

@@ -21,7 +21,7 @@ GOLDEN = [
     (Payload(FEATURE_LEVEL, 0, 0, ()), "9e030000 90 ce01000000 c2 c2 00 93000000 90 90 90 90 00"),
     (
         Payload(FEATURE_LEVEL, 60_000, 300, (SessionOpen(INTEGER_MAX, 9),)),
-        "9e03cdea60cd012c 91 9401cf7fffffffffffffff09c0 ce01000000 c2c200 93000000 90909090 00",
+        "9e03cdea60cd012c 91 9501cf7fffffffffffffff09c0c400 ce01000000 c2c200 93000000 90909090 00",
     ),
     (
         Payload(

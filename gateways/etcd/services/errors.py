@@ -123,6 +123,7 @@ _BY_CODE: dict[ErrorCode | None, EtcdError] = {
             ErrorCode.SPACE_QUOTA_EXCEEDED,
             ErrorCode.LEASE_QUOTA_EXCEEDED,
             ErrorCode.WATCH_QUOTA_EXCEEDED,
+            ErrorCode.SHARE_EXCEEDED,
         )
     },
 }

@@ -57,7 +57,8 @@ def test_unsent_responses_are_limited_for_all_clients_together(node):
 
     replies = [reply for number in range(20) for reply in node.send(b"%d" % number, request)]
 
-    assert len(refusals_among(replies)) == 20 - TOTAL_UNSENT_BYTES_MAX // 16_000_000
+    served = 20 - len(refusals_among(replies))
+    assert served == TOTAL_UNSENT_BYTES_MAX // 16_000_000 - 1, "each leaves as much as it takes"
 
 
 def refusals_among(replies):

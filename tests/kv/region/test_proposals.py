@@ -3,13 +3,13 @@
 from collections import Counter
 
 from kvorum.kv.commands import FEATURE_LEVEL
-from kvorum.kv.region.host import WriteBudget
 from kvorum.kv.region.proposals import (
     BATCH_COST_MAX,
     BATCH_MS_MAX,
     Pending,
     Proposals,
 )
+from kvorum.kv.shares import Shares
 from kvorum.messages.client_codec import encode
 from kvorum.messages.errors import ErrorCode
 from kvorum.messages.payload import PAYLOAD_BYTES_MAX, REQUESTS_MAX, SessionWrite, decode_payload
@@ -160,7 +160,7 @@ def served(proposals, now_ms):
 
 
 def test_a_greedy_client_does_not_starve_the_others():
-    proposals = Proposals(WriteBudget(10**9), 10**6)
+    proposals = Proposals(Shares(10**9), 10**6)
     quarter = BATCH_COST_MAX // 4
     for number in range(12):
         proposals.add(pending(b"greedy", number, 65_536, quarter))
@@ -191,14 +191,14 @@ def test_a_batch_is_split_into_entries_by_size():
 
 
 def test_a_request_larger_than_the_budget_is_admitted_alone():
-    proposals = Proposals(WriteBudget(100), account_requests_max=10)
+    proposals = Proposals(Shares(100), account_requests_max=10)
 
     assert proposals.add(pending(b"clerk", 1, 101, 101))
     assert not proposals.add(pending(b"other", 1, 1, 1))
 
 
 def test_a_batch_is_split_into_entries_by_request_count():
-    proposals = Proposals(WriteBudget(10**9), 10**6)
+    proposals = Proposals(Shares(10**9), 10**6)
     for number in range(REQUESTS_MAX + 1):
         proposals.add(pending(b"clerk", number, 1, 1))
 
@@ -206,7 +206,7 @@ def test_a_batch_is_split_into_entries_by_request_count():
 
 
 def test_answered_clients_are_forgotten_while_batches_overlap():
-    proposals = Proposals(WriteBudget(10**9), 10**6)
+    proposals = Proposals(Shares(10**9), 10**6)
     for number in range(1, 100):
         proposals.add(pending(b"%d" % number, 1, 1, 1))
         now_ms = number * BATCH_MS_MAX
@@ -237,7 +237,7 @@ def test_pending_bytes_are_limited(node):
         reply for number, each in enumerate(requests) for reply in node.send(bytes([number]), each)
     ]
 
-    assert refusals(replies) == [(ErrorCode.OVERLOADED, "one:1")] * 3
+    assert refusals(replies) == [(ErrorCode.OVERLOADED, "one:1")] * 4
 
 
 def test_small_operations_are_charged_for_their_memory_overhead(node):
@@ -251,7 +251,7 @@ def test_small_operations_are_charged_for_their_memory_overhead(node):
 
 
 def test_a_backlog_keeps_only_the_latest_copy_of_a_resent_request():
-    proposals = Proposals(WriteBudget(1_000), 100)
+    proposals = Proposals(Shares(1_000), 100)
     for number in (1, 3, 2, 2, 3):
         proposals.add(pending(b"clerk", number, 1, BATCH_COST_MAX))
 

@@ -258,11 +258,10 @@ def test_a_malformed_watch_is_refused(node, operations):
     assert refused.code == ErrorCode.BAD_REQUEST
 
 
-@pytest.mark.parametrize("limit", ["WATCHES_MAX", "WATCHES_PER_CLIENT_MAX"])
-def test_watches_are_limited_and_a_closed_one_frees_its_slot(node, writer, monkeypatch, limit):
-    monkeypatch.setattr(watches, limit, 2)
+def test_watches_are_limited_and_a_closed_one_frees_its_slot(node, writer, monkeypatch):
+    monkeypatch.setattr(watches, "WATCHES_PER_CLIENT_MAX", 2)
 
-    assert errors_of(node.send(b"clerk", *map(watch, (1, 2, 3)))) == [ErrorCode.OVERLOADED]
+    assert errors_of(node.send(b"clerk", *map(watch, (1, 2, 3)))) == [ErrorCode.SHARE_EXCEEDED]
     assert node.send(b"other", CloseWatch(2)) == []
     assert node.send(b"clerk", CloseWatch(1), watch(4), CloseWatch(4), watch(5)) == []
     assert keys_of(writer.do(put("a", "1"))) == [(2, b"a"), (5, b"a")]
@@ -317,7 +316,7 @@ def test_refused_watches_share_one_message(node, monkeypatch):
 
     replies = node.send(b"clerk", *map(watch, (1, 2, 3)))
 
-    assert (len(replies), errors_of(replies)) == (1, [ErrorCode.OVERLOADED] * 3)
+    assert (len(replies), errors_of(replies)) == (1, [ErrorCode.SHARE_EXCEEDED] * 3)
 
 
 def test_a_new_watch_does_not_inherit_the_silence_of_its_connection(node, writer):

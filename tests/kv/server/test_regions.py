@@ -233,21 +233,21 @@ def test_refused_reads_do_not_count_as_load(server):
 
 
 def test_regions_share_the_budget_for_pending_writes(server):
-    for number in range(5):
+    for number in range(4):
         request = (write if number % 2 else put)(5, 1, value=bytes(990))
         server.on_frame(bytes([number]), encode(request))
 
-    assert server.turn(0).replies == [(b"\4", ErrorResponse(5, 1, ErrorCode.OVERLOADED, "one:1"))]
+    assert server.turn(0).replies == [(b"\3", ErrorResponse(5, 1, ErrorCode.OVERLOADED, "one:1"))]
 
 
 def test_a_region_that_holds_the_whole_budget_does_not_block_the_others(server):
-    for number in range(5):
+    for number in range(4):
         server.on_frame(bytes([number]), encode(put(5, 1, value=bytes(990))))
     server.on_frame(b"clerk", encode(write(5, 1, value=bytes(990))))
 
     to_raft, _, replies = server.turn(0)
 
-    assert [client for client, _ in replies] == [b"\4"]
+    assert [client for client, _ in replies] == [b"\3"]
     assert {each.region for each in to_raft if isinstance(each, Propose)} == {0, 7}
 
 

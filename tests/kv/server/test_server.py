@@ -302,14 +302,14 @@ def test_status_requests_share_one_log_status(node):
 
 
 def test_listings_are_limited_and_served_over_several_turns(node):
-    for number in range(QUEUED_MAX + 1):
+    for number in range(QUEUED_MAX // 2 + 1):
         node.server.on_frame(b"page", encode(SamplesRequest(number)))
     first = node.turn()
     node.now_ms += 1
     second = node.turn()
 
     refused, *responses = [response for _, response in first]
-    assert (refused.number, refused.code) == (QUEUED_MAX, ErrorCode.OVERLOADED)
+    assert (refused.number, refused.code) == (QUEUED_MAX // 2, ErrorCode.OVERLOADED)
     assert [response.request_id for response in responses] == [*range(LISTINGS_PER_TURN)]
     assert [response.request_id for _, response in second] == [
         *range(LISTINGS_PER_TURN, 2 * LISTINGS_PER_TURN)
@@ -318,7 +318,7 @@ def test_listings_are_limited_and_served_over_several_turns(node):
 
 
 def test_raft_views_are_limited_and_requested_one_at_a_time(node):
-    requests = [RaftViewRequest(number, 0, 1) for number in range(QUEUED_MAX + 1)]
+    requests = [RaftViewRequest(number, 0, 1) for number in range(QUEUED_MAX // 2 + 1)]
     for request in requests:
         node.server.on_frame(b"page", encode(request))
     first, _, ((_, refusal),) = node.server.turn(1_000)
@@ -326,7 +326,7 @@ def test_raft_views_are_limited_and_requested_one_at_a_time(node):
     node.server.on_raft(RaftView(0, 1, (), (), (), ()))
     second, _, (response,) = node.server.turn(3_000)
 
-    assert (refusal.number, refusal.code) == (QUEUED_MAX, ErrorCode.OVERLOADED)
+    assert (refusal.number, refusal.code) == (QUEUED_MAX // 2, ErrorCode.OVERLOADED)
     sent = [
         [each for each in messages if type(each) is RaftViewRequest]
         for messages in (first, while_pending, second)

@@ -12,10 +12,10 @@ from kvorum.messages.access import READ, Permission
 
 def test_a_place_in_the_queue_is_kept_only_for_the_same_keys():
     transactions = Transactions()
-    transactions.locks[1] = Lock(Footprint(((b"", b""),), ()), 0, 0, 0, 1, ())
+    transactions.locks[1] = Lock(Footprint(((b"", b""),), ()), b"", 0, 0, 0, 1, ())
 
     def queue_after(session, key):
-        assert transactions.delays_writes(session, [encode(op.delete(key).command)], 0)
+        assert transactions.delays_writes(session, b"", [encode(op.delete(key).command)], 0)
         return list(transactions.waiters)
 
     queue_after(2, "a")

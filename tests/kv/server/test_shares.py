@@ -1,0 +1,425 @@
+"""Whatever one client makes a node hold or do, the others keep a share (decision 0093)."""
+
+from collections import Counter
+from itertools import count
+from typing import Any
+
+import pytest
+
+from kvorum import QuotaExceeded
+from kvorum.kv.clerk import op
+from kvorum.kv.clerk.subscriptions import CHECK_INTERVAL_S
+from kvorum.kv.commands import encode
+from kvorum.kv.commands.backups import Cut
+from kvorum.kv.commands.command import Bound
+from kvorum.kv.commands.transaction import Transaction
+from kvorum.kv.commands.two_phase import Decide, Finish, Prepare, RegionIds
+from kvorum.kv.placement import courier
+from kvorum.kv.placement.placement import CONFIRMATION
+from kvorum.kv.region import renewals, watches
+from kvorum.kv.region.replica import RegionSetup
+from kvorum.kv.server import admin
+from kvorum.kv.server import server as server_module
+from kvorum.kv.server.server import Server
+from kvorum.kv.shares import watch_bytes
+from kvorum.kv.state import leases, machine, sessions, transactions
+from kvorum.kv.state.regions import initial_state
+from kvorum.messages import access
+from kvorum.messages.client import (
+    RENEW,
+    CheckWatches,
+    CloseWatch,
+    ErrorResponse,
+    Login,
+    MembersRequest,
+    OpenSession,
+    ReadRequest,
+    StatusRequest,
+    WriteRequest,
+)
+from kvorum.messages.client_codec import encode as encode_frame
+from kvorum.messages.errors import ErrorCode
+from kvorum.messages.local import (
+    Committed,
+    Propose,
+    Proposed,
+    ReadIndexRequest,
+    ReadIndexResponse,
+    RoleChanged,
+)
+from kvorum.messages.notices import decode_notices
+from kvorum.messages.peer import COMMAND, Entry, Membership, RegionNotices, Snapshot
+from kvorum.sim.nodes.store import SimulatedStore, StateDisk
+from kvorum.storage.split import finish
+from tests.kv.conftest import FLUSH_LIMITS, LIMITS, NODE_INFO, get, open_watch
+from tests.kv.direct import DirectCluster
+from tests.kv.server.test_regions import CATALOG, ELSEWHERE, PEER, RECORD, SPACE
+from tests.kv.server.test_tenants import SECRET, Tenants
+
+OK, REFUSED, OVERLOADED = ErrorCode.OK, ErrorCode.SHARE_EXCEEDED, ErrorCode.OVERLOADED
+SYSTEM, REGION, TURN_MS = 0, RECORD.id, 5
+OTHERS = range(8, 108)
+ROLES = {
+    b"reader": (access.Permission(access.READ, SPACE),),
+    b"writer": (access.Permission(access.READ | access.WRITE, SPACE),),
+    b"nobody": (),
+}
+
+
+class Sharded:
+    """A node that leads the system region and one other, and commits each entry in one turn.
+
+    Attributes:
+        notices: How many notices each turn has sent to the other nodes, which never reply.
+    """
+
+    def __init__(self, *, has_auth: bool = True) -> None:
+        others = {number: ELSEWHERE._replace(id=number) for number in OTHERS}
+        catalog = CATALOG._replace(regions={**CATALOG.regions, **others}, last_region=OTHERS[-1])
+        state, base = SimulatedStore(StateDisk()), Snapshot(0, 0, Membership((1, 2, 3)))
+        finish(state, initial_state(catalog, RECORD, ()))
+        regions = [
+            RegionSetup(SYSTEM, 1, SimulatedStore(StateDisk()), base, 0),
+            RegionSetup(REGION, PEER, state, base, 0),
+        ]
+        info = NODE_INFO._replace(operator_digest=access.digest_of(SECRET))
+        limits = LIMITS._replace(key_bytes_max=16_384, pending_bytes_max=2**26)
+        self.server = Server(info, limits, FLUSH_LIMITS, regions, now_s=0)
+        system = self.server.system.machine
+        system.catalog = system.catalog._replace(regions=catalog)
+        self.now_ms, self.ids = 0, count(1)
+        self.notices: list[int] = []
+        self._sessions: dict[tuple[bytes, int], list[int]] = {}  # the ID and the next sequence
+        for region in self.server.regions:
+            self.server.on_raft(RoleChanged(region, "leader", 1, 3))
+        self.run(3 * TURN_MS)
+        if has_auth:
+            self._add_users()
+
+    def _add_users(self) -> None:
+        self.write(b"operator", op.create_space(access.USERS).command, SYSTEM)
+        records = {}
+        for name, permissions in ROLES.items():
+            records[access.USER_PREFIX + name] = access.encode_user(access.User("", (), (name,)))
+            records[access.ROLE_PREFIX + name] = access.encode_role(permissions)
+        for key, value in (records | {access.AUTH_ENABLED: b""}).items():
+            self.write(b"operator", op.in_space(access.USERS, op.put(key, value)).command, SYSTEM)
+        for name in ROLES:
+            self.call(name, Login(1, name.decode(), SECRET.hex()))
+
+    def turn(self):
+        self.now_ms += TURN_MS
+        to_raft, _, replies = self.server.turn(self.now_ms)
+        sent = (each for each in to_raft if type(each) is RegionNotices)
+        self.notices.append(sum(len(decode_notices(each[-1])) for each in sent))
+        for message in to_raft:
+            if type(message) is Propose:
+                index = self.server.regions[message.region].machine.applied_index + 1
+                entry = Entry(3, COMMAND, message.payload)
+                self.server.on_raft(Proposed(message.region, message.number, 3, index))
+                self.server.on_raft(Committed(message.region, index, (entry,)))
+            elif type(message) is ReadIndexRequest:
+                self.server.on_raft(ReadIndexResponse(SYSTEM, CONFIRMATION, 0))
+        return replies
+
+    def run(self, ms: int) -> None:
+        for _ in range(ms // TURN_MS):
+            self.turn()
+
+    def call(self, client: bytes, request):
+        self.server.on_frame(client, encode_frame(request))
+        while not (replies := self.turn()):
+            pass
+        return replies[0][1]
+
+    def write(self, client: bytes, command, region: int = REGION) -> int:
+        """Execute one write and return its error code."""
+        if (client, region) not in self._sessions:
+            self._sessions[client, region] = [number := next(self.ids), 1]
+            self.call(client, OpenSession(1, number, 10**6, region))
+        session, number = self._sessions[client, region]
+        reply = self.call(client, WriteRequest(session, number, number, (encode(command),), region))
+        if isinstance(reply, ErrorResponse):
+            return reply.code
+        self._sessions[client, region][1] += 1
+        return next((result.code for result in reply.batches[-1].results), OK)
+
+    def prepare(self, client: bytes, *requests: op.Request[Any], transaction: int = 0) -> int:
+        return self.write(
+            client, Prepare(transaction or next(self.ids), SYSTEM, 1, (), part(*requests))
+        )
+
+    def decide(self, client: bytes, participants) -> int:
+        command = Decide(next(self.ids), RegionIds(tuple(participants)), 0, (), part())
+        return self.write(client, command, SYSTEM)
+
+    def put(self, key: str = "k") -> int:
+        return self.write(b"writer", op.in_space(SPACE, op.put(key, "")).command)
+
+
+def part(*requests: op.Request[Any]) -> Transaction:
+    return Transaction((), tuple(op.in_space(SPACE, each).command for each in requests), ())
+
+
+# Transactions across regions
+
+
+def test_a_transaction_may_involve_only_distinct_regions_of_the_users_spaces():
+    node = Sharded()
+
+    assert node.decide(b"writer", [REGION] * 4_096) == ErrorCode.BAD_REQUEST
+    assert node.decide(b"nobody", [SYSTEM]) == ErrorCode.BAD_REQUEST
+    assert node.decide(b"nobody", [REGION]) == ErrorCode.PERMISSION_DENIED
+    assert node.decide(b"nobody", [1]) == ErrorCode.PERMISSION_DENIED, "a dropped region"
+    assert node.prepare(b"nobody") == ErrorCode.PERMISSION_DENIED
+    assert node.decide(b"reader", [REGION, 1]) == OK
+
+
+def test_decisions_are_shared_and_their_notices_are_sent_a_few_at_a_time(monkeypatch):
+    monkeypatch.setattr(transactions, "DECISIONS_MAX", 4_000)
+    node = Sharded()
+
+    assert Counter(node.decide(b"reader", OTHERS) for _ in range(30)) == {OK: 20, REFUSED: 10}
+    assert node.decide(b"writer", OTHERS) == OK
+    node.run(2_700)
+    assert max(node.notices) <= courier.ROUND_NOTICES_MAX < 2_100 <= sum(node.notices)
+
+
+@pytest.mark.parametrize("has_auth", [True, False])
+def test_large_parts_leave_room_for_the_locks_of_others(has_auth):
+    node = Sharded(has_auth=has_auth)
+    reads = [op.get(b"a%03d" % number + bytes(16_000)) for number in range(100)]
+
+    assert [node.prepare(b"reader", *reads) for _ in range(3)] == [OK, OK, REFUSED]
+    assert node.prepare(b"writer", op.put("k", "")) == OK
+
+
+def test_many_parts_leave_room_for_the_locks_of_others(monkeypatch):
+    monkeypatch.setattr(transactions, "LOCKS_MAX", 16)
+    node = Sharded()
+
+    assert [node.prepare(b"reader", op.get("a")) for _ in range(16)].count(OK) == 8
+    assert node.prepare(b"writer", op.put("k", "")) == OK
+
+
+@pytest.mark.parametrize("has_auth", [True, False])
+@pytest.mark.parametrize("hold_ms", [10**6, 1_000], ids=["abandoned", "finished late"])
+def test_a_reader_that_sits_on_its_locks_leaves_most_of_the_time_to_writers(has_auth, hold_ms):
+    node, held, puts = Sharded(has_auth=has_auth), {}, []
+    while node.now_ms < 12_000:
+        if node.prepare(b"reader", op.get("k"), transaction=(number := next(node.ids))) == OK:
+            held[number] = node.now_ms
+        for number in [n for n, since_ms in held.items() if node.now_ms - since_ms >= hold_ms]:
+            del held[number]
+            node.write(b"reader", Finish(number, 1))
+        puts.append(node.put())
+        node.run(45)
+
+    assert puts.count(OK) > 0.6 * len(puts)
+
+
+def test_an_overdue_lock_bars_its_user_only_from_the_disputed_keys_and_only_for_a_while():
+    node = Sharded()
+    node.prepare(b"reader", op.get("k"))
+    while node.put() != OK:
+        node.run(100)
+
+    assert node.prepare(b"reader", op.get("k")) == REFUSED
+    assert node.prepare(b"reader", op.get("other")) == node.prepare(b"writer", op.get("k")) == OK
+    node.run(transactions.ABANDONED_BAN_FACTOR * transactions.STUCK_MS)
+    assert node.prepare(b"reader", op.get("k")) == OK
+
+
+def test_a_lock_that_delays_others_briefly_costs_its_user_nothing():
+    node = Sharded()
+    node.prepare(b"reader", op.get("k"), transaction=77)
+    node.run(1_000)  # as with a slow disk, only a few entries commit meanwhile
+
+    assert node.put() == node.put() == ErrorCode.LOCKED
+    node.write(b"reader", Finish(77, 1))
+    assert node.put() == node.prepare(b"reader", op.get("k")) == OK
+
+
+def test_abandoned_barriers_leave_most_of_the_time_to_transactions():
+    node, codes = Sharded(), []
+    barrier = Transaction((), (Cut(Bound(b"a"), Bound(b"b"), space=SPACE),), ())
+    while node.now_ms < 12_000:
+        node.write(b"reader", Prepare(next(node.ids), SYSTEM, 1, (), barrier))
+        codes.append(
+            node.prepare(b"writer", op.put("k", ""), transaction=(number := next(node.ids)))
+        )
+        node.write(b"writer", Finish(number, 0))
+        node.run(30 if codes[-1] != OK else 700)  # long enough for the next barrier
+
+    assert codes.count(OK) > 10
+
+
+def test_waiters_that_never_take_their_turn_do_not_block_a_key_for_long():
+    node = Sharded(has_auth=False)
+    node.write(b"reader", Prepare(1_000, SYSTEM, 1, (), part(op.put("a", ""))))
+    waiter = Prepare(1_001, SYSTEM, 1, (), part(op.get("a"), op.get("k")))
+    started_ms = node.now_ms
+
+    while True:
+        assert node.write(b"reader", waiter) == ErrorCode.LOCKED
+        if node.prepare(b"writer", op.put("k", ""), transaction=1_002) == OK:
+            break
+
+    assert transactions.PLACE_MS <= node.now_ms - started_ms < 2 * transactions.PLACE_MS
+
+
+def test_the_state_of_shares_and_bans_survives_a_restart():
+    node = Sharded()
+    node.decide(b"reader", OTHERS)
+    node.prepare(b"reader", op.get("k"))
+    for _ in range(10):
+        node.put()
+
+    for region in node.server.regions.values():
+        before = region.machine
+        after = machine.StateMachine(before.keyspaces, before.applied, before.meta())
+        assert after.transactions.dump() == before.transactions.dump() != ()
+        assert bool(after.transactions._bans) == (region.id == REGION)
+
+
+# Watches
+
+
+def watch_codes(node, client: bytes, numbers, key: bytes) -> list[int]:
+    changes = op.changes(key, key + b"\0", node.machine.revision)
+    replies = node.send(client, *[open_watch(number, changes) for number in numbers])
+    return [update.code for _, events in replies for update in events.updates]
+
+
+def test_a_users_watches_are_charged_by_size_on_all_connections(monkeypatch):
+    key = b"a" * 16_000
+    monkeypatch.setattr(server_module, "WATCHES_BYTES_MAX", 20 * watch_bytes(key, key + b"\0"))
+    node = Tenants(key_bytes_max=16_384)
+    node.connect(b"ann2", "ann")
+
+    assert watch_codes(node, b"ann", range(1, 9), key) == []
+    assert watch_codes(node, b"ann2", range(1, 9), key) == [REFUSED] * 6
+    assert watch_codes(node, b"bob", range(1, 100), b"b") == []
+    node.send(b"ann", *map(CloseWatch, range(1, 9)))
+    assert watch_codes(node, b"ann2", range(3, 9), key) == []
+
+
+def test_a_refused_watch_raises(monkeypatch):
+    monkeypatch.setattr(watches, "WATCHES_PER_CLIENT_MAX", 0)
+    cluster = DirectCluster()
+
+    with pytest.raises(QuotaExceeded, match="full share of the watches"):
+        cluster.call(op.changes("a", "b", 1, consistency="wait"))
+
+
+def test_a_watch_that_has_been_served_waits_for_its_share_when_it_is_reopened(monkeypatch):
+    cluster = DirectCluster()
+    cluster.turn_ms = 100
+    call = cluster.submit(op.changes("a", "b", 1, consistency="wait"))
+    cluster.run_until(lambda: cluster.node.now_ms > 2_000 * CHECK_INTERVAL_S)
+    with monkeypatch.context() as patch:
+        patch.setattr(watches, "WATCHES_PER_CLIENT_MAX", 0)
+        cluster.routers["main"].on_unreachable(NODE_INFO.endpoints[1], cluster.node.now_ms / 1000)
+        cluster.run_until(lambda: cluster.node.now_ms > 4_000 * CHECK_INTERVAL_S)
+        assert not cluster.node.region.watches.count
+
+    cluster.call(op.put("a", ""), "other")
+    assert len(cluster.wait(call).events) == 1
+
+
+def test_checking_watches_holds_nothing_for_a_stranger_and_has_a_rate_limit():
+    node = Tenants()
+    ((_, listing),) = node.send(b"stranger", CheckWatches(1))
+    assert (listing.request_id, listing.updates, node.region.watches.connections) == (1, (), {})
+
+    watch_codes(node, b"ann", range(1, 101), b"a")
+    assert len(node.send(b"ann", CheckWatches(200))[0][1].updates) == 100
+    assert node.send(b"ann", CheckWatches(201))[0][1].code == OVERLOADED
+
+
+# Queues
+
+
+def refused_clients(node, requests) -> Counter[bytes]:
+    for client, request in requests:
+        node.server.on_frame(client, encode_frame(request))
+    return Counter(client for client, reply in node.turn() if isinstance(reply, ErrorResponse))
+
+
+def test_a_users_pending_writes_leave_room_for_others():
+    node = Tenants(pending_bytes_max=10_000)
+    clients = [b"ann"] * 10 + [b"bob"]
+    puts = [(each, node.request(each, op.put(each[:1], bytes(1_000)))) for each in clients]
+
+    assert refused_clients(node, puts) == {b"ann": 6}
+
+
+def test_a_users_reads_that_await_a_quorum_leave_room_for_others(monkeypatch):
+    monkeypatch.setattr(server_module, "JOBS_BYTES_MAX", 200_000)
+    node = Tenants()
+    reads = [(each, get(1, each[:1])) for each in [b"ann"] * 100 + [b"bob"]]
+
+    assert refused_clients(node, reads).keys() == {b"ann"}
+    node.confirm_reads(node.machine.applied_index)
+    assert node.region.reads._host.job_budget.total == 0
+
+
+@pytest.mark.parametrize("kind", [MembersRequest, StatusRequest])
+def test_a_strangers_monitoring_requests_leave_room_for_others(kind):
+    requests = [(each, kind(1)) for each in [b"stranger"] * admin.STATUS_QUEUED_MAX + [b"bob"]]
+
+    assert refused_clients(Tenants(), requests).keys() == {b"stranger"}
+
+
+def test_a_users_renewals_leave_room_for_others(monkeypatch):
+    monkeypatch.setattr(renewals, "PROMISED_MAX", 4)
+    node, owners = Tenants(), [b"ann"] * 4 + [b"bob"]
+    for lease, client in enumerate(owners, 1):
+        node.write(client, op.grant(9, lease=lease))
+    for lease, client in enumerate(owners, 1):
+        node.send(client, ReadRequest(lease, RENEW, (encode(op.keep_alive(lease).command),)))
+
+    replies = [each for _ in range(2) for each in node.confirm_reads(node.machine.applied_index)]
+
+    assert [(to, reply.code) for to, reply in replies] == [(b"ann", OVERLOADED)] * 2
+
+
+def test_after_a_long_command_others_get_a_turn_before_the_next(monkeypatch):
+    monkeypatch.setattr(machine, "SESSION_STEPS_MAX", 200)
+    node = Tenants()
+    long = op.txn([op.version("a") == 0] * 1_000)
+    assert node.write(b"ann", long) == node.write(b"ann", long) == OK, "nobody has waited"
+    node.now_ms += 100
+    for client, write in (b"ann", long), (b"bob", op.put("b", "")):
+        node.server.on_frame(client, encode_frame(node.request(client, write)))
+    node.run(b"bob")
+
+    assert node.write(b"ann", long) == OVERLOADED
+    assert node.write(b"ann", op.put("a2", "")) == OK
+    node.now_ms += 1_000
+    node.turn()
+    assert node.write(b"ann", long) == OK
+
+
+# Leases and sessions
+
+
+def test_a_users_leases_leave_room_for_others(monkeypatch):
+    monkeypatch.setattr(leases, "LEASES_BYTES_MAX", 6 * leases.LEASE_BYTES)
+    node = Tenants()
+
+    assert node.write(b"ann", op.txn(then=[op.grant(9)] * 4)) == REFUSED
+    assert [node.write(b"ann", op.grant(9, lease=n)) for n in (1, 2, 3, 4)] == [OK] * 3 + [REFUSED]
+    assert node.write(b"ann", op.revoke(1)) == node.write(b"ann", op.grant(9)) == OK
+    assert node.write(b"bob", op.grant(9)) == OK
+
+
+def test_a_full_session_table_evicts_from_the_user_with_the_most(monkeypatch):
+    monkeypatch.setattr(sessions, "SESSIONS_MAX", 4)
+    monkeypatch.setattr(sessions, "EVICTION_BATCH", 1)
+    table = sessions.Sessions()
+    for number, user in enumerate([b"bob"] + [b"ann"] * 9, 1):
+        table.advance(1)
+        assert table.open(number, table.open_before_ms, user)
+
+    assert [session.id for session in table.most_recent(9)] == [10, 9, 8, 1]
