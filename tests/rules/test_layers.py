@@ -124,7 +124,12 @@ def test_imports_point_down(package):
 
 
 def test_gateways_and_backups_do_not_import_the_server_side_of_kv():
-    shared = ("kvorum.kv.clerk.", "kvorum.kv.commands.", "kvorum.kv.fair_queue.")
+    shared = (
+        "kvorum.kv.clerk.",
+        "kvorum.kv.commands.",
+        "kvorum.kv.fair_queue.",
+        "kvorum.kv.shares.",
+    )
     used = [each for each in imports("gateways", "backup") if each.package == "kv"]
     assert [each for each in used if not each.name.startswith(shared)] == []
 

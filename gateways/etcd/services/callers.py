@@ -12,6 +12,7 @@ from contextlib import contextmanager, suppress
 from contextvars import ContextVar
 from time import time
 from typing import Any, NamedTuple
+from weakref import WeakValueDictionary
 
 from ....client import (
     AsyncClerk,
@@ -93,6 +94,7 @@ class Callers:
         self._reports: set[asyncio.Task[None]] = set()
         self._audited: dict[tuple[str, str], AsyncClerk] = {}  # by login and source, as in `_users`
         self._secrets_checked_at = 0.0
+        self._hashing = WeakValueDictionary[str, asyncio.Lock]()  # by connection
         # Stands for the gateway's own secret in a login. It is random, so that a token that was
         # forged with an old cluster key cannot refer to the new one.
         self._voucher = secrets.token_hex()
@@ -144,6 +146,12 @@ class Callers:
         login = _login.get()
         user = "" if login == INVALID_LOGIN else login.rpartition(".")[0]
         return Call(user, *_method_and_peer.get())
+
+    @property
+    def account(self) -> tuple[str, str]:
+        """Whose share the current call uses: its user's, or else its connection's."""
+        user, _, peer = self.call
+        return user, "" if user else peer
 
     def report_denial(self, call: Call, code: ErrorCode) -> asyncio.Future[None]:
         """Send a denied call to the audit log. That continues if the call is cancelled."""
@@ -246,7 +254,9 @@ class Callers:
             await self.report_denial(self.call._replace(user=name), ErrorCode.INVALID_CREDENTIALS)
             raise failed(AUTH_FAILED)
         # Hashing a password takes 50 ms, so it gets a thread and an event loop of its own.
-        login = await asyncio.to_thread(asyncio.run, self._verify(name, password))
+        # A connection gets one at a time, or its guesses would queue ahead of all other logins.
+        async with self._hashing.setdefault(self.call.peer, asyncio.Lock()):
+            login = await asyncio.to_thread(asyncio.run, self._verify(name, password))
         self._follow_rotation()
         return self._tokens.issue(login, time())
 

@@ -8,6 +8,7 @@ from contextlib import suppress
 from typing import Any
 
 from ....client import Compacted, ErrorCode, KvorumError, PermissionDenied, QuotaExceeded, op
+from ....kv.shares import Shares, watch_bytes
 from ....messages.codec import INTEGER_MAX
 from ..calls import CallFailed, Context
 from ..composite import Composite, Response
@@ -27,8 +28,11 @@ etcd uses ten minutes, but by then Kvorum may have compacted the revision at whi
 resume.
 """
 
-WATCHES_MAX = 50_000
-"""The most watches per gateway. It is lower than a node's own limit on watches."""
+WATCHES_BYTES_MAX = 117_440_512
+"""The memory that the callers of a gateway share for their watches.
+
+It is below a node's limit, because anonymous callers also share the gateway's connections.
+"""
 
 UNSENT_BYTES_MAX = 16_777_216
 """While all streams together have queued more than this, the watches of slow clients pause."""
@@ -44,8 +48,6 @@ ALL_WATCHES = -1
 
 EMPTY_RANGE = "mvcc: watcher range is empty"
 DUPLICATE_ID = "mvcc: duplicate watch ID provided on the WatchStream"
-TOO_MANY_WATCHES = f"this gateway has reached its limit of {WATCHES_MAX} watches"
-OVER_QUOTA = ErrorCode.WATCH_QUOTA_EXCEEDED.message
 
 
 class WatchService:
@@ -56,7 +58,7 @@ class WatchService:
         view: Provides the response headers.
         spool: Buffers large events until they have been sent.
         progress_s: The interval between progress notifications for idle watches.
-        watch_count: The number of open watches.
+        shares: The memory of each caller's open watches.
         unsent_bytes: The size of the responses that are queued on all streams.
     """
 
@@ -67,7 +69,7 @@ class WatchService:
         self.view = view
         self.spool = spool
         self.progress_s = progress_s
-        self.watch_count = 0
+        self.shares = Shares(WATCHES_BYTES_MAX)
         self.unsent_bytes = 0
         self._revision = 0
         self._read_at: dict[tuple[bool, bool], float] = {}
@@ -96,16 +98,17 @@ class WatchService:
         Raises:
             Compacted: The changes that follow `after` have been compacted.
         """
-        if self.watch_count >= WATCHES_MAX:
-            raise failed(TOO_MANY_REQUESTS)
         start, end = ranges.bounds(key, range_end)
-        self.watch_count += 1
+        account, size = self.callers.account, watch_bytes(start, end)
+        if not self.shares.allows(account, size):
+            raise failed(TOO_MANY_REQUESTS)
+        self.shares.add(account, size)
         try:
             with self.callers.watch_clerk() as clerk:
                 async with clerk.watch(start=start, end=end, after=after) as watch:
                     return (await anext(watch)).revision
         finally:
-            self.watch_count -= 1
+            self.shares.add(account, -size)
 
     async def recent_revision(self, *, allow_stale: bool) -> int:
         """Return a recent store revision at which to start a new watch.
@@ -165,7 +168,7 @@ class WatchStream:
     def __init__(self, service: WatchService) -> None:
         self.callers, self.view, self.spool = service.callers, service.view, service.spool
         self._service = service
-        self._call = service.callers.call
+        self._call, self._account = service.callers.call, service.callers.account
         self._watchers: dict[int, Watcher] = {}
         self._next_id = 0
         self._unsent = deque[Composite[Any]]()
@@ -259,7 +262,7 @@ class WatchStream:
             self.callers.report_denial(self._call, error.code or ErrorCode.PERMISSION_DENIED)
             self._cancel(watcher.id, reason=_denial_reason(error))
         elif isinstance(error, QuotaExceeded):
-            self._cancel(watcher.id, reason=OVER_QUOTA)
+            self._cancel(watcher.id, reason=(error.code or ErrorCode.SHARE_EXCEEDED).message)
         else:  # clients resume the watches of a failed stream, but never a cancelled watch
             self.fail(failed(TIMED_OUT))
 
@@ -327,7 +330,7 @@ class WatchStream:
         self._watchers[watch_id] = Watcher(
             self, watch_id, request, revision, lacks_previous=lacks_previous
         )
-        self._service.watch_count += 1
+        self._service.shares.add(self._account, self._watchers[watch_id].size)
 
     def _reason_to_reject(self, request: WatchCreateRequest) -> str:
         if request.start_revision < 0:
@@ -337,8 +340,8 @@ class WatchStream:
             return EMPTY_RANGE
         if request.watch_id and request.watch_id in self._watchers:
             return DUPLICATE_ID
-        if self._service.watch_count >= WATCHES_MAX:
-            return TOO_MANY_WATCHES
+        if not self._service.shares.allows(self._account, watch_bytes(*watched_range(request))):
+            return ErrorCode.SHARE_EXCEEDED.message
         return ""
 
     def _allocate_id(self) -> int:
@@ -362,7 +365,7 @@ class WatchStream:
     def _remove(self, watcher: Watcher) -> None:
         del self._watchers[watcher.id]
         self._paused.discard(watcher)
-        self._service.watch_count -= 1
+        self._service.shares.add(self._account, -watcher.size)
         watcher.close()
         self.on_caught_up(watcher)
 

@@ -10,6 +10,7 @@ from ....client import op
 from ....client.raw_watch import RawWatch
 from ....kv.clerk.op.results import make_events
 from ....kv.clerk.stream import Batch
+from ....kv.shares import watch_bytes
 from ..calls import CallFailed
 from ..composite import Composite, encode_events
 from ..kv import ranges
@@ -57,6 +58,7 @@ class Watcher:
 
     Attributes:
         id: The watch ID, which is unique within the stream.
+        size: The memory that its caller is charged.
         wants_progress: Whether the client asked for periodic progress notifications.
         started_after: The revision that the watch started after. It may be in the future.
         after: The revision up to which all events have been queued on the stream.
@@ -73,6 +75,7 @@ class Watcher:
         lacks_previous: bool,
     ) -> None:
         self.id = watch_id
+        self.size = watch_bytes(*watched_range(request))
         self.wants_progress = request.progress_notify
         start = request.start_revision
         self.started_after = self.after = start - 1 if start else revision

@@ -388,6 +388,24 @@ def test_watch_over_the_nodes_quota_is_cancelled_without_failing_its_stream(tmp_
     run(scenario, config=config)
 
 
+def test_a_callers_watches_are_charged_by_size_until_they_end(monkeypatch):
+    key = b"a" * 10_000
+    monkeypatch.setattr("kvorum.gateways.etcd.services.watch.WATCHES_BYTES_MAX", 100_000)
+
+    async def scenario(gateway: Gateway) -> None:
+        async with gateway.stream(WatchRequest) as (send, responses):
+            for each in (key, key, b"short"):
+                send(create(each, b""))
+            first, refused, short = [await anext(responses) for _ in range(3)]
+            assert not (first.canceled or short.canceled)
+            assert "full share of the watches" in refused.cancel_reason
+            send(WatchRequest(cancel_request={"watch_id": first.watch_id}))
+            send(create(key, b""))
+            assert [(await anext(responses)).canceled for _ in range(2)] == [True, False]
+
+    run(scenario)
+
+
 @pytest.mark.parametrize("user", ["", "ann"])
 def test_watch_with_a_start_revision_does_not_wait_for_linearizable_reads(monkeypatch, user: str):
     call = AsyncClerk.call
