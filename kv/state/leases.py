@@ -130,13 +130,7 @@ class LeaseTable:
                     self._ended.append((lease, previous.pin))
                 for old in previous.replaces:
                     self.successors.pop(old, None)
-            if not (
-                previous
-                and state
-                and previous.ranges == state.ranges
-                and previous.owner == state.owner
-            ):
-                self._recharge(previous, state)
+            self._recharge(previous, state)
             if state is None:
                 self._leases.pop(lease, None)
                 self._scheduled.pop(lease, None)
@@ -156,6 +150,8 @@ class LeaseTable:
             self._heap = sorted((due, lease) for lease, due in self._scheduled.items())
 
     def _recharge(self, old: Lease | None, new: Lease | None) -> None:
+        if old and new and old.ranges == new.ranges and old.owner == new.owner:
+            return  # a renewal
         if old:
             self.shares.add(old.owner, -old.size)
         if new:
