@@ -163,7 +163,7 @@ def test_stalled_leader_gives_way_at_last_to_a_follower_that_may_reach_a_quorum(
     leader = stalled_leader(2)
     for _ in range(PAPER.delay_ticks_max - 1):
         leader.confirmed_by(2).tick()
-    assert leader.raft.role is Role.LEADER and not leader.sent(TimeoutNow)
+    assert leader.raft.leader_id == 1 and not leader.sent(TimeoutNow)
 
     leader.confirmed_by(2).tick()
 

@@ -2,6 +2,7 @@
 
 from collections import defaultdict
 from random import Random
+from typing import Any
 
 import pytest
 
@@ -50,7 +51,7 @@ class Cluster:
         self.write_ticks, self.pause_ticks = defaultdict[int, int](int), defaultdict[int, int](int)
         self.link_ticks = self.now = self.pings = 0
         self.cut = set[int]()
-        self._inbox = {node: list[tuple]() for node in self.nodes}  # (arrival, handler, messages)
+        self._inbox = {node: list[Any]() for node in self.nodes}  # (arrival, handler, messages)
         self._ran_at, self._runs_at = dict.fromkeys(self.nodes, 0), dict.fromkeys(self.nodes, 0)
 
     def add_region(self, preferred_leader):
