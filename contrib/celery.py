@@ -15,7 +15,7 @@ from typing import Any
 import msgspec
 
 from ..client import Clerk, Compacted, KvorumError, LeaseExpired, op
-from .common import connector, needs_extra
+from .common import connector, is_impossible, needs_extra
 
 with needs_extra("celery"):
     from celery import Celery
@@ -161,13 +161,22 @@ class KvorumScheduler(Scheduler):
             if name not in self._check_at:
                 self._restore(entry)
                 self._check_at[name] = 0
-            if self._check_at[name] <= (now := time.time()):
+            now = time.time()
+            if not now < self._check_at[name] <= now + self.max_interval:  # or the clock went back
+                self._follow_clock(entry)
                 is_due, delay_s = self._evaluate(entry)
                 if is_due:
                     self._send(entry)
                 self._check_at[name] = now + delay_s
             wake_at = min(wake_at, self._check_at[name])
         return max(0.0, min(wake_at - time.time(), self._leadership.renew_at - time.monotonic()))
+
+    def _follow_clock(self, entry: ScheduleEntry) -> None:
+        now = maybe_make_aware(entry.default_now())
+        if is_impossible(self._connect(), maybe_make_aware(entry.last_run_at), now):
+            logger.warning("beat: The last run of %s is in the future; restarting it", entry.name)
+            entry.last_run_at = now
+            self._save(entry)
 
     def _evaluate(self, entry: ScheduleEntry) -> tuple[bool, float]:
         try:

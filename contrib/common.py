@@ -2,15 +2,25 @@
 
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
+from datetime import datetime, timedelta
 from functools import cache
 from os import PathLike
 from pathlib import Path
 from typing import Any
 
-from ..client import Clerk
+from ..client import Clerk, op
 
 Database = str | Path | list[str] | Clerk[Any] | Callable[[], Clerk[Any]] | None
 """The endpoints of a `Clerk`, a clerk, or a function that returns one."""
+
+SKEW_MAX = timedelta(days=1)
+"""Clocks that differ by less than this never make a firing repeat."""
+
+
+def is_impossible(db: Clerk[bytes], last_run: datetime, now: datetime) -> bool:
+    """Return whether a run is dated far in the future, for this process and for the cluster."""
+    limit = last_run - SKEW_MAX
+    return now < limit and db.call(op.wall_clock(timeout=1)) < 1000 * limit.timestamp()
 
 
 @contextmanager

@@ -35,6 +35,7 @@ class Record(msgspec.Struct, frozen=True):
         last_run: The time of the last claimed firing, in UTC.
         tombstone_s: How long the tombstone is kept.
         claim: A random value that identifies the claim which wrote this record.
+        reached: What `last_run` was before the clock went back.
     """
 
     job: bytes = b""
@@ -43,6 +44,7 @@ class Record(msgspec.Struct, frozen=True):
     last_run: datetime | None = None
     tombstone_s: int = TOMBSTONE_S_MIN
     claim: bytes = b""
+    reached: datetime | None = None
 
     @classmethod
     def decode(cls, key: bytes, value: bytes | None) -> Self:
@@ -77,7 +79,18 @@ class Record(msgspec.Struct, frozen=True):
             next_run=next_run and next_run.astimezone(UTC),
             last_run=self.last_run,
             tombstone_s=min(TOMBSTONE_S_MIN + grace_s, TOMBSTONE_S_MAX),
+            reached=self.reached,
         )
+
+    def rewound(self, now: datetime) -> "Record":
+        """Return the record of a job that continues from `now`, although it has run later."""
+        state, record = self.state(), Record(reached=self.last_run)
+        next_run = state["trigger"].get_next_fire_time(None, now)
+        return record.with_job(state | {"next_run_time": next_run})
+
+    def caught_up(self) -> "Record":
+        """Return the record for a clock that is at `reached` again, without the firings so far."""
+        return Record(last_run=self.reached).with_job(self.state())
 
     def tombstone(self) -> "Record":
         return Record(last_run=self.last_run, tombstone_s=self.tombstone_s)

@@ -17,9 +17,10 @@ from apscheduler.jobstores.base import BaseJobStore, ConflictingIdError, JobLook
 from apscheduler.schedulers.base import BaseScheduler
 from apscheduler.triggers.date import DateTrigger
 from apscheduler.util import ref_to_obj
+from msgspec import structs
 
-from ...client import KvorumError, Transaction
-from ..common import Database, connector
+from ...client import KvorumError, Transaction, op
+from ..common import Database, connector, is_impossible
 from .claim import Claim, ClaimedFirings
 from .record import TOMBSTONE_S_MAX, Record, StoredJob, digest, logger, schedule_digest
 from .timetable import RETRY_S, Entry, Timetable
@@ -77,6 +78,7 @@ class KvorumJobStore(BaseJobStore):
         now = now.astimezone(UTC)  # local times compare incorrectly in a repeated hour
         with self._claims_lock:
             if not self._claims:
+                self._follow_clock(now)
                 due = [entry for entry in self._entries() if entry.claim_at <= now.timestamp()]
                 for entry in heapq.nsmallest(CLAIMS_MAX, due, key=lambda entry: entry.claim_at):
                     self._claim(entry, now)
@@ -152,6 +154,30 @@ class KvorumJobStore(BaseJobStore):
 
     def __repr__(self) -> str:
         return f"<{type(self).__name__} prefix={self._prefix!r}>"
+
+    def _follow_clock(self, now: datetime) -> None:
+        """Reschedule the jobs that ran while a clock was far ahead."""
+        for entry in self._entries():
+            old = entry.record
+            try:
+                if old.last_run and is_impossible(self._connect(), old.last_run, now):
+                    new = old.rewound(now)
+                elif old.reached and old.next_run and old.next_run <= old.reached <= now:
+                    new = old.caught_up()
+                else:
+                    continue
+                entry.postpone(now.timestamp() + RETRY_S)
+                put = op.put(
+                    entry.key, structs.replace(new, schedule=old.schedule).encode(), ttl=new.ttl
+                )
+                self._connect().submit(
+                    op.txn([op.mod_revision(entry.key) == entry.revision], [put])
+                )
+            except KvorumError as error:
+                logger.warning("cannot read the cluster's clock: %s", error)
+                return
+            except Exception as error:  # noqa: BLE001 - unpickling can raise anything
+                logger.warning("leaving %r to other processes: %r", entry.key, error)
 
     def _claim(self, entry: Entry, now: datetime) -> None:
         try:

@@ -4,8 +4,10 @@ import math
 import threading
 from collections.abc import Callable
 from dataclasses import dataclass
+from datetime import UTC, datetime
 
 from ...client import Clerk, ClerkClosed, Compacted
+from ..common import SKEW_MAX
 from .record import Record, logger
 
 RETRY_S = 1.0
@@ -64,10 +66,15 @@ class Timetable:
                 self._update(item.key, item.value, item.mod_revision)
             self._on_change()
             while not self._stopped.is_set():
-                if events := watch.poll_batch(RETRY_S):
-                    for event in events:
-                        self._update(event.key, event.value, event.revision)
+                events = watch.poll_batch(RETRY_S)
+                for event in events:
+                    self._update(event.key, event.value, event.revision)
+                if events or self._is_ahead():  # a sleeping scheduler misses a corrected clock
                     self._on_change()
+
+    def _is_ahead(self) -> bool:
+        limit = datetime.now(UTC) + SKEW_MAX
+        return any((entry.record.last_run or limit) > limit for entry in self.entries())
 
     def _update(self, key: bytes, value: bytes | None, revision: int) -> None:
         record = Record.decode(key, value)

@@ -135,6 +135,19 @@ def test_a_process_with_a_slow_clock_cannot_bring_a_firing_back(start):
     assert slow.get_job("daily").next_run_time == first + timedelta(days=1)
 
 
+def test_a_job_resumes_after_the_clock_was_ahead(start):
+    scheduler = start(paused=True)
+    first = scheduler.add_job(work, "interval", hours=1, id="job").next_run_time
+    ahead = claim(scheduler, in_hours(9_000)).next_run_time
+
+    def next_run_at(now):
+        assert scheduler.store.get_due_jobs(now) == []
+        return scheduler.get_job("job").next_run_time
+
+    until(lambda: next_run_at(in_hours(0)) == first)
+    until(lambda: next_run_at(ahead) == ahead + timedelta(hours=1))  # that firing is not repeated
+
+
 def test_a_repeated_hour_is_claimed_firing_by_firing(start):
     scheduler, begin = start(paused=True), datetime(2097, 10, 27, 0, 30, tzinfo=UTC)
     scheduler.add_job(work, "interval", minutes=30, start_date=begin, timezone="Europe/Berlin")

@@ -3,6 +3,7 @@
 import signal
 import subprocess
 import sys
+import time
 from datetime import datetime, timedelta
 from unittest.mock import Mock
 
@@ -66,6 +67,16 @@ def test_a_superseded_process_sends_nothing_and_can_return(db):
     second.close()
     assert first.sent_at(HOUR_LATER) == []
     assert first.sent_at("2030-03-30T20:00+01:00") == ["report"]
+
+
+def test_an_entry_resumes_after_the_clock_was_ahead(db, monkeypatch):
+    beat = Beat(db)
+    beat.tick()
+    with monkeypatch.context() as patch:
+        patch.setattr("kvorum.contrib.celery.time", Mock(wraps=time, time=lambda: 2e10))
+        assert beat.sent_at("2099-01-01T00:00Z") == ["report"]
+    assert beat.sent_at(START) == []
+    assert beat.sent_at(HOUR_LATER) == ["report"]
 
 
 def test_a_rollback_finds_the_state_of_a_removed_entry(db):
