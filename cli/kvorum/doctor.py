@@ -4,7 +4,9 @@ from collections import Counter
 
 import click
 
+from ...client.target import operator_target
 from ...cluster.doctor.checks import Finding, Result, diagnose
+from ...cluster.doctor.jobs import check_jobs
 from ...cluster.doctor.survey import survey_local, survey_remote
 from ...cluster.handle import ClusterHandle, Selector
 from ..commands import Command
@@ -53,10 +55,15 @@ def doctor(
     with spinner("Checking"):
         if effective(connection).endpoints:
             anonymous = connection._replace(user=None, password=None, password_stdin=False)
-            survey = survey_remote(client_target(selector, anonymous))
+            target = client_target(selector, anonymous)
+            survey = survey_remote(target)
         else:
-            survey = survey_local(ClusterHandle.select(selector))
-    findings = diagnose(survey, backup_age)
+            cluster = ClusterHandle.select(selector)
+            survey, target = survey_local(cluster), operator_target(cluster.config)
+        jobs = (
+            check_jobs(target._replace(endpoints=[survey.leader.endpoint])) if survey.leader else []
+        )
+    findings = diagnose(survey, backup_age) + jobs
     counts = Counter(finding.result for finding in findings)
     warnings = counts[Result.WARNING]
     summary = (

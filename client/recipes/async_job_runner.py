@@ -161,11 +161,13 @@ class AsyncJobRunner:
         if draft.stored is None or job.name not in self._since_ms:
             await self.register(job)
             return 0
+        draft.state.follow_clock(job.schedule, draft.now_ms)
+        self._since_ms[job.name] = min(self._since_ms[job.name], draft.now_ms)
         due_ms = draft.state.due_ms(job, self._since_ms[job.name])
         if due_ms <= draft.now_ms and not self.is_stopping:
             await self._claim(job, draft)
             return 0
-        await self._store.save(draft)  # records the attempts that were lost
+        await self._store.save(draft)  # records lost attempts, and a corrected clock
         return seconds_until(due_ms, draft.now_ms)
 
     async def _claim(self, job: Definition, draft: Draft) -> None:

@@ -8,11 +8,14 @@ from collections.abc import AsyncIterator, Callable
 from contextlib import suppress
 from typing import Any, Generic, NamedTuple, Self
 
+from msgspec.structs import replace
+
 from ...kv.clerk import op
 from ...kv.clerk.op import Request, Text, V
 from ..errors import (
     Compacted,
     DecodeError,
+    DiskFull,
     KvorumError,
     LeaseExpired,
     NotApplied,
@@ -35,10 +38,19 @@ from .async_base import (
     seconds_until,
     wait_for_change,
 )
-from .tickets import Backoff, DeadLetter, QueueCounts, Ticket, Tickets, default_backoff, delay_ms
+from .tickets import (
+    Backoff,
+    DeadLetter,
+    Move,
+    QueueCounts,
+    Ticket,
+    Tickets,
+    default_backoff,
+    delay_ms,
+)
 
 RECOVERED_MAX = 100
-"""How many jobs of dead workers one request returns to the queue."""
+"""How many tickets one request repairs, after workers have died or the clock has gone back."""
 
 CLAIM_EXPIRED = "the worker died, lost its lease or exceeded the time limit"
 
@@ -103,7 +115,7 @@ class AsyncJob(AsyncClaim, Generic[V]):
             UsageError: The job was already completed or requeued.
         """
         self._check_unfinished()
-        finish = [op.delete(self._job_key), *self._end_claim()]
+        finish = [op.delete(self._job_key), *self._tickets.unlist(self._ticket), *self._end_claim()]
         self._was_done_called = True
         self._unconfirmed_completions += 1
         try:
@@ -162,12 +174,17 @@ class AsyncJob(AsyncClaim, Generic[V]):
         state = "finished" if self._is_finished else "lost" if self.is_lost else "claimed"
         return f"<{type(self).__name__} {self._job_key!r} {state}>"
 
-    async def _release(self, store_ticket: Callable[[int], Request[Any]]) -> None:
+    async def _release(self, move_at: Callable[[int], Move]) -> None:
         self._check_unfinished()
         self._is_finished = True
         try:
             _, now_ms = await read_clock(self._clerk, self._key)
-            await self._clerk.txn([self.fence], [store_ticket(now_ms), *self._end_claim()])
+            move, end = move_at(now_ms), self._end_claim()
+            try:
+                await self._clerk.txn([self.fence], [*self._tickets.store(move), *end])
+            except DiskFull:
+                short = self._tickets.store(move, shortens_error=True)
+                await self._clerk.txn([self.fence], [*short, *end])
             await self._on_ended()
         finally:
             self.lease.forget()
@@ -186,6 +203,7 @@ class _Survey(NamedTuple):
     revision: int
     now_ms: int
     has_orphans: bool  # some taken jobs have lost their claims
+    has_future_starts: bool  # some jobs were delayed while the clock was ahead
     source: tuple[bytes, bytes] | None  # the range whose first ticket has been due the longest
     next_due_ms: float
 
@@ -234,8 +252,8 @@ class AsyncQueue(AttributeHints, Generic[V]):
         else:  # this needs no permission to read the queue
             revision, now_ms = await self._clerk.call(op.with_revision(op.wall_clock()))
         job = f"{revision:016x}-{secrets.token_hex(8)}"
-        enqueue = tickets.enqueue(Ticket(job, now_ms), now_ms, wait_ms)
-        await self._clerk.txn(then=[op.put(tickets.value_key(job), value), enqueue])
+        enqueue = tickets.store(tickets.enqueue(Ticket(job, now_ms), now_ms, wait_ms))
+        await self._clerk.txn(then=[op.put(tickets.value_key(job), value), *enqueue])
         return job
 
     async def take(self, *, timeout: float | None = None) -> AsyncJob[V]:
@@ -245,21 +263,24 @@ class AsyncQueue(AttributeHints, Generic[V]):
 
         Raises:
             TimeoutError: No job could be claimed within `timeout` seconds.
-            QuotaExceeded: The user owns too many leases, or a NOSPACE alarm is active.
+            QuotaExceeded: The user owns too many leases.
+            DiskFull: The store is full, and this clerk has used its share of the headroom.
         """
         deadline, live = deadline_after(timeout), op.key_range(self._tickets.live)
         while True:
             survey = None
             with suppress(Compacted):  # a slow read has outlasted the history
                 survey = await self._survey()
+                if survey.has_future_starts:
+                    await self._restart_delays(survey.now_ms)
                 if survey.has_orphans:
                     await self._recover(survey.now_ms)
                     survey = await self._survey()
             if survey and survey.source:
                 with suppress(LeaseExpired):  # this process was paused
-                    if job := await self._claim(survey.source):
+                    if job := await self._claim(survey.source, survey.now_ms):
                         return job
-            elif survey and not survey.has_orphans:
+            elif survey and not (survey.has_orphans or survey.has_future_starts):
                 due = deadline_after(seconds_until(survey.next_due_ms, survey.now_ms))
                 await wait_for_change(self._raw_clerk, live, survey.revision, min(due, deadline))
             if time.monotonic() >= deadline:
@@ -298,7 +319,8 @@ class AsyncQueue(AttributeHints, Generic[V]):
 
     async def retry(self, job_id: str) -> bool:
         """Return a dead letter to the queue with new attempts. Return False if there is none."""
-        return await self._remove_dead(job_id, self._tickets.enqueue(Ticket(job_id, due_ms=0)))
+        move = self._tickets.enqueue(Ticket(job_id, due_ms=0))
+        return await self._remove_dead(job_id, *self._tickets.store(move))
 
     async def discard(self, job_id: str) -> bool:
         """Delete a dead letter. Return False if there is none with this ID."""
@@ -321,23 +343,46 @@ class AsyncQueue(AttributeHints, Generic[V]):
 
     async def _survey(self) -> _Survey:
         tickets = self._tickets
-        revision, (now_ms, taken, claims, *heads) = await read_together(
+        revision, (now_ms, taken, claims, latest, *heads) = await read_together(
             self._raw_clerk,
             op.wall_clock(),
             op.count(tickets.taken),
             op.count(tickets.claims),
+            op.sort(tickets.starts, limit=1, reverse=True),
             op.sort(tickets.ready, limit=1),
             op.sort(tickets.delayed, limit=1),
         )
         ready_ms, delayed_ms = (
             Ticket.decode(head[0].value).due_ms if head else math.inf for head in heads
         )
+        if heads[1] and heads[1][0].key.startswith(tickets.delayed + b"-"):  # see `_claim`
+            delayed_ms = -1
+        future, _ = tickets.future_starts(now_ms)
         source = None
         if delayed_ms < min(now_ms, ready_ms):
             source = tickets.due_range(now_ms)
         elif ready_ms != math.inf:
             source = op.key_range(tickets.ready)
-        return _Survey(revision, now_ms, taken > claims, source, delayed_ms)
+        has_future_starts = bool(latest) and latest[0].key >= future
+        return _Survey(revision, now_ms, taken > claims, has_future_starts, source, delayed_ms)
+
+    async def _restart_delays(self, now_ms: int) -> None:
+        """Restart delays that begin in the future. Other workers may be doing the same."""
+        tickets, (start, end) = self._tickets, self._tickets.future_starts(now_ms)
+        starts = await self._raw_clerk.call(op.sort(start=start, end=end, limit=RECOVERED_MAX))
+        keys = [tickets.listed_by(item.key) for item in starts]
+        _, values = await read_together(
+            self._raw_clerk, op.contains(start), *(op.get(key, None) for key in keys)
+        )
+        steps: list[Request[Any]] = []
+        for item, key, value in zip(starts, keys, values[1:], strict=True):
+            if value is None:  # the job has been claimed
+                steps.append(op.delete(item.key))
+            else:
+                ticket = Ticket.decode(value)
+                store = tickets.store(Move(ticket, ticket.restarted(now_ms)), shortens_error=True)
+                steps.append(op.txn([op.value(key) == value], [op.delete(key), *store]))
+        await self._raw_clerk.txn(then=steps)
 
     async def _recover(self, now_ms: int) -> None:
         """Fail the attempts whose claims have expired. Other workers may be doing the same."""
@@ -353,18 +398,20 @@ class AsyncQueue(AttributeHints, Generic[V]):
                     [op.mod_revision(item.key) == item.mod_revision],
                     [
                         op.delete(item.key),
-                        tickets.fail(Ticket.decode(item.value), now_ms, CLAIM_EXPIRED),
+                        *tickets.store(
+                            tickets.fail(Ticket.decode(item.value), now_ms, CLAIM_EXPIRED)
+                        ),
                     ],
                 )
                 for item in orphans[:RECOVERED_MAX]
             ]
         )
 
-    async def _claim(self, source: tuple[bytes, bytes]) -> AsyncJob[V] | None:
+    async def _claim(self, source: tuple[bytes, bytes], now_ms: int) -> AsyncJob[V] | None:
         """Claim whichever job is first in a range by now. Return None if there is none left."""
         tickets, (start, end), job = self._tickets, source, None
         lease = await self._clerk.lease(self._ttl, time_limit=self._time_limit)
-        name = secrets.token_hex(8).encode()
+        name = tickets.claim_name(start, secrets.token_hex(8))
         taken, claim = tickets.taken + name, tickets.claims + name
         steps: list[Request[Any]] = [
             op.move_first(start, end, taken),
@@ -377,13 +424,18 @@ class AsyncQueue(AttributeHints, Generic[V]):
             if not was_empty:
                 ticket = Ticket.decode(results[-1])
                 value = await self._raw_clerk.call(op.get(tickets.value_key(ticket.id), None))
-                if value is not None:  # or another worker completed it while this one was paused
+                if ticket.is_early(now_ms):
+                    move = Move(ticket, replace(ticket, due_ms=ticket.asked_ms, asked_ms=0))
+                    undo = [op.delete(taken), op.delete(claim), *tickets.store(move)]
+                    await self._raw_clerk.txn([op.exists(taken)], undo)
+                elif value is not None:  # or another worker completed it while this one was paused
                     job = AsyncJob(self._clerk, tickets, ticket, value, claim, lease)
         except BaseException:
             # The application never got the job, so this must not count as an attempt.
-            undo = op.move_first(taken, taken + b"\0", tickets.ready + b"-" + name)  # sorts first
+            first = (start + b"-" + name)[: len(taken)]  # it sorts first, and is no longer
+            undo = [op.move_first(taken, taken + b"\0", first), op.delete(claim)]
             with suppress(KvorumError):
-                await self._raw_clerk.txn(then=[undo, op.delete(claim)])
+                await self._raw_clerk.txn(then=undo)
             raise
         finally:
             if job is None:

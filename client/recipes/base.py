@@ -23,7 +23,7 @@ T = TypeVar("T")
 
 ERROR_CHARACTERS_MAX = 500
 
-CLOCK_CHECK_S = 30.0
+CLOCK_CHECK_S = 10.0
 """The wall clock may jump, for example when a laptop wakes up, so no wait for it is longer."""
 
 

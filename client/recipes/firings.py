@@ -13,7 +13,7 @@ from msgspec import Struct, field
 from msgspec.structs import replace
 
 from ...kv.clerk.op import Duration
-from .schedules import Schedule, to_datetime
+from .schedules import CLOCK_ERROR_MS, Schedule, to_datetime
 
 Outcome = Literal["running", "succeeded", "failed", "lost"]
 
@@ -106,6 +106,8 @@ class JobState(Struct):
     schedule: str = ""  # that of the process that last started or claimed a firing
     next_ms: int = 0  # according to `schedule`
     fired_ms: int = 0  # no firing up to this time is claimed again, under any schedule
+    planned_ms: int = 0  # when `next_ms` was chosen
+    reached_ms: int = 0  # what `fired_ms` was before the clock last went back
     triggered_ms: int = 0
     claims: dict[str, Claim] = field(default_factory=dict)  # by the name of their leased key
     retries: list[Firing] = field(default_factory=list)
@@ -114,10 +116,24 @@ class JobState(Struct):
     def adopt(self, schedule: Schedule, now_ms: int) -> None:
         """Switch to a schedule from now on. A firing that is already overdue stays due."""
         if not self.schedule:  # if the job was removed, its earlier firings may have run
-            self.fired_ms, self.next_ms = now_ms, schedule.after(now_ms)
+            self.fired_ms = now_ms
+            self._plan(schedule, now_ms)
         elif self.schedule != str(schedule) and self.next_ms > now_ms:
-            self.next_ms = schedule.after(max(now_ms, self.fired_ms))
+            self._plan(schedule, now_ms)
         self.schedule = str(schedule)
+
+    def is_ahead(self, now_ms: int) -> bool:
+        """Return whether the next firing was chosen at a time that has not come yet."""
+        return max(self.planned_ms, self.fired_ms) > now_ms + CLOCK_ERROR_MS
+
+    def follow_clock(self, schedule: Schedule, now_ms: int) -> None:
+        """Continue from now if the clock has gone back, and skip ahead if it then returns."""
+        if self.is_ahead(now_ms):
+            self.reached_ms, self.fired_ms = self.fired_ms, min(self.fired_ms, now_ms)
+            self._plan(schedule, now_ms)
+        elif self.fired_ms < self.reached_ms <= now_ms:
+            self.fired_ms = self.reached_ms
+            self._plan(schedule, self.fired_ms)
 
     def expire(self, live: Container[str], now_ms: int) -> list[Attempt]:
         """End the attempts whose claims are not in `live`, and return them."""
@@ -159,6 +175,10 @@ class JobState(Struct):
         running = [claim.attempt for claim in self.claims.values()]
         return ScheduledJob(name, self.schedule, next_at, self.last, running)
 
+    def _plan(self, schedule: Schedule, now_ms: int) -> None:
+        self.schedule, self.planned_ms = str(schedule), now_ms
+        self.next_ms = schedule.after(max(now_ms, self.fired_ms))
+
     def _next_firing(self, job: Definition, since_ms: int) -> int:
         if self.schedule == str(job.schedule):
             return self.next_ms
@@ -174,5 +194,5 @@ class JobState(Struct):
         coalesced, self.fired_ms = job.schedule.catch_up(
             due_ms, now_ms if job.options.coalesce else due_ms
         )
-        self.schedule, self.next_ms = str(job.schedule), job.schedule.after(self.fired_ms)
+        self._plan(job.schedule, self.fired_ms)
         return Firing(to_datetime(self.fired_ms), coalesced=coalesced)

@@ -157,11 +157,13 @@ class JobRunner:
         if draft.stored is None or job.name not in self._since_ms:
             self.register(job)
             return 0
+        draft.state.follow_clock(job.schedule, draft.now_ms)
+        self._since_ms[job.name] = min(self._since_ms[job.name], draft.now_ms)
         due_ms = draft.state.due_ms(job, self._since_ms[job.name])
         if due_ms <= draft.now_ms and not self.is_stopping:
             self._claim(job, draft)
             return 0
-        self._store.save(draft)  # records the attempts that were lost
+        self._store.save(draft)  # records lost attempts, and a corrected clock
         return seconds_until(due_ms, draft.now_ms)
 
     def _claim(self, job: Definition, draft: Draft) -> None:

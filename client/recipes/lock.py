@@ -69,7 +69,8 @@ class Lock(LeaseHolder):
             TimeoutError: Another client held the lock for the whole timeout.
             LeaseExpired: This client lost its place in the queue, for example while it was paused.
             UsageError: This instance already holds the lock or is waiting for it.
-            QuotaExceeded: The user owns too many leases, or a NOSPACE alarm is active.
+            QuotaExceeded: The user owns too many leases.
+            DiskFull: The store is full, and this clerk has used its share of the headroom.
             ValueError: Both `blocking=False` and a timeout were given.
         """
         if not blocking and timeout is not None:

@@ -12,6 +12,9 @@ from ...kv.clerk import op
 NEVER_MS = 253_370_764_800_000
 """The year 9999, which stands for the next firing of a schedule that has none."""
 
+CLOCK_ERROR_MS = 20_000
+"""If a recorded time is this far in the future, the clock has been set back since."""
+
 NICKNAMES = {
     "@hourly": "0 * * * *",
     "@daily": "0 0 * * *",

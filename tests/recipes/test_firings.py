@@ -98,6 +98,24 @@ def test_neither_a_new_schedule_nor_a_slow_clock_fires_in_the_past():
         assert not process.run(at("2027-01-01T13:00"))
 
 
+@pytest.mark.parametrize(
+    ("wrong", "expected"), [(900, [2, 3]), (-900, [-899, 2, 3])], ids=["ahead", "behind"]
+)
+def test_a_job_continues_once_a_wrong_clock_is_corrected(wrong, expected):
+    """The times are in hours. A clock that was behind leaves no backlog of old firings."""
+    hour_ms, schedule = 60 * MINUTE_MS, Interval(3_600)
+    process = Process(JobState(), schedule, 1_000 * hour_ms, coalesce=wrong > 0)
+
+    def fired_at(hour):
+        process.state.follow_clock(schedule, now_ms := (1_000 + hour) * hour_ms)
+        return [each / 3_600 - 1_000 for each in seconds(process.run(now_ms))]
+
+    assert fired_at(1) == [1]
+    fired_at(wrong)
+    late = fired_at(wrong + 1) if wrong < 0 else []
+    assert late + fired_at(1) + fired_at(2) + fired_at(3) == expected
+
+
 def test_removing_a_job_does_not_repeat_the_firings_of_another_schedule():
     old = Process(JobState(), Interval(2), 0, coalesce=False)
     assert seconds(old.run(5_000)) == [2, 4]

@@ -1,0 +1,79 @@
+"""Jobs that are scheduled or delayed while the leader's wall clock is wrong."""
+
+import threading
+
+import pytest
+
+from kvorum import op
+from kvorum.client.recipes import base
+from kvorum.cluster.doctor.jobs import check_jobs
+from tests.cluster.harness.cluster import until
+
+YEAR_MS = 365 * 86_400_000
+
+
+@pytest.fixture
+def set_error(monkeypatch):
+    """Return a function that sets by how much the cluster's clock is wrong."""
+    wall_clock, error = op.wall_clock, [0]
+    monkeypatch.setattr(base, "CLOCK_CHECK_S", 0.05)
+    monkeypatch.setattr(
+        op, "wall_clock", lambda: wall_clock()._replace(parse=lambda raw, _: raw + error[0])
+    )
+    return lambda error_ms: error.__setitem__(0, error_ms)
+
+
+def problems(clerk):
+    return [each.detail for each in check_jobs(clerk.target) if each.result != "ok"]
+
+
+def test_delays_that_began_in_the_future_start_again(clerk, set_error):
+    queue = clerk.queue("ahead", backoff=0.2)
+    queue.put("in two years", delay=2 * YEAR_MS / 1000)
+    queue.put("retried")
+    set_error(YEAR_MS)
+    queue.take().fail()
+    queue.put("delayed", delay=0.2)
+    queue.put("in an hour", delay=3_600)
+    set_error(0)
+    queue.put("in a month", delay=30 * 86_400)
+    assert problems(clerk) == ["queue 'ahead' has jobs that are delayed impossibly far ahead (3)"]
+
+    jobs = [queue.take(timeout=30) for _ in range(2)]
+
+    assert {job.value for job in jobs} == {b"retried", b"delayed"}
+    assert queue.counts()[:2] == (0, 3)
+    assert not problems(clerk)
+    clerk.delete_prefix("ahead//")
+
+
+def test_a_clock_that_was_behind_does_not_shorten_a_delay(clerk, set_error):
+    queue = clerk.queue("behind")
+    queue.put("in a month", delay=30 * 86_400)
+    for error_ms in -YEAR_MS, 0:
+        set_error(error_ms)
+        with pytest.raises(TimeoutError):
+            queue.take(timeout=0)
+    assert queue.counts() == (0, 1, 0, 0)
+    set_error(YEAR_MS)
+    queue.take(timeout=30).done()
+    assert clerk.count("behind//") == 0
+
+
+@pytest.mark.parametrize("keeps_running", [True, False])
+def test_a_scheduled_job_resumes_after_the_clock_was_ahead(clerk, set_error, keeps_running):
+    scheduler, has_run = clerk.scheduler(f"ahead{keeps_running}"), threading.Event()
+    scheduler.every(0.1, name="job")(has_run.set)
+    set_error(YEAR_MS)
+    with scheduler:
+        assert has_run.wait(30)
+        (wrong,) = scheduler.jobs()
+        if not keeps_running:
+            scheduler.stop()
+        set_error(0)
+        if not keeps_running:
+            (problem,) = problems(clerk)
+            assert problem.startswith("job 'job' of 'aheadFalse' is scheduled impossibly far")
+            scheduler.start()
+        until(lambda: scheduler.jobs()[0].last.scheduled_at < wrong.last.scheduled_at)
+    assert not problems(clerk)
