@@ -380,6 +380,7 @@ class Node:
             config.storage.quota_bytes,
             quotas=Quotas(quotas.bytes_per_space, quotas.leases_per_user, quotas.sessions_per_user),
             watches_per_user=quotas.watches_per_user,
+            reserve_bytes=config.storage.disk_reserve_bytes,
         )
         saved, data = self._saved, self._directory.path
         system = RegionSetup(

@@ -21,7 +21,7 @@ from ..client import (
 )
 from ..messages.access import USERS
 from ..messages.codec import INTEGER_MAX
-from .cut import RegionCut, cut_of, retaining
+from .cut import RegionCut, cut_of, retain_unsharded, retaining
 from .file import (
     DEFAULT_SPACE,
     BackupBlock,
@@ -148,6 +148,7 @@ class Backup:
             ]
             if sharded == names:
                 self._unread = dict(zip(names, cuts, strict=True))
+                retain_unsharded(clerk, page.revision)
                 return page.revision, spaces
             names = sharded
 
@@ -167,7 +168,7 @@ class Backup:
             BackupError: The snapshot's revision was compacted before the backup finished.
         """
         writer = BackupWriter(output, self.header)
-        with Clerk(self._target) as clerk, retaining(clerk, self._unread):
+        with Clerk(self._target) as clerk, retaining(clerk, self.header.revision, self._unread):
             for name, history, value_bytes_max, *_ in self._spaces:
                 if name:
                     writer.add(BackupBlock(name, (history, value_bytes_max), ()))

@@ -30,13 +30,23 @@ def cut_of(space: bytes) -> Request[deque[RegionCut]]:
     return Request(command, parse=lambda raw, _: deque(map(RegionCut._make, raw)))
 
 
+def retain_unsharded(clerk: Clerk, revision: int) -> None:
+    """Ask the leader to keep a revision, because it does not see the reads on its followers."""
+    read = Cut(Bound(b""), Bound(b""), revision, space=Name(b""))
+    with suppress(KvorumError):  # if the revision is lost, reading it reports that
+        clerk.call(Request(read, RETAIN_INTERVAL_S, LINEARIZABLE))
+
+
 @contextmanager
-def retaining(clerk: Clerk, unread: Mapping[bytes, deque[RegionCut]]) -> Iterator[None]:
-    """Keep the revisions in `unread` from being compacted. The caller removes those it has read."""
+def retaining(
+    clerk: Clerk, revision: int, unread: Mapping[bytes, deque[RegionCut]]
+) -> Iterator[None]:
+    """Keep the unsharded `revision`, and those in `unread` until the caller removes them."""
     is_done = threading.Event()
 
     def retain() -> None:
         while not is_done.wait(RETAIN_INTERVAL_S):
+            retain_unsharded(clerk, revision)
             cuts = [(space, cut) for space, regions in unread.items() for cut in regions.copy()]
             with suppress(KvorumError):  # if a revision is lost, reading it reports that
                 clerk.batch(request for each in cuts for request in _reminders(*each))

@@ -84,7 +84,7 @@ class Clerk(Linked, hints.ClerkHints, Generic[V]):
     codec, and reading one that it cannot decode raises `DecodeError`. A `ttl` is a number of
     seconds or a timedelta, and raises `ValueError` unless it is positive and at most 9e9 seconds.
     A write that adds data raises `QuotaExceeded` during a NOSPACE alarm, or if its space would
-    exceed its quota.
+    exceed its quota. Leases and their keys get a small headroom beyond that.
 
     Every method that contacts the cluster takes `timeout`, in seconds, and may raise `NotApplied`
     (the request had no effect) or, for a write, `OutcomeUnknown` (it may have been applied). Reads
@@ -988,7 +988,7 @@ class Clerk(Linked, hints.ClerkHints, Generic[V]):
             ...     db.put("workers/7", "ready", lease=lease)
 
         Raises:
-            QuotaExceeded: The user owns too many leases, or a NOSPACE alarm is active.
+            QuotaExceeded: The user owns too many leases, or has used up its headroom.
         """
         return self._link.lease_keeper.grant(ttl, time_limit)
 
@@ -999,7 +999,7 @@ class Clerk(Linked, hints.ClerkHints, Generic[V]):
         `lease` requests a specific ID. If that ID is taken, nothing changes and the result is 0.
 
         Raises:
-            QuotaExceeded: The user owns too many leases, or a NOSPACE alarm is active.
+            QuotaExceeded: The user owns too many leases, or has used up its headroom.
         """
         return self._call(op.grant(ttl, lease=lease, timeout=timeout))
 

@@ -110,7 +110,7 @@ class Overloaded(NotApplied):
 
 
 class DiskFull(NotApplied):
-    """The leader's disk is full. Reads and deletions still work."""
+    """The leader's disk is full, or its followers' are. Reads, deletions and workers go on."""
 
 
 class QuotaExceeded(DiskFull):

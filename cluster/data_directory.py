@@ -19,6 +19,7 @@ from ..actors.host.audit import audit_files
 from ..actors.net import keys as cluster_key
 from ..config import DAMAGED, LAUNCHER_RECORD, OLDER, ConfigError
 from ..platforms import make_directory, sync_directory
+from ..storage.lmdb_env import RESERVE, free_bytes
 
 LOCK = "launcher.lock"
 SOCKET = "launcher.ipc"
@@ -175,6 +176,9 @@ def _is_locked(file: Path, kind: int = fcntl.LOCK_SH) -> bool:
 
 def write_record(data: Path, record: LauncherRecord) -> None:
     """Atomically save the options of this `kvorum up` in the data directory."""
+    if not free_bytes(data):  # the nodes must start, or nobody could delete their keys
+        for reserve in data.glob(f"*/log/{RESERVE}"):
+            os.truncate(reserve, 0)
     temporary = data / f"{LAUNCHER_RECORD}.new"
     temporary.write_text(json.dumps(record._asdict(), indent=2) + "\n")
     temporary.replace(data / LAUNCHER_RECORD)

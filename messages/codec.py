@@ -17,6 +17,7 @@ from .peer import (
     AppendEntriesReply,
     CommitNotice,
     Entry,
+    FullDisk,
     Heartbeat,
     HeartbeatReply,
     InstallSnapshot,
@@ -90,6 +91,7 @@ TAGS: dict[type, int] = {  # part of the wire format: append only, never renumbe
     RegionNotices: 25,
     Ping: 26,
     CommitNotice: 27,
+    FullDisk: 28,
 }
 
 

@@ -28,7 +28,7 @@ class ErrorCode(IntEnum):
     # Returned by a server for a whole request.
     NOT_LEADER = 1, "this node is not the leader"
     OVERLOADED = 2, "the cluster is overloaded; retry later"
-    DISK_FULL = 3, "the leader's disk is full; delete keys or free disk space"
+    DISK_FULL = 3, "the leader's disk is full, or its followers'; delete keys or free disk space"
     SESSION_EXPIRED = 4, "the session expired"
     OUT_OF_ORDER = 5, "an earlier write of this session is missing"
     TOO_LARGE = 6, "the request exceeds a size limit"

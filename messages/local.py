@@ -251,6 +251,7 @@ class DiskSpace(NamedTuple):
 
     has_space: bool
     has_space_for_deletions: bool = True  # commands that free space may use the reserve
+    is_tight: bool = False  # there is space, but none to keep old entries for lagging followers
 
 
 class FlushState(NamedTuple):

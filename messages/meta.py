@@ -39,7 +39,7 @@ EXPIRY_KEY = Struct(">cQQ")
 """The start of an index key for a lease or a deadline. kv/state/index.py describes the index."""
 
 NOSPACE, CORRUPT = 1, 2
-"""The kinds of alarms, numbered as in etcd. NOSPACE rejects all writes that add data."""
+"""The kinds of alarms, numbered as in etcd. During NOSPACE, the store counts as full."""
 
 
 class Space(NamedTuple):
@@ -127,6 +127,7 @@ class Meta(NamedTuple):
     backups: BackupRecord = BackupRecord()
     outages: Mapping[int, int] = {}  # by server ID: when its outage reservation expires
     transactions: tuple[Any, ...] = ()  # see kv/state/transactions.py
+    headroom: tuple[Any, ...] = ()  # see kv/state/headroom.py
 
 
 def encode_meta(meta: Meta) -> bytes:

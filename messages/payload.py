@@ -110,6 +110,7 @@ class Payload(_Array, frozen=True):
     voters: Voters = ()  # only if the entry changes members; see `with_voters`
     peer_flags: PeerFlags = ()  # only if the entry changes members
     first_id: int = 0  # where a new cluster starts its lease IDs and epochs; ignored afterwards
+    full: int = 0  # if the leader found the region full, the error code that says why
 
 
 class UnsupportedFeatureLevel(Exception):  # noqa: N818 - mirrors ErrorCode.UNSUPPORTED

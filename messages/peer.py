@@ -309,6 +309,14 @@ class SupportedLevel(NamedTuple):
     level: int
 
 
+class FullDisk(NamedTuple):
+    """Tells a region's leader that the sender's disk is full."""
+
+    group: int
+    source: int
+    target: int
+
+
 class StoreReport(NamedTuple):
     """Reports a node's free disk space and the status of its region replicas.
 
@@ -413,6 +421,7 @@ ServerMessage = (
     StateHashRequest
     | StateHashReply
     | SupportedLevel
+    | FullDisk
     | StateRequest
     | StateChunk
     | StoreReport

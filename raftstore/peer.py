@@ -44,6 +44,7 @@ from ..messages.peer import (
     NOBODY,
     SYSTEM_REGION,
     AppendEntries,
+    FullDisk,
     Heartbeat,
     PeerMessage,
     RegionNotices,
@@ -79,6 +80,9 @@ from .reconcile import (
     remove_servers,
 )
 from .trace import RaftCounters
+
+FULL_DISK_REPORT_MS = 2_000
+"""How long a follower counts as full after it has said so."""
 
 FULL_DISK_TRAILING_BYTES = 262_144
 """How many bytes of already applied log entries a node keeps when its disk is full.
@@ -144,6 +148,7 @@ class Peer:
         self._tick_ms = tick_ms
         self._transfer_reason = ""
         self._slower_nodes: Container[int] = ()
+        self._full_until: dict[int, int] = {}  # by follower, on the store's clock
         self._has_ticked = False
         self._missed_ticks = 0  # those beyond the election timeout, which delay the election
         self._desired = DesiredMembers(raft.group, (), ())
@@ -267,6 +272,16 @@ class Peer:
             assert not isinstance(message, StoreMessage), "these are for the store"
             core.step(self.raft, message)
 
+    def on_full_disk(self, message: FullDisk, now_ms: int) -> None:
+        """Pass on a follower's report if the responsive voters with space are not a quorum."""
+        membership = self.raft.membership
+        if message.source in membership.servers():
+            self._full_until = {key: end for key, end in self._full_until.items() if end > now_ms}
+            self._full_until[message.source] = now_ms + FULL_DISK_REPORT_MS
+            unable = dict.fromkeys({*self._full_until, *self.senders.silent()}, False)
+            if joint_vote_result(membership.voters, membership.outgoing, unable) is VoteResult.LOST:
+                self._output.to_server.append(message)
+
     def on_local(self, message: ToRaft) -> None:
         """Handle a message from another thread of this node. Proposals go to `propose` instead."""
         _HANDLERS[type(message)](self, message)
@@ -312,7 +327,7 @@ class Peer:
         The limit is `trailing` bytes. While the disk is full, it is capped at
         `FULL_DISK_TRAILING_BYTES` to free space.
         """
-        if not space.has_space:
+        if space.is_tight or not space.has_space:
             trailing = min(trailing, FULL_DISK_TRAILING_BYTES)
         core.set_log_trailing_bytes(self.raft, trailing)
 
@@ -484,6 +499,7 @@ _HANDLERS: dict[type, Callable[[Peer, Any], None]] = {
     StateHashRequest: Peer._relay,
     StateHashReply: Peer._relay,
     SupportedLevel: Peer._relay,
+    FullDisk: Peer._relay,
     StateChunk: Peer._relay,
     StoreReport: Peer._relay,
     RegionNotices: Peer._relay,

@@ -34,6 +34,7 @@ from ..messages.peer import (
     NOBODY,
     SYSTEM_REGION,
     CommitNotice,
+    FullDisk,
     HardState,
     Heartbeat,
     HeartbeatReply,
@@ -210,7 +211,7 @@ class Store:
                 trace.on_messages(RECEIVED, messages)
         system = self._active[SYSTEM_REGION] = self.system
         for message in messages:
-            if message.group != SYSTEM_REGION:
+            if message.group != SYSTEM_REGION or type(message) is FullDisk:
                 self._on_region_message(message)
             elif type(message) is PeerAddress:
                 self._on_announcement(message)
@@ -358,6 +359,10 @@ class Store:
         if peer is None or message.target != peer.raft.server_id or is_for_store:
             self._unknown_region_messages += 1
             return
+        if type(message) is FullDisk:  # it must not keep an idle region awake
+            self._active[peer.region] = peer
+            peer.on_full_disk(message, self._ticks * self._tick_ms)
+            return
         if type(message) is not HeartbeatReply:
             self._idle.wake(peer)
         if peer.region in self._idle.awake:
@@ -375,7 +380,7 @@ class Store:
         if kind is LogWritten and (stopped := self._logs.on_written(message)):
             self._to_server.append(stopped)
         elif peer := (self._by_log if kind is LogWritten else self.peers).get(region):
-            if kind is not LogStatusRequest:
+            if kind is not LogStatusRequest and kind is not FullDisk:
                 self._idle.wake(peer)
             self._deliver(peer, message)
 

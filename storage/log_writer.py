@@ -43,6 +43,9 @@ class DiskReserve(Protocol):
         `unused` is the number of reusable bytes inside the log file.
         """
 
+    def has_spare_space(self, unused: int, /) -> bool:
+        """Return whether the log may keep old entries without growing into the reserve."""
+
     def has_space_for_deletions(self, unused: int, /) -> bool:
         """Return whether there is enough disk space to accept commands that delete data.
 
@@ -112,10 +115,12 @@ class LogWriter:
         """
         responses: list[LogResponse] = []
         unused, reserve = self._log.unused_bytes(), self._reserve
-        space = DiskSpace(reserve.has_space(unused), reserve.has_space_for_deletions(unused))
+        has_space = reserve.has_space(unused)
+        is_tight = has_space and not reserve.has_spare_space(unused)
+        space = DiskSpace(has_space, reserve.has_space_for_deletions(unused), is_tight)
         self._report_space(space, responses)
         self._log.unmap_pages()
-        if not space.has_space:
+        if is_tight or not has_space:
             with suppress(OutOfSpace):
                 self._log.delete_compacted()
         if not self._held:

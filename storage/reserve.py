@@ -43,6 +43,11 @@ class Reserve:
             return free >= 2 * self._size or (unused >= 2 * eighth and free >= eighth)
         return free + unused >= 5 * eighth  # `free` includes the reserve file
 
+    def has_spare_space(self, unused: int = 0) -> bool:
+        """Return whether the log may keep old entries. Its file never gives space back."""
+        # Large entries need consecutive pages, so much of the unused space may not fit them.
+        return self._free_bytes + unused // 4 >= self._size + self._size // 8
+
     def has_space_for_deletions(self, unused: int = 0) -> bool:
         """Return whether there is enough free disk space to accept commands that delete data.
 

@@ -70,8 +70,7 @@ class EventLog:
             pairs = " ".join(f"{key}={value}" for key, value in fields.items() if value is not None)
             line = f"{stamp()} {level:<7} {self._node} {name.replace('_', ' ')} {pairs}".rstrip()
             line = line.replace("\n", "\n    ")  # a traceback is indented below its event
-        sys.stderr.write(line + "\n")
-        sys.stderr.flush()
+        _write_line(line)
 
     def audit(self, record: Mapping[str, object]) -> None:
         """Log an audit record, whatever the minimum level is."""
@@ -79,9 +78,7 @@ class EventLog:
             line = json.dumps({"time": record["time"], "level": "info", "event": "audit", **record})
         else:
             line = format_audit(record)
-        with suppress(OSError):  # the log may be on a full disk
-            sys.stderr.write(line + "\n")
-            sys.stderr.flush()
+        _write_line(line)
 
     def report_growth(self, name: str, counts: Mapping[str, int]) -> None:
         """Log the warning `name` if the sum of `counts` has grown since it was last logged.
@@ -93,3 +90,9 @@ class EventLog:
         if total > reported and time.monotonic() - reported_at >= GROWTH_PERIOD_S:
             self._reported[name] = (time.monotonic(), total)
             self.event(name, "warning", new=total - reported, **counts)
+
+
+def _write_line(line: str) -> None:
+    with suppress(OSError):  # the log may be on a full disk
+        sys.stderr.write(line + "\n")
+        sys.stderr.flush()

@@ -19,6 +19,7 @@ REJECTED = {
     ErrorCode.LEASE_NOT_FOUND,
     ErrorCode.KEY_NOT_FOUND,
     ErrorCode.PERMISSION_DENIED,
+    ErrorCode.DISK_FULL,
     ErrorCode.QUOTA_EXCEEDED,
     ErrorCode.SPACE_QUOTA_EXCEEDED,
     ErrorCode.LEASE_QUOTA_EXCEEDED,

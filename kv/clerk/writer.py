@@ -14,6 +14,7 @@ from ...messages.client import (
     WriteResponse,
 )
 from ...messages.errors import ErrorCode
+from ..commands.when_full import fits_full_disk
 from .flow_control import FlowControl
 from .outcomes import NEVER, Completion
 from .write_queue import Bounds, WriteQueue
@@ -227,7 +228,11 @@ class Writer:
         is_certain = reply.code in NOT_EXECUTED
         refusal = self.queue.on_refused(endpoint, reply.number, is_certain=is_certain)
         if reply.code == ErrorCode.DISK_FULL:
-            not_executed = [call for call in refusal.cleared if not call.unresolved_sends]
+            # The others were refused only because they shared a request with these.
+            refused = [call for call in refusal.cleared if not fits_full_disk(call.operation)]
+            not_executed = [
+                call for call in refused or refusal.cleared if not call.unresolved_sends
+            ]
             self.completed += self.queue.abandon(not_executed, ErrorCode.DISK_FULL)
         elif reply.code in PERMANENT:
             call = self.queue.find(reply.number)

@@ -96,7 +96,7 @@ class Spec(NamedTuple):
     kind: Kind
     cost: Cost = Cost.LIGHT
     single_key: bool = False  # its first field is the only key it touches
-    adds_data: bool = False  # it counts against the storage quota
+    adds_data: bool = False  # a full store runs it only as when_full.py says
     on_full_disk: bool = False  # it frees space, or an operator needs it to do so
     feature_level: int = 1
     needs_admin: bool = False  # it calls `Txn.admin`, so other users' attempts need not be logged
@@ -112,7 +112,7 @@ COMMANDS: dict[int, Spec] = {
     6: Spec(CreateSpace, Kind.WRITE, needs_admin=True),
     7: Spec(DropSpace, Kind.WRITE, on_full_disk=True, needs_admin=True),
     8: Spec(Grant, Kind.WRITE, adds_data=True),
-    9: Spec(Renew, Kind.WRITE),
+    9: Spec(Renew, Kind.WRITE, on_full_disk=True),
     10: Spec(PutWithOptions, Kind.WRITE, single_key=True, adds_data=True),
     11: Spec(SetMember, Kind.WRITE, on_full_disk=True, needs_admin=True),
     12: Spec(RemoveMember, Kind.WRITE, on_full_disk=True, needs_admin=True),
@@ -279,14 +279,19 @@ def specs_in(operation: Operation) -> Iterator[Spec]:
 
     For a transaction, yield the spec of each command in both branches instead.
     """
+    return (COMMANDS[each[OPCODE]] for each in operations_in(operation))
+
+
+def operations_in(operation: Operation) -> Iterator[Operation]:
+    """Yield the operation itself or, for a transaction, those in both of its branches."""
     if operation[OPCODE] in PART_OPCODES:
         operation = operation[PART]
     if operation[OPCODE] != TRANSACTION:
-        yield COMMANDS[operation[OPCODE]]
+        yield operation
         return
     _, _, then, otherwise = operation
     for nested in (*then, *otherwise):
-        yield from specs_in(nested)
+        yield from operations_in(nested)
 
 
 def cost_of(operation: Operation) -> Cost:

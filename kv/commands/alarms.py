@@ -1,4 +1,4 @@
-"""Commands for etcd-style alarms. While a NOSPACE alarm is active, no data can be added."""
+"""Commands for etcd-style alarms. While a NOSPACE alarm is active, the store is full."""
 
 from typing import NamedTuple
 

@@ -21,6 +21,7 @@ class Grant(NamedTuple):
 
     lease: int  # 0 allocates a new ID
     ttl_ms: int
+    options: int = 0  # NO_HEADROOM
 
     def apply(self, txn: Txn) -> int:
         return txn.leases().grant(self.lease, self.ttl_ms)

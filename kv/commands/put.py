@@ -8,6 +8,9 @@ from .command import REWRITTEN_BYTES_PER_STEP, Key, Rejected, SpaceName, Txn, Va
 KEEP_VALUE, KEEP_LEASE, MUST_EXIST = 1, 2, 4
 """The option bits of PutWithOptions. KEEP_VALUE implies MUST_EXIST; KEEP_LEASE also keeps a TTL."""
 
+NO_HEADROOM = 8
+"""An option bit of PutWithOptions and Grant: a full store refuses the write, as etcd does."""
+
 
 class Put(NamedTuple):
     """Set a key's value and clear its lease or TTL."""
@@ -33,7 +36,7 @@ class PutWithOptions(NamedTuple):
     def apply(self, txn: Txn, pin: int = 0) -> None:
         key, value, lease, ttl_ms, options, space = self
         keys = txn.keys(space)
-        record = keys.record_to_replace(key) if options else None
+        record = keys.record_to_replace(key) if options & ~NO_HEADROOM else None
         if record is None and options & (KEEP_VALUE | MUST_EXIST):
             if lease and not (ttl_ms or pin) and txn.lease_times(lease) is None:
                 raise Rejected(ErrorCode.LEASE_NOT_FOUND)  # etcd reports this first

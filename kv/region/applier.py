@@ -28,7 +28,7 @@ class Applier:
         replica: Holds the state machine.
         host: The node's shared services.
         on_applied: Called after each entry with its index, the entry, the responses to its
-            requests, and the number of bytes by which it grew the MVCC history.
+            requests, the bytes by which it grew the MVCC history, and the bytes that it stored.
 
     Attributes:
         has_work: Whether any committed entry is not fully applied.
@@ -38,7 +38,7 @@ class Applier:
         self,
         replica: Replica,
         host: Host,
-        on_applied: Callable[[int, Entry, list[Response], int], None],
+        on_applied: Callable[[int, Entry, list[Response], int, int], None],
     ) -> None:
         self._replica = replica
         self._host = host
@@ -101,11 +101,12 @@ class Applier:
                     machine.operations_executed - executed_before
                 )
                 self._unreported_bytes = (self._unreported_bytes or 0) + len(entry.payload)
-                self._on_applied(index, entry, stop.value, self._history_growth(entry))
+                self._on_applied(index, entry, stop.value, *self._growth(entry))
         self.has_work = bool(self._entries)
 
-    def _history_growth(self, entry: Entry) -> int:
-        """Estimate how many bytes of old key versions an applied entry added to the history."""
+    def _growth(self, entry: Entry) -> tuple[int, int]:
+        """Estimate the bytes of old key versions that an entry left behind, and of new ones."""
         stored_before, live_before = self._sizes_before
         stored, live = self._replica.machine.keyspaces.sizes()
-        return max(0, max(len(entry.payload), stored - stored_before) - max(0, live - live_before))
+        size = max(len(entry.payload), stored - stored_before)
+        return max(0, size - max(0, live - live_before)), max(0, stored - stored_before)

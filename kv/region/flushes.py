@@ -2,8 +2,12 @@
 
 from ...messages.local import FlushState, StateSaved
 from .applier import Applier
+from .fullness import Fullness
 from .host import Host
 from .replica import Replica
+
+RESERVE_SHARE = 32
+"""A full region flushes once its unflushed changes reach this fraction of the disk's reserve."""
 
 
 class Flushes:
@@ -13,12 +17,14 @@ class Flushes:
         unflushed_log_bytes: The size of the entries that a restart would have to replay.
     """
 
-    def __init__(self, replica: Replica, host: Host, applier: Applier) -> None:
+    def __init__(self, replica: Replica, host: Host, applier: Applier, fullness: Fullness) -> None:
         self.unflushed_log_bytes = 0
         self._replica = replica
         self._state = replica.state
         self._host = host
         self._applier = applier
+        self._fullness = fullness
+        self._has_failed = False
         self._is_wanted = False  # at the end of the entry that is being applied
         self._is_requested = False  # unlike `state.is_flushing`, a snapshot does not reset it
         self._had_alarm = replica.machine.catalog.is_out_of_space
@@ -32,11 +38,14 @@ class Flushes:
             if self._had_alarm and not has_alarm:
                 self._quota_index = index
             self._had_alarm = has_alarm
-        if self._is_wanted:
+        if self._is_wanted or (self._fullness.is_reclaiming and self._strains_reserve()):
             self.start()
 
     def blocks_writes(self) -> bool:
-        """Return whether writes have to wait for a flush, either for memory or for the quota."""
+        """Return whether writes have to wait for a flush, for memory, disk space or the quota."""
+        if self._fullness.is_reclaiming and self._strains_reserve():
+            self.start()
+            return self._is_requested
         if self._quota_index and self._flush_for_quota():
             return True
         return self._host.write_budget.total > 0 and self._host.is_flush_behind()
@@ -59,7 +68,7 @@ class Flushes:
 
     def on_flushed(self) -> None:
         """Drop the memtables that were written to disk, and let Raft compact its log."""
-        self._is_requested = False
+        self._is_requested = self._has_failed = False
         was_flushing = self._state.is_flushing
         self._state.release()
         # `release` does nothing if the leader's snapshot was installed during the flush. Raft must
@@ -71,8 +80,14 @@ class Flushes:
 
     def on_failed(self) -> None:
         """Handle a flush that failed on a full disk, by keeping its data in memory for a retry."""
-        self._is_requested = False
+        self._is_requested, self._has_failed = False, True
         self._state.thaw()
+
+    def _strains_reserve(self) -> bool:
+        """Return whether a full region must flush, so that its log and history can be deleted."""
+        size = max(self._state.memtable_bytes, self.unflushed_log_bytes)
+        # After a failure, no flush may succeed until deletions get through.
+        return size >= self._host.limits.reserve_bytes // RESERVE_SHARE and not self._has_failed
 
     def _flush_for_quota(self) -> bool:
         """Start a flush if compacted history is still on disk. Return whether writes must wait.

@@ -1,15 +1,14 @@
 """What the regions of a node share: limits, memory budgets, disk status and outgoing messages."""
 
 from collections import Counter
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Collection, Mapping
 from typing import NamedTuple
 
 from ...messages.client import ClientReply, ErrorResponse
 from ...messages.errors import ErrorCode
 from ...messages.local import DiskSpace, ToRaft, ToStateWriter
-from ...messages.payload import NO_QUOTAS, LogRequest, PeerFlags, Quotas, SessionOpen
+from ...messages.payload import NO_QUOTAS, PeerFlags, Quotas
 from ..audit.auditor import Auditor
-from ..commands import specs_in
 from ..shares import Shares, is_within_share
 from ..state.machine import StateMachine
 from ..timers import Timers
@@ -50,6 +49,7 @@ class Limits(NamedTuple):
     slice_steps: int = 5_000  # the work of applying entries, or of reading, in one turn (5 ms)
     quotas: Quotas = NO_QUOTAS
     watches_per_user: int = 0  # on this node; 0 for no quota
+    reserve_bytes: int = 67_108_864  # of the disk
 
 
 class LargeReply(NamedTuple):
@@ -134,35 +134,33 @@ class ResponseBudget:
 
 
 class DiskStatus:
-    """Tracks whether the node's disk is full, and decides which writes the node accepts.
+    """Tracks whether the node's disk is full, that is, whether only the reserve is left.
 
-    The disk counts as full when only a reserved amount of space is left. The node then accepts only
-    writes that free space, such as deletes, until enough space is free again.
+    Each region's file reuses its own free pages, so some regions may still have space.
+
+    Attributes:
+        has_space: Whether every region has space.
     """
 
     def __init__(self) -> None:
         self.has_space = True
         self.has_space_for_deletions = True  # False once only the reserve for votes is left
-        self._log_has_space = self._state_has_space = True
+        self.full_states: Collection[int] = ()
+        self._log_has_space = True
 
     def on_log_status(self, status: DiskSpace) -> None:
         """Record the log writer's latest report on whether the disk has free space."""
-        self._log_has_space, self.has_space_for_deletions = status
-        self.has_space = self._log_has_space and self._state_has_space
+        self._log_has_space, self.has_space_for_deletions, _ = status
+        self.has_space = self._log_has_space and not self.full_states
 
-    def on_state_status(self, *, has_space: bool) -> None:
-        """Record whether the disk has enough free space to flush the memtables of all regions."""
-        self._state_has_space = has_space
-        self.has_space = self._log_has_space and has_space
+    def on_state_status(self, full_states: Collection[int]) -> None:
+        """Record which regions lack the space to flush their memtables."""
+        self.full_states = full_states
+        self.has_space = self._log_has_space and not full_states
 
-    def accepts(self, request: LogRequest) -> bool:
-        """Return whether a request may be appended to the Raft log, given the free disk space."""
-        if self.has_space:
-            return True
-        if isinstance(request, SessionOpen):  # deleting keys requires a session
-            return self.has_space_for_deletions
-        specs = (spec for operation in request.operations for spec in specs_in(operation))
-        return self.has_space_for_deletions and all(spec.on_full_disk for spec in specs)
+    def is_full_for(self, region: int) -> bool:
+        """Return whether a region lacks space for its log or its state."""
+        return not self._log_has_space or region in self.full_states
 
 
 class SystemReplica:

@@ -13,11 +13,19 @@ from ...messages.local import (
     RoleChanged,
     TransferLeadership,
 )
-from ...messages.peer import SYSTEM_REGION, Entry, StateHashReply, StateHashRequest, SupportedLevel
+from ...messages.peer import (
+    SYSTEM_REGION,
+    Entry,
+    FullDisk,
+    StateHashReply,
+    StateHashRequest,
+    SupportedLevel,
+)
 from ..audit.records import CLUSTER, AuditRecord
 from ..state.machine import Response, StateMachine
 from .applier import Applier
 from .flushes import Flushes
+from .fullness import Fullness
 from .hash_check import HashCheck
 from .host import Host
 from .proposals import Pending
@@ -52,8 +60,9 @@ class Region:
         self.state = setup.state
         self.replica = replica = Replica(setup, host)
         self.applier = Applier(replica, host, self._on_applied)
-        self.flushes = Flushes(replica, host, self.applier)
-        self.writes = Writes(replica, host)
+        self.fullness = Fullness(replica, host)
+        self.flushes = Flushes(replica, host, self.applier, self.fullness)
+        self.writes = Writes(replica, host, self.fullness)
         self._sweeper = Sweeper(replica, host, self.writes)
         self._scheduler = Scheduler(replica, host, setup.commit_index)
         self.reads = Reads(replica, host, self._scheduler, self.writes.renewals)
@@ -107,6 +116,8 @@ class Region:
                 self._on_role_changed(message)
             case SupportedLevel():
                 self.writes.feature_level.on_report(message, self._host.timers.now_ms)
+            case FullDisk():
+                self.fullness.on_followers_full()
             case StateHashRequest():
                 self.hash_check.on_request(message)
             case _:
@@ -136,8 +147,8 @@ class Region:
     def turn(self, now_ms: int) -> bool:
         """Run the parts that have work. Return whether some of it did not fit in this turn."""
         if self.replica.is_leader:
-            # The clock stops on a full disk, because leases cannot be renewed then.
-            self.replica.clock.advance(now_ms, is_running=self._host.disk.has_space)
+            # The clock stops once the reserve is used up, because leases cannot be renewed then.
+            self.replica.clock.advance(now_ms, is_running=self._host.disk.has_space_for_deletions)
         may_have_changed = self._has_entries or self._is_timer_due
         if self._has_entries:
             self.applier.turn()
@@ -181,7 +192,10 @@ class Region:
         replica, machine, writes = self.replica, self.replica.machine, self.writes
         if scanned := machine.take_unfinished_scan():
             writes.compaction.on_scan(now_ms, scanned)
-        writes.compaction.update(now_ms, machine.revision)
+        self.fullness.update()
+        writes.compaction.update(now_ms, machine.revision, is_full=self.fullness.is_reclaiming)
+        if self.fullness.is_reclaiming:
+            writes.lift_alarm()
         writes.renewals.send_responses()
         replica.release_parked()
         self.applier.report()
@@ -206,7 +220,12 @@ class Region:
         self._host.outbox.replies += [(client, Busy(each, self.id)) for client, each in requests]
 
     def _on_applied(
-        self, index: int, entry: Entry, responses: list[Response], history_bytes: int
+        self,
+        index: int,
+        entry: Entry,
+        responses: list[Response],
+        history_bytes: int,
+        stored_bytes: int,
     ) -> None:
         trail = self.replica.machine.trail
         if trail.changes or trail.attempts:
@@ -221,7 +240,7 @@ class Region:
             if target is not None:
                 transfer = TransferLeadership(self.id, target, "requested by an operator")
                 self._host.outbox.to_raft.append(transfer)
-        self.writes.compaction.on_applied(history_bytes)
+        self.writes.compaction.on_applied(history_bytes, stored_bytes)
         self.flushes.on_applied(index, len(entry.payload))
 
     def _audit(self, index: int, entry: Entry) -> None:

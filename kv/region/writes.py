@@ -5,13 +5,17 @@ from collections.abc import Sequence
 from ...messages.client import ErrorResponse, Operation, Sealed, SessionOpened, WriteResponse
 from ...messages.errors import ErrorCode
 from ...messages.local import ProposalRefused, Propose
+from ...messages.meta import QUOTA_ALARM
 from ...messages.payload import LogRequest, Payload, SessionWrite, encode_payload
 from ...messages.peer import SYSTEM_REGION
-from ..commands import Cost, cost_of, specs_in
+from ..commands import Cost, cost_of, encode, specs_in
+from ..commands.alarms import SetAlarm
+from ..commands.command import Signed
 from ..state.machine import Response
 from ..timers import NEVER_MS
 from .compaction import AutoCompaction
 from .feature_level import FeatureLevelNegotiation
+from .fullness import Fullness
 from .host import Host
 from .proposals import Batch, Pending, Proposals
 from .renewals import LeaseGrace, Renewals
@@ -27,6 +31,9 @@ fixed interval would keep every region with a long TTL from being suspended.
 PAUSE_STEPS_PER_MS, PAUSE_MS_MAX = 200, 1_000
 """After a long command has made others wait, its account's next one waits about as long."""
 
+RECOVERED_SHARE = 15 / 16
+"""The NOSPACE alarm ends once the writes that raised it would fit in this much of the quota."""
+
 
 class Writes:
     """Proposes a region's log entries.
@@ -35,16 +42,21 @@ class Writes:
     renewals, the compaction revision, the feature level and the server's own operations.
     """
 
-    def __init__(self, replica: Replica, host: Host) -> None:
+    def __init__(self, replica: Replica, host: Host, fullness: Fullness) -> None:
+        limits = host.limits
         self.proposals = Proposals(host.write_budget, host.limits.client_requests_max)
         self.renewals = Renewals(replica, host, self.proposals)
         self.lease_grace = LeaseGrace()
-        self.compaction = AutoCompaction(host.limits.history_ms, host.limits.history_bytes)
+        self.compaction = AutoCompaction(
+            limits.history_ms, limits.history_bytes, limits.reserve_bytes
+        )
         self.feature_level = FeatureLevelNegotiation(replica.id, replica.server_id)
         self._replica = replica
         self._host = host
+        self._fullness = fullness
         self._internal: tuple[Operation, ...] = ()  # queued for the next entry
         self._paused_until_ms: dict[bytes, int] = {}  # by account
+        self._refused_bytes = 0  # of the batch that raised the NOSPACE alarm
         self._internal_proposal = 0  # the last one that carried internal operations
 
     @property
@@ -65,7 +77,7 @@ class Writes:
         """
         if not self._replica.is_leader:
             self._replica.redirect(pending.client, pending.session, pending.number)
-        elif not self._host.disk.accepts(pending.request):
+        elif not self._fullness.accepts(pending.request):
             self._refuse([pending], ErrorCode.DISK_FULL)
         elif (self._paused_until_ms and self._is_paused(pending)) or not self.proposals.add(
             pending
@@ -76,6 +88,14 @@ class Writes:
         """Queue the server's own operations; see `Region.propose_internal`."""
         if self._replica.is_leader and not self.has_internal_operations:
             self._internal = tuple(operations)
+
+    def lift_alarm(self) -> None:
+        """Disarm the NOSPACE alarm if clients have emptied the store far enough."""
+        quota = self._host.limits.quota_bytes
+        recovered_bytes = quota * RECOVERED_SHARE - min(self._refused_bytes, quota // 2)
+        if self._fullness.lifts_alarm and self._replica.state.data_bytes <= recovered_bytes:
+            kind, member = QUOTA_ALARM
+            self.submit_internal([encode(SetAlarm(kind, Signed(member), active=0))])
 
     def propose(self, now_ms: int, *, is_blocked: bool) -> int:
         """Propose the entries that are due, and return in how many ms another may become due."""
@@ -98,7 +118,10 @@ class Writes:
         self.renewals.on_refused(message.number)
         if message.number == self._internal_proposal:
             self._internal_proposal = 0
-        self._refuse(self.proposals.on_refused(message.number), message.code)
+        for pending in self.proposals.on_refused(message.number):
+            # The disk may have filled up while the batch was on its way.
+            fits = message.code == ErrorCode.DISK_FULL and self._fullness.accepts(pending.request)
+            self._refuse([pending], ErrorCode.OVERLOADED if fits else message.code)
 
     def on_applied(self, index: int, term: int, responses: list[Response]) -> None:
         """Respond to the requests in an entry that this leader has just applied."""
@@ -154,8 +177,10 @@ class Writes:
             return NEVER_MS
         if self._internal:
             return 0
-        if not disk.has_space:
-            return 0 if machine.has_history and disk.has_space_for_deletions else NEVER_MS
+        if not disk.has_space_for_deletions:
+            return NEVER_MS
+        if self._fullness.is_reclaiming and machine.has_history_before(self.compaction.revision):
+            return 0
         if self.renewals.needs_entry or self._agreed_level() > machine.feature_level:
             return 0
         timeout_ms = machine.next_timeout_ms(self.lease_grace.ms)
@@ -172,10 +197,8 @@ class Writes:
         return self.feature_level.agreed_level(self._host.timers.now_ms, self._replica.machine)
 
     def _propose(self, batch: Batch) -> None:
-        replica, disk, limits = self._replica, self._host.disk, self._host.limits
+        replica, fullness, limits = self._replica, self._fullness, self._host.limits
         requests = tuple([pending.request for pending in batch])
-        # On a full disk, compact all history, because it keeps deleted data on disk.
-        compact = self.compaction.revision if disk.has_space else replica.machine.revision
         number = self.proposals.on_proposed(batch)
         renewed = self.renewals.for_entry(number, replica.clock.unlogged_ms, self.lease_grace.ms)
         changes_members = any(pending.changes_members for pending in batch)
@@ -183,7 +206,7 @@ class Writes:
         payload = Payload(
             self._agreed_level(),
             replica.clock.take(number),
-            compact,
+            self.compaction.revision,
             requests,
             limits.value_bytes_max,
             bool(limits.quota_bytes) and self._exceeds_quota(batch),
@@ -193,10 +216,11 @@ class Writes:
             operations=self._internal,
             peer_flags=self._host.system.peer_flags() if changes_members else (),
             first_id=int(self._host.wall_clock() * 1e6) if is_new else 0,
+            full=fullness.code,
         )
         if self._internal:
             self._internal, self._internal_proposal = (), number
-        fits_reserve = not disk.has_space and all(map(disk.accepts, requests))
+        fits_reserve = fullness.is_disk_full and all(map(fullness.accepts, requests))
         self._host.outbox.to_raft.append(
             Propose(replica.id, number, encode_payload(payload), fits_reserve, changes_members)
         )
@@ -208,7 +232,10 @@ class Writes:
         """
         added_bytes = sum(pending.size for pending in batch if _adds_data(pending.request))
         total_bytes = self._replica.state.data_bytes + added_bytes
-        return added_bytes > 0 and total_bytes > self._host.limits.quota_bytes
+        is_over = added_bytes > 0 and total_bytes > self._host.limits.quota_bytes
+        if is_over and not self._replica.machine.catalog.is_out_of_space:
+            self._refused_bytes = added_bytes
+        return is_over
 
     def _respond(self, batch: Batch, responses: list[Response]) -> None:
         replies = self._host.outbox.replies

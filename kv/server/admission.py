@@ -30,6 +30,7 @@ from ..commands.spans import region_error
 from ..commands.two_phase import Prepare
 from ..commands.validate import SizeLimits, UnknownOperation, Validator
 from ..commands.watch import Changes
+from ..commands.when_full import may_run_when_full
 from ..region.host import Limits, Outbox, SystemReplica
 from ..region.proposals import OPERATION_COST, Pending
 from ..region.region import Region
@@ -374,15 +375,13 @@ class Admission:
         shard, catalog = replica.machine.shard, self.system.machine.catalog
         if shard is None or not self._may_serve(replica, user):
             return 0, ErrorCode.OVERLOADED
-        guard, space = self.system.machine.auth.guard(user), catalog.regions.spaces.get(shard.space)
-        quota_error = ErrorCode.SPACE_QUOTA_EXCEEDED if space and space.is_full else None
-        quota_error = ErrorCode.QUOTA_EXCEEDED if catalog.is_out_of_space else quota_error
+        guard, quota_error = self.system.machine.auth.guard(user), catalog.quota_error(shard.space)
         for index, operation in enumerate(operations):
             if code := region_error(operation, shard):
                 return index, code
             if guard is not None and not guard.allows_command(decode(operation)):
                 return index, ErrorCode.PERMISSION_DENIED
-            if quota_error and any(spec.adds_data for spec in specs_in(operation)):
+            if quota_error and not may_run_when_full(operation):
                 return index, quota_error
         return None
 

@@ -74,15 +74,17 @@ class FlushPolicy:
 
     def tick(self, now_s: float) -> None:
         """Update the disk status and start the flushes that are due."""
-        regions = list(filter(_may_need_flush, self._unflushed.values()))
+        was_full = self._disk.full_states
+        regions = [r for r in self._unflushed.values() if _may_need_flush(r) or r.id in was_full]
         self._unflushed = {region.id: region for region in regions}
-        has_space = not self._failed and all(region.state.has_space() for region in regions)
-        self._disk.on_state_status(has_space=has_space)
-        age_s_max = self._limits.age_s_max
-        if not has_space:
-            age_s_max = min(FULL_DISK_INTERVAL_S, age_s_max)
+        full = self._failed | {region.id for region in regions if not region.state.has_space()}
+        self._disk.on_state_status(full)
         largest = self._largest_if_over_budget()
         for region in regions:
+            region.fullness.update()
+            has_space, age_s_max = region.id not in full, self._limits.age_s_max
+            if region.fullness.is_reclaiming:
+                age_s_max = min(FULL_DISK_INTERVAL_S, age_s_max)
             is_old = now_s - self._flushed_at_s.get(region.id, self._started_s) >= age_s_max
             is_disk_tight = has_space and not region.state.has_space(DISK_SHARERS)
             has_garbage = region.state.has_garbage and region.id not in self._failed

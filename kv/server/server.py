@@ -219,7 +219,11 @@ class Server:
         region.writes.proposals.delay.on_request(client)
         self._pending[region.id] = None
         if isinstance(request, WriteRequest):
-            is_admitted = self._admission.admit_write(region, client, request, size)
+            try:
+                is_admitted = self._admission.admit_write(region, client, request, size)
+            except self._damage_errors as error:  # a full region looks up the keys of a large write
+                self._on_damage(region, error)
+                return
             self.admitted_writes += is_admitted
         elif isinstance(request, (ReadRequest, OpenWatch)):
             is_admitted = self._admission.admit_read(region, client, request, size)
@@ -259,8 +263,7 @@ class Server:
             if message[0] in self.regions:
                 self._outbox.to_state_writer.append(message)
         elif isinstance(message, DiskSpace):
-            self.disk.on_log_status(message)
-            self.system.request_turn()
+            self._on_disk_space(message)
         elif isinstance(message, (LogStatus, RaftView)):
             self._admin.on_raft(message)
         elif isinstance(message, (StoreReport, RegionNotices)):
@@ -270,6 +273,12 @@ class Server:
         elif not isinstance(message, StateChunk):  # a chunk can arrive late, after a repair
             self.placement.peers.is_report_due |= isinstance(message, RoleChanged)
             self._deliver(message)
+
+    def _on_disk_space(self, message: DiskSpace) -> None:
+        self.disk.on_log_status(message)
+        for region in self.regions.values():
+            region.fullness.update()
+        self.system.request_turn()
 
     def _deliver(self, message: Any) -> None:  # noqa: ANN401 - any message for a `Region`
         region = self.regions.get(message[0])  # every message starts with its region

@@ -60,6 +60,7 @@ from ..commands.two_phase import GetFinished
 from ..commands.watch import Changes
 from . import index
 from .hash import SCRUB_INTERVAL_MS, HashChain
+from .headroom import Headroom
 from .keyspace import Keyspaces
 from .leases import LeaseTable, encode_lease
 from .pinned import PinnedKeys
@@ -122,6 +123,7 @@ class LeaderSettings(Struct, frozen=True):
     quotas: Quotas = NO_QUOTAS
     voters: Voters = ()
     peer_flags: PeerFlags = ()
+    full: int = 0
 
 
 class StateMachine:
@@ -176,6 +178,7 @@ class StateMachine:
         self.deadlines = index.DeadlineBounds()
         self.sessions = Sessions(session_idle_ms)
         self.transactions = Transactions()
+        self.headroom = Headroom()
         self.pinned = PinnedKeys()
         self.hashes = HashChain(scrub_interval_ms, self.applied_index)
         self.operations_executed = 0
@@ -222,6 +225,7 @@ class StateMachine:
         self.leases = LeaseTable(self.keyspaces[INDEX_DATABASE], meta.leases)
         self.deadlines = index.DeadlineBounds(meta.earliest_deadline_ms)
         self.transactions = Transactions(meta.transactions)
+        self.headroom = Headroom(meta.headroom)
         self.sessions = Sessions.load(meta.sessions, session_idle_ms)
         self.hashes = HashChain(
             scrub_interval_ms, self.applied_index, meta.state_hash, meta.scrub_position
@@ -254,6 +258,7 @@ class StateMachine:
                 backups=backups,
                 outages=outages,
                 transactions=self.transactions.dump(),
+                headroom=self.headroom.dump(),
             )
         )
 
@@ -316,10 +321,9 @@ class StateMachine:
                 timeout_ms = remaining_ms if timeout_ms is None else min(timeout_ms, remaining_ms)
         return timeout_ms
 
-    @property
-    def has_history(self) -> bool:
-        """Whether the store has old revisions that a compaction could discard."""
-        return self.revision > max(self._history_start, INITIAL_REVISION)
+    def has_history_before(self, revision: int) -> bool:
+        """Return whether a compaction at `revision` would discard anything."""
+        return revision > max(self._history_start, INITIAL_REVISION)
 
     def oldest_retained(self, space: Space) -> int:
         """Return the oldest revision at which storage still has a keyspace's state.
@@ -442,7 +446,11 @@ class StateMachine:
             ]
         self.feature_level = max(self.feature_level, payload.feature_level)
         self.settings = LeaderSettings(
-            payload.value_bytes_max, payload.quotas, payload.voters, payload.peer_flags
+            payload.value_bytes_max,
+            payload.quotas,
+            payload.voters,
+            payload.peer_flags,
+            payload.full,
         )
         yield from self.advance_clock(payload.elapsed_ms, payload.lease_grace_ms, payload.renewed)
         self._apply_flags(payload)
@@ -691,19 +699,15 @@ class StateMachine:
 
         Return the code and the value of its `Result`, and the work done, roughly in keys visited.
         """
-        txn = WriteTxn(
-            self,
-            self.auth.guard(request.user),
-            self.sessions.clock_ms,
-            request.user,
-            request.session,
-        )
+        user, settings = request.user, self.settings
+        guard, now_ms = self.auth.guard(user), self.sessions.clock_ms
+        txn = WriteTxn(self, guard, now_ms, user, request.session, operation)
         try:
             value = decode(operation).apply(txn)
             if hasattr(value, "__next__"):
                 value = yield from value
-            if space_bytes_max := self.settings.quotas.bytes_per_space:
-                txn.check_space_quota(space_bytes_max)
+            if settings.quotas.bytes_per_space or settings.full or self.catalog.alarms:
+                txn.check_growth()
         except Rejected as rejected:
             yield from txn.rollback()
             if type(request) is AuditedWrite or rejected.code == ErrorCode.PERMISSION_DENIED:
@@ -744,7 +748,7 @@ class StateMachine:
         Such puts need no transaction, and those of all sessions are stored together. `_store_puts`
         must run before anything reads the keys, and therefore before the entry pauses.
         """
-        if self.catalog.alarms or self.settings.quotas.bytes_per_space:
+        if self.catalog.alarms or self.settings.quotas.bytes_per_space or self.settings.full:
             return 0
         if self.catalog.backups.is_importing:
             return 0

@@ -68,6 +68,13 @@ class Catalog(NamedTuple):
         """Whether a NOSPACE alarm is active."""
         return any(alarm.kind == NOSPACE for alarm in self.alarms)
 
+    def quota_error(self, sharded_space: bytes) -> ErrorCode | None:
+        """Return the error that says which quota a sharded space has reached, if any."""
+        if self.is_out_of_space:
+            return ErrorCode.QUOTA_EXCEEDED
+        space = self.regions.spaces.get(sharded_space)
+        return ErrorCode.SPACE_QUOTA_EXCEEDED if space and space.is_full else None
+
     def reserved_servers(self, now_ms: int) -> set[int]:
         """Return the servers that are about to be restarted or wiped."""
         return {server for server, until_ms in self.outages.items() if until_ms > now_ms}

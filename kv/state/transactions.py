@@ -246,6 +246,7 @@ class Transactions:
         txn.lift_limits()
         try:
             result = yield from execute(decode(lock.writes), txn)
+            txn.check_growth()
         finally:  # only now, because reads are served while a long part is being applied
             del self.locks[command.transaction]
         return result, txn.revision + (Revisions.KEYS in txn.written.values())
@@ -431,11 +432,11 @@ def _evaluate(part: Transaction, txn: WriteTxn) -> Sliced[tuple[int, ...]]:
 
 def _rehearse(writes: Transaction, txn: WriteTxn) -> Sliced[tuple[int, int] | None]:
     """Run commands and undo them. Return the error with which they were rejected, if any."""
-    trial, rejection = WriteTxn(txn.machine, txn.guard, txn.now_ms, txn.user), None
+    trial = WriteTxn(txn.machine, txn.guard, txn.now_ms, txn.user, txn.session, txn.operation)
+    rejection = None
     try:
         yield from writes.apply(trial)
-        if space_bytes_max := txn.machine.settings.quotas.bytes_per_space:
-            trial.check_space_quota(space_bytes_max)
+        trial.check_growth()
     except Rejected as rejected:
         rejection = rejected.code, rejected.limit
     yield from trial.rollback()

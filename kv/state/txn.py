@@ -14,6 +14,7 @@ from msgspec import msgpack
 from msgspec.structs import replace
 
 from ...messages.access import OPERATOR, READ, USERS, WRITE
+from ...messages.client import Operation
 from ...messages.errors import ErrorCode
 from ...messages.history import (
     EXPIRY,
@@ -30,17 +31,21 @@ from ...messages.history import (
 from ...messages.meta import DEFAULT_SPACE, INDEX_DATABASE, Alarm, BackupRecord, Space, expiry_key
 from ...messages.regions import RegionCatalog, ShardedSpace
 from ..auth import Guard
+from ..commands import encode
 from ..commands.command import (
     HISTORY_STEPS,
     STEP_BYTES,
     Attachment,
     Command,
+    Noop,
     Rejected,
     Sliced,
     complete,
 )
 from ..commands.compact import REVISION_MAX
+from ..commands.when_full import deletes_keys, may_run_when_full
 from . import index
+from .headroom import BRIEF_TTL_MS, Loan
 from .imports import Importer, hash_import
 from .keyspace import Keyspace
 from .leases import LEASE_BYTES, Lease, encode_lease
@@ -63,6 +68,7 @@ LAG_REVISIONS_MAX = 10**8
 The revisions of a region never jump, so it would wait forever and miss every change.
 """
 
+_NOOP = encode(Noop())
 _KEYS, _USERS = Revisions.KEYS, Revisions.USERS  # looking up an enum member would slow down a put
 
 
@@ -292,6 +298,10 @@ class WriteTxn(ReadView):
     Attributes:
         written: Maps each changed keyspace to its revision counter. Keys, users and indexes each
             have their own counter.
+        leased: The index rows of the leases and leased keys that were written, with the size of
+            each, or None if it was deleted.
+        operation: The whole write, which decides whether it may use the headroom.
+        session: Whose share of the headroom it uses.
     """
 
     # Most writes change only one key, so the rarely used attributes have class-level defaults.
@@ -300,6 +310,8 @@ class WriteTxn(ReadView):
     appended: tuple[tuple[Keyspace, bytes], ...] = ()
     _deferred: tuple[Callable[[], None], ...] = ()
     _leases: "LeaseWriter | None" = None
+    _loans: Mapping[bytes, Loan] = {}
+    _may_run_when_full: bool | None = None
 
     def __init__(
         self,
@@ -308,10 +320,13 @@ class WriteTxn(ReadView):
         now_ms: int,
         user: bytes | None = None,
         session: int = 0,
+        operation: Operation = _NOOP,
     ) -> None:
         super().__init__(machine, guard, now_ms)
         self.user = user
         self.session = session
+        self.operation = operation
+        self.leased: dict[bytes, int | None] = {}
         self.written: dict[Keyspace, Revisions] = {}
 
     def keys(self, space: bytes | None) -> "SpaceWriter":
@@ -345,6 +360,8 @@ class WriteTxn(ReadView):
         self.written[keyspace] = Revisions.INDEX
         if value is None:
             keyspace.delete(revision, key)
+            if key in self.leased or key in self.machine.headroom.loans:
+                self.leased[key] = None
         else:
             keyspace.put(revision, key, value)
 
@@ -368,6 +385,8 @@ class WriteTxn(ReadView):
     def commit(self) -> None:
         """Make the transaction's changes visible, and run the callbacks registered with `defer`."""
         self.machine.publish(self.written.values(), self.catalog)
+        if self._loans or (self.leased and self.machine.headroom.loans):
+            self.machine.headroom.update(self.leased, self._loans)
         for effect in self._deferred:
             effect()
 
@@ -384,17 +403,67 @@ class WriteTxn(ReadView):
         self.has_limits = False
 
     def check_quota(self) -> None:
-        """Reject the operation if a NOSPACE alarm is active."""
-        if self.catalog.is_out_of_space:
-            raise Rejected(ErrorCode.QUOTA_EXCEEDED)
+        """Before adding data, reject the operation if the store is full and it may not run then."""
+        if (code := self._full_code) and not self._may_borrow():
+            raise Rejected(code)
 
-    def check_space_quota(self, bytes_max: int) -> None:
-        """Reject this transaction if its writes have grown a keyspace beyond `bytes_max` bytes."""
-        dropped = [self.machine.keyspaces[database] for database in self.dropped_databases]
-        for keyspace, counter in self.written.items():
-            is_over = self.has_limits and counter is _KEYS and keyspace.live_bytes > bytes_max
-            if is_over and keyspace not in dropped and keyspace.growth_in(self.revision + 1) > 0:
-                raise Rejected(ErrorCode.SPACE_QUOTA_EXCEEDED, bytes_max)
+    def on_granted(self) -> None:
+        """Note a lease of the kind that may use the headroom."""
+        if not self.machine.headroom.is_used and self._may_borrow():
+            self.defer(self.machine.headroom.on_used)
+
+    def check_growth(self) -> None:
+        """After the last change, borrow for what has grown where there is no space, or reject."""
+        if not self.written:
+            return
+        quota, code = self.machine.settings.quotas.bytes_per_space, self._full_code
+        growth: dict[int, int] = {}
+        self._loans = {}
+        for space in self.catalog.spaces.values():
+            keyspace = self.machine.keyspaces[space.database]
+            if self.written.get(keyspace) is _KEYS:
+                growth[space.id] = keyspace.growth_in(self.revision + 1)
+                if 0 < quota < keyspace.live_bytes:
+                    self._borrow(growth[space.id], space.id, ErrorCode.SPACE_QUOTA_EXCEEDED, quota)
+        if code:
+            self._borrow(sum(growth.values()), None, code)
+            if self._may_run_when_full and self.catalog.is_out_of_space:
+                self.defer(self.machine.headroom.on_used)
+
+    @property
+    def _full_code(self) -> ErrorCode | None:
+        if self.catalog.is_out_of_space:
+            return ErrorCode.QUOTA_EXCEEDED
+        return ErrorCode(code) if (code := self.machine.settings.full) else None
+
+    def _may_borrow(self) -> bool:
+        if self._may_run_when_full is None:
+            self._may_run_when_full = may_run_when_full(self.operation)
+        return self._may_run_when_full
+
+    def _borrow(self, growth: int, space: int | None, code: ErrorCode, limit: int = 0) -> None:
+        """Cover the growth of one space, or of the whole store, with loans for the leased keys."""
+        headroom, loans, lent = self.machine.headroom, dict(self._loans), 0
+        keys: dict[bytes, Loan] = {}
+        for row, size in self.leased.items():
+            is_key = not row.startswith(index.LEASES[0])
+            if space is None or (is_key and index.attachment_in(row)[0] == space):
+                if is_key and row in headroom.loans:  # borrowed bytes pay for nothing else
+                    growth += headroom.loans[row].size
+                if size is not None:
+                    loan = Loan(size, index.number_in(row), self.session, self.user)
+                    (keys if is_key else loans)[row] = loan
+                    lent += size * is_key
+        self._loans = loans | keys if growth > 0 else loans
+        if not self.has_limits or (growth <= 0 and not self._loans):
+            return
+        states = [self.lease(loan.lease) for loan in self._loans.values()]
+        is_brief = deletes_keys(self.operation) or all(
+            state and state.ttl_ms <= BRIEF_TTL_MS for state in states
+        )
+        fits = growth <= lent and headroom.allows(self.leased, self._loans, is_brief=is_brief)
+        if not (fits and self._may_borrow()):
+            raise Rejected(code, limit)
 
     def _index_position(self) -> Position:
         return LATEST
@@ -546,12 +615,14 @@ class SpaceWriter(SpaceReader):
 
     def put(self, key: bytes, value: bytes, expiry: int = 0, pin: int = 0) -> None:
         txn = self._txn
-        if self._guard is not None or txn.catalog.alarms:
+        if self._guard is not None or txn.catalog.alarms or txn.machine.settings.full:
             self._check_may_add_data(key)
         if len(value) > self._space.value_bytes_max:
             raise Rejected(ErrorCode.TOO_LARGE, self._space.value_bytes_max)
         old_expiry = self._keyspace.put(self.revision + 1, key, value, expiry)
         self._on_written()
+        if expiry > 0:
+            txn.leased[expiry_key(expiry, self._space.id, key)] = len(key) + len(value)
         if pin and expiry > 0 and txn.machine.shard is not None:
             self._reindex(key, old_expiry, expiry, msgpack.encode(pin))
             txn.defer(partial(txn.machine.pinned.on_attached, (expiry, pin)))
@@ -610,7 +681,7 @@ class SpaceWriter(SpaceReader):
         An expiry is a lease ID if positive, a negated deadline if negative, and 0 for neither.
         """
         txn = self._txn
-        if old_expiry:
+        if old_expiry and old_expiry != expiry:
             txn.write_index(expiry_key(old_expiry, self._space.id, key), None)
         if expiry:
             txn.write_index(expiry_key(expiry, self._space.id, key), row)
@@ -660,6 +731,7 @@ class LeaseWriter:
         self._gained += 1
         lease = lease or self._allocate()
         self._store(lease, Lease(max(1, ttl_ms), txn.now_ms, txn.user))
+        txn.on_granted()
         return lease
 
     def restore(self, lease: int, ttl_ms: int) -> None:
@@ -777,8 +849,9 @@ class LeaseWriter:
         return self._last_id
 
     def _store(self, lease: int, state: Lease) -> None:
-        self.changes[lease] = state
-        self._txn.write_index(index.lease_key(lease), encode_lease(state))
+        self.changes[lease], key, row = state, index.lease_key(lease), encode_lease(state)
+        self._txn.write_index(key, row)
+        self._txn.leased[key] = len(row)
 
     def _check_share(self, size: int, owner: bytes | None) -> None:
         if self._txn.user != OPERATOR and not self._txn.machine.leases.shares.allows(owner, size):
@@ -897,4 +970,6 @@ class AdminWriter:
     def set_alarm(self, alarm: Alarm, *, active: bool) -> bool:
         catalog = self._txn.catalog
         self._txn.update_catalog(catalog.with_alarm(alarm, active=active))
+        if not self._txn.catalog.is_out_of_space:
+            self._txn.defer(self._machine.headroom.on_disarmed)
         return (alarm in catalog.alarms) != active

@@ -161,7 +161,7 @@ class ClientCalls:
         call.executed = result
         self._latest[call.clerk] = call.number
         before = self.model.state  # the default space; only it is checked for linearizability
-        expected = self.model.do(operation)
+        expected = self.model.do(operation, result)
         assert result == expected, f"result: expected {expected}, got {result}: {call}"
         self._stats["writes rejected by an alarm"] += result.code == ErrorCode.QUOTA_EXCEEDED
         self._stats["writes rejected by a quota"] += result.code in QUOTA_CODES

@@ -12,6 +12,7 @@ from typing import Any, Self
 from ...kv.commands import decode
 from ...kv.commands.command import Attachment, Rejected, Sliced, complete, execute
 from ...kv.commands.compact import REVISION_MAX
+from ...kv.commands.when_full import may_run_when_full
 from ...kv.state.machine import EXPIRED_KEYS_MAX
 from ...kv.state.members import MemberEditor
 from ...kv.state.regions import CatalogEditor
@@ -82,6 +83,8 @@ class Model:
         self.wall_clock: Callable[[], float] = float
         self.value_bytes_max = VALUE_BYTES_LIMIT
         self.quotas = NO_QUOTAS
+        self.full = 0  # as in the current log entry
+        self._may_borrow = False
         self.membership = Membership()
         self.voters: Voters = ()
         self.peer_flags: PeerFlags = ()
@@ -103,14 +106,19 @@ class Model:
         """Execute a read and return its result."""
         return complete(execute(decode(operation), self))
 
-    def do(self, operation: Operation) -> Result:
-        """Execute a write and return its result. A rejected write is rolled back."""
+    def do(self, operation: Operation, actual: Result | None = None) -> Result:
+        """Execute a write and return its result. A rejected write is rolled back.
+
+        The model keeps no record of the headroom. If a write needs some, the store's `actual`
+        result says whether it got any.
+        """
+        self._may_borrow = may_run_when_full(operation)
         before, self.contents = self.contents, self.contents.copy()
         self.steps = 0
         self.write = write = _Write()
         try:
             value = complete(execute(decode(operation), self))
-            self._check_space_quota(before)
+            self._check_growth(before, actual.code if actual else ErrorCode.OK)
         except Rejected as rejected:
             self.contents = before
             return Result(self.revision, rejected.code, rejected.limit)
@@ -170,11 +178,30 @@ class Model:
         entries = [entry for space_id in self.contents.states for entry in self._expiries(space_id)]
         return sorted([*self.contents.orphans, *entries], key=lambda e: (abs(e[0]), *e[1:]))
 
-    def _check_space_quota(self, before: Contents) -> None:
-        quota = self.quotas.bytes_per_space
-        for space_id, state in self.contents.states.items() if quota else ():
-            if _size(state) > max(quota, _size(before.states.get(space_id, {}))):
-                raise Rejected(ErrorCode.SPACE_QUOTA_EXCEEDED, quota)
+    def _check_growth(self, before: Contents, actual: int) -> None:
+        quota, contents = self.quotas.bytes_per_space, self.contents
+        changed = {space for space, _, _ in contents.changes if space in contents.states}
+        groups = [
+            ({space}, ErrorCode.SPACE_QUOTA_EXCEEDED, quota)
+            for space in sorted(changed)
+            if 0 < quota < _size(contents.states[space])
+        ]
+        if self._full_code and (changed or self._may_borrow):
+            groups.append((changed, self._full_code, 0))
+        for spaces, code, limit in groups:
+            new = [contents.states[space] for space in spaces]
+            growth = sum(map(_size, new)) - sum(_size(before.states.get(s, {})) for s in spaces)
+            leased = sum(_size({k: r for k, r in state.items() if r.lease}) for state in new)
+            if growth > leased * self._may_borrow and actual in (code, ErrorCode.OK):
+                raise Rejected(code, limit)
+            if actual == code and (contents.leases or before.leases or self.pins):
+                raise Rejected(code, limit)
+
+    @property
+    def _full_code(self) -> ErrorCode | None:
+        if any(alarm.kind == NOSPACE for alarm in self.alarms):
+            return ErrorCode.QUOTA_EXCEEDED
+        return ErrorCode(self.full) if self.full else None
 
     def _expire_keys(self, limit: int) -> None:
         for entry in [each for each in self.expiries() if -self.clock_ms < each[0] < 0][:limit]:
@@ -254,9 +281,9 @@ class Model:
         return self
 
     def check_quota(self) -> None:
-        """Reject the current write if a NOSPACE alarm is active."""
-        if any(alarm.kind == NOSPACE for alarm in self.alarms):
-            raise Rejected(ErrorCode.QUOTA_EXCEEDED)
+        """Reject the current write if the store is full, and the write may not run then."""
+        if (code := self._full_code) and not self._may_borrow:
+            raise Rejected(code)
 
     # Leases
 

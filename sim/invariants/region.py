@@ -173,7 +173,7 @@ class ReferenceMachine(StateMachine):
             )
             model.discard_history(payload.compact)
             model.value_bytes_max = payload.value_bytes_max
-            model.quotas, model.voters = payload.quotas, payload.voters
+            model.quotas, model.voters, model.full = payload.quotas, payload.voters, payload.full
             model.membership, model.peer_flags = self.membership, payload.peer_flags
         members = self.catalog.members
         responses = super().apply(log_index, entry)

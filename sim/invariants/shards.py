@@ -138,6 +138,7 @@ class ShardInvariants(GroupInvariants):
             payload, revision = decode_payload(entry.payload, level), self.model.revision
             self.model.advance_clock(payload.elapsed_ms)
             self.model.discard_history(payload.compact)
+            self.model.full = payload.full
             self._stats["keys expired by TTL"] += self.model.revision - revision
 
     def on_executed(
@@ -151,7 +152,7 @@ class ShardInvariants(GroupInvariants):
             return
         execution = Execution(self._own_part(operation), result, self.model)
         self._system.calls.on_executed(session, sequence, execution)
-        expected = self.model.do(operation)
+        expected = self.model.do(operation, result)
         assert result == expected, f"result: expected {expected}, got {result}: {operation}"
 
     def after_entry(self, machine: StateMachine) -> None:

@@ -175,7 +175,9 @@ class TransactionInvariants:
 
     def _apply(self, region: int, transaction: int, part: Transaction) -> None:
         model, commit = self._model(region), self._commits[transaction]
+        full, model.full = model.full, 0  # the part may have been prepared before
         model.do(_writes_of(part))
+        model.full = full
         for key in self._keys_of(part):
             states = model.contents.states[SHARD_SPACE_ID], commit.state
             actual, expected = (state[key].value if key in state else None for state in states)

@@ -139,6 +139,10 @@ class SimulatedReserve:
         """Return whether the disk has free space besides that reserved for emergencies."""
         return self._disk.has_space
 
+    def has_spare_space(self, _unused: int) -> bool:
+        """Return True, so that `has_space` alone decides how much of the log is kept."""
+        return True
+
     def has_space_for_deletions(self, _unused: int) -> bool:
         """Return whether the simulated disk has space to log commands that delete data."""
         return not self._disk.is_full

@@ -13,6 +13,7 @@ from .version import (
     KEY,
     POSITION,
     PREVIOUS,
+    VALUE,
     Version,
 )
 
@@ -122,10 +123,12 @@ class Memtable:
     def pop(self) -> Version:
         """Undo the latest write: remove its key version from the memtable, and return it.
 
-        The memtable's size estimate, `data_bytes`, is not reduced.
+        The memtable's size estimate, `data_bytes`, still counts an appended suffix.
         """
         version = self.versions.pop()
         key, previous = version[KEY], self.at(version[PREVIOUS])
+        if type(value := version[VALUE]) is bytes:
+            self.data_bytes -= len(key) + len(value)
         if previous is None:
             del self.newest[key]
         else:

@@ -35,6 +35,7 @@ from kvorum.messages.peer import (
     AppendEntriesReply,
     CommitNotice,
     Entry,
+    FullDisk,
     Heartbeat,
     HeartbeatReply,
     InstallSnapshot,
@@ -102,6 +103,7 @@ GOLDEN: list[tuple[PeerMessage, str]] = [
     (RegionNotices(0, 1, 2, b"a"), "9519000102 c40161"),
     (Ping(0, 1, 2, True, 3, 4, 5), "981a000102 c3 030405"),
     (CommitNotice(0, 1, 2, 3, 4, Membership((1,))), "971b0001020304 95910190909090"),
+    (FullDisk(0, 1, 2), "941c000102"),
 ]
 MESSAGES = [message for message, _ in GOLDEN]
 

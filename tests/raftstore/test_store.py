@@ -23,6 +23,7 @@ from kvorum.messages.peer import (
     SYSTEM_REGION,
     AppendEntries,
     Entry,
+    FullDisk,
     HardState,
     Heartbeat,
     Membership,
@@ -195,6 +196,15 @@ def test_a_full_disk_refuses_proposals_until_there_is_space(leader, region):
         ProposalRefused(region, 7, ErrorCode.DISK_FULL),
         Proposed(region, 8, 1, 2),
     ]
+
+
+@pytest.mark.parametrize("region", REGIONS)
+def test_full_followers_matter_once_the_others_are_no_quorum(region):
+    store, (first, second) = new_store(), (FullDisk(region, each, 1) for each in (2, 3))
+    store.turn()
+    for report, is_passed_on in (first, False), (first, False), (second, True):
+        store.on_remote([report])
+        assert (report in store.turn().to_server) is is_passed_on
 
 
 def test_a_full_disk_accepts_proposals_that_free_space_while_the_reserve_lasts(leader):

@@ -2,11 +2,15 @@
 
 from collections.abc import Iterator, Sequence
 from operator import eq, gt, lt, ne
-from typing import Any, Literal, NamedTuple
+from typing import Any, Literal, NamedTuple, TypeVar
 
 from msgspec import Struct
 
 from ....client import Compare, Request, TxnResult, op
+from ....kv.commands.command import Command
+from ....kv.commands.leases import Grant
+from ....kv.commands.put import NO_HEADROOM, Put, PutWithOptions
+from ....kv.commands.transaction import Transaction
 from ....kv.commands.validate import NESTING_MAX
 from ....messages.client import KEY_BYTES_LIMIT
 from ..calls import CallFailed, StatusCode
@@ -14,6 +18,8 @@ from ..protobuf import etcdserverpb_pb2 as pb
 from ..services import errors
 from ..services.errors import failed
 from . import ranges
+
+T = TypeVar("T")
 
 FIRST_PAGE_KEYS = 100
 """The most keys of one range that are read inside a transaction. The rest are read after it.
@@ -92,7 +98,28 @@ def translate(txn: pb.TxnRequest, ops_max: int) -> Txn:
     for branch in (translated.success, translated.failure):
         if len(branch) > 1 or (branch and branch[0].kind == "txn"):
             _write_set(branch)
+    if any(each.kind == "delete_range" for each in translated.leaves()):
+        return translated._replace(request=without_headroom(translated.request))
     return translated
+
+
+def without_headroom(request: Request[T]) -> Request[T]:
+    """Make a full store refuse a request's puts and lease grants, as etcd does.
+
+    It refuses a put without a lease anyway, unless its transaction also deletes keys.
+    """
+    return request._replace(command=_without_headroom(request.command), recode=None)
+
+
+def _without_headroom(command: Command) -> Command:
+    if type(command) is Transaction:
+        branches = command.then, command.otherwise
+        return Transaction(command.compares, *(tuple(map(_without_headroom, b)) for b in branches))
+    if type(command) is Put:
+        return PutWithOptions(command.key, command.value, 0, 0, NO_HEADROOM, command.space)
+    if type(command) is PutWithOptions or type(command) is Grant:
+        return command._replace(options=command.options | NO_HEADROOM)
+    return command
 
 
 def validate_put(request: pb.PutRequest) -> None:
@@ -109,7 +136,7 @@ def validate_put(request: pb.PutRequest) -> None:
 
 def translate_put(request: pb.PutRequest) -> Request[int]:
     """Translate a validated put, ignoring `prev_kv`."""
-    return op.put(
+    put = op.put(
         request.key,
         op.UNSET if request.ignore_value else request.value,
         lease=request.lease,
@@ -117,6 +144,7 @@ def translate_put(request: pb.PutRequest) -> Request[int]:
         keep_value=request.ignore_value,
         must_exist=request.ignore_lease,
     )
+    return put if type(put.command) is Put else without_headroom(put)
 
 
 def translate_delete(request: pb.DeleteRangeRequest) -> list[Request[Any]]:

@@ -7,6 +7,7 @@ from collections.abc import AsyncGenerator, AsyncIterator, Callable
 from ....client import AsyncClerk, KvorumError, PermissionDenied, op
 from ..calls import CallFailed, Context, StatusCode
 from ..composite import Composite
+from ..kv.txn import without_headroom
 from ..protobuf import etcdserverpb_pb2 as pb
 from ..wakeup import Wakeup
 from .callers import Callers
@@ -142,7 +143,7 @@ class LeaseService:
             raise failed(LEASE_TTL_TOO_LARGE)
         if request.ID < 0:
             raise CallFailed(StatusCode.INVALID_ARGUMENT, "a lease ID must not be negative")
-        grant = op.grant(ttl, lease=request.ID)
+        grant = without_headroom(op.grant(ttl, lease=request.ID))
         revision, lease = await self._callers.clerk.call(op.with_revision(grant))
         if not lease:
             raise failed(LEASE_EXISTS)

@@ -231,11 +231,20 @@ def test_alarm_takes_effect_at_once_for_all_clients_and_does_not_use_spaces():
 
     async def scenario(gateway: Gateway) -> None:
         await gateway.clerk.create_space("etcd-alarm-history")
+        await gateway.clerk.put("old", "a longer value")
+        lease = await gateway.clerk.grant(600)
         await gateway.call(alarm(pb.AlarmRequest.ACTIVATE))
 
         active = (await gateway.call(pb.AlarmRequest())).alarms
         assert list(active) == [pb.AlarmMember(memberID=member, alarm=pb.NOSPACE)]
-        assert await gateway.error(put) == "mvcc: database space exceeded"
+        delete = pb.RequestOp(request_delete_range=pb.DeleteRangeRequest(key=b"old"))
+        for request in (
+            put,
+            pb.PutRequest(key=b"k", lease=lease),
+            pb.TxnRequest(success=[delete, pb.RequestOp(request_put=put)]),
+            pb.LeaseGrantRequest(TTL=10),
+        ):
+            assert await gateway.error(request) == "mvcc: database space exceeded"
         assert len(await gateway.clerk.admin.alarms()) == 1
         assert [space.name for space in await gateway.clerk.spaces()] == ["etcd-alarm-history"]
 

@@ -44,7 +44,7 @@ GOLDEN = [
     (op.compact(7), (5, 7, None)),
     (op.create_space("s", history=7, value_bytes_max=8), (6, b"s", 7, 8)),
     (op.drop_space("s"), (7, b"s")),
-    (op.grant(8, lease=7), (8, 7, 8_000)),
+    (op.grant(8, lease=7), (8, 7, 8_000, 0)),
     (op.keep_alive(7, 8), (9, (7, 8))),
     (op.put("k", "v", lease=7, must_exist=True), (10, b"k", b"v", 7, 0, 4, None)),
     (op.put("k", ttl=8, keep_value=True), (10, b"k", b"", 0, 8_000, 1, None)),

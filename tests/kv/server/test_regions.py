@@ -7,7 +7,6 @@ from kvorum.kv.commands.alarms import SetAlarm
 from kvorum.kv.commands.command import Bound, Command, Key, Name, Signed, Value
 from kvorum.kv.commands.delete import Delete, DeleteRange
 from kvorum.kv.commands.get import Get
-from kvorum.kv.commands.leases import Grant
 from kvorum.kv.commands.put import Append, Put, PutWithOptions
 from kvorum.kv.commands.regions import Seal
 from kvorum.kv.commands.transaction import Transaction
@@ -275,7 +274,7 @@ def test_exceeding_the_quota_raises_an_alarm_that_blocks_new_data_until_disarmed
     assert run(node, large) == [ErrorCode.QUOTA_EXCEEDED]
 
     assert node.machine.catalog.alarms == (QUOTA_ALARM,)
-    assert run(node, small, Grant(0, 9), Delete(KEY)) == [*[ErrorCode.QUOTA_EXCEEDED] * 2, 0]
+    assert run(node, small, Delete(KEY)) == [ErrorCode.QUOTA_EXCEEDED, 0]
     assert run(node, SetAlarm(NOSPACE, Signed(0), 0)) == [ErrorCode.OK]
     assert node.durable.is_flushing, "deleted data counts against the quota until it is flushed"
     node.durable.flush()

@@ -23,6 +23,7 @@ from kvorum.kv.commands import encode as encode_operation
 from kvorum.kv.commands.command import Key, Value
 from kvorum.kv.commands.put import Append
 from kvorum.kv.region.applier import APPLIED_REPORT_BYTES
+from kvorum.kv.region.compaction import SCAN_IDLE_MS
 from kvorum.kv.region.proposals import BATCH_MS_MAX
 from kvorum.kv.region.region import ACTIVE_TIMER_MS
 from kvorum.kv.region.replica import (
@@ -200,6 +201,7 @@ def test_a_refused_proposal_passes_its_code_on_to_the_clients(node):
         node.now_ms += BATCH_MS_MAX
         node.send(bytes([number]), put(session, number))
 
+    node.server.on_raft(DiskSpace(has_space=False))
     for message, code in zip(node.log, codes, strict=True):
         node.server.on_raft(ProposalRefused(SYSTEM_REGION, message.number, code))
 
@@ -245,12 +247,15 @@ def test_a_full_disk_refuses_writes_and_serves_reads(node):
         (compact(1), True),
         (in_space("logs", delete("k")), True),
         (transaction([], [delete("k"), get_key("k")]), True),
-        (transaction([], [delete("k")], [put_key("k", "v")]), False),
+        (transaction([], [delete("k"), put_key("l", "v")]), True),
+        (transaction([], [put_key("l", "v", lease=7), grant(9)]), True),
+        (transaction([], [put_key("l", "v", lease=7)], [put_key("k", "v")]), False),
+        (put_key("k", "v", ttl=9), False),
         (in_space("logs", put_key("k", "v")), False),
         (create_space("logs"), False),
     ],
 )
-def test_a_full_disk_accepts_only_writes_that_free_space(node, request_, is_accepted):
+def test_a_full_disk_logs_only_writes_that_may_fit(node, request_, is_accepted):
     node.server.on_raft(DiskSpace(has_space=False))
     session = node.session()
     write = WriteRequest(session, 1, 1, (encode_operation(request_.command),))
@@ -262,21 +267,17 @@ def test_a_full_disk_accepts_only_writes_that_free_space(node, request_, is_acce
     assert refusals(node.send(b"other", write)) == [(ErrorCode.DISK_FULL, "one:1")]
 
 
-def test_a_full_disk_keeps_no_history(node):
+def test_a_full_disk_keeps_only_the_history_that_is_being_read(node):
     session = node.session()
     node.run(b"clerk", put(session, 1), put(session, 2))
-    node.server.disk.on_state_status(has_space=False)
-    node.now_ms = node.server.timers.due_ms
-    assert node.turn() == []
-    node.append()
-    node.commit()
-    assert node.machine.compacted == node.machine.revision == 3
+    node.server.on_raft(DiskSpace(has_space=False))
+    node.machine.on_unfinished_scan(2)
 
-    node.run(b"clerk", WriteRequest(session, 3, 3, (encode_operation(delete("k").command),)))
-    node.append()
-    node.commit()
-
-    assert node.machine.compacted == node.machine.revision == 4
+    for wait_ms, is_compacted in (SCAN_IDLE_MS - 2_000, False), (4_000, True):
+        advance(node, wait_ms)
+        node.append()
+        node.commit()
+        assert (node.machine.compacted == node.machine.revision == 3) is is_compacted
     assert node.log == []
 
 
@@ -512,10 +513,10 @@ def test_an_expired_lease_causes_one_entry(node):
     assert len(node.machine.leases) == 0
 
 
-def test_leases_do_not_expire_while_the_disk_is_full(node):
+def test_leases_do_not_expire_while_the_reserve_is_used_up(node):
     session = node.session()
     node.run(b"clerk", WriteRequest(session, 1, 1, (encode_operation(grant(10).command),)))
-    node.server.on_raft(DiskSpace(has_space=False))
+    node.server.on_raft(DiskSpace(has_space=False, has_space_for_deletions=False))
     advance(node, 60_000)
     node.server.on_raft(DiskSpace(has_space=True))
     advance(node, 9_000)
@@ -558,7 +559,7 @@ def test_only_a_leader_with_disk_space_logs_time(node):
     node.session()
     for change, undo in (
         (FOLLOWER, LEADER),
-        (DiskSpace(has_space=False), DiskSpace(has_space=True)),
+        (DiskSpace(has_space=False, has_space_for_deletions=False), DiskSpace(has_space=True)),
     ):
         node.server.on_raft(change)
         advance(node, SESSION_IDLE_MS)

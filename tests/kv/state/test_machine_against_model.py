@@ -135,7 +135,7 @@ def a_light_write(compacted: int) -> st.SearchStrategy[Operation]:
         | an_array(6, a_name, st.integers(0, 5), one_of(1, 9))
         | an_array(7, a_name)
         | an_array(14, st.integers(0, compacted + 12) | st.just(2**62 + 1))
-        | an_array(8, a_lease, a_time)
+        | an_array(8, a_lease, a_time, st.sampled_from((0, 8)))
         | an_array(11, a_node, a_value, a_value, a_value, st.integers(0, 1), st.just(0))
         | an_array(12, a_node, st.just(0))
         | an_array(13, a_lease)
@@ -232,12 +232,12 @@ class AgainstModel(RuleBasedStateMachine):
         first = self.sequence + 1
         self.sequence += len(operations)
         response = self.commit(SessionWrite(SESSION, first, first, operations))
-        expected = [self.model.do(operation) for operation in operations]
         assert isinstance(response, WriteResponse)
         ((last, revision, results),) = response.batches
         if not results:
             revisions = range(revision + 1 - len(operations), revision + 1)
             results = tuple([Result(each, ErrorCode.OK, None) for each in revisions])
+        expected = list(map(self.model.do, operations, results))
         assert (last, revision, list(results)) == (self.sequence, self.model.revision, expected)
         self.model.end_entry()
 

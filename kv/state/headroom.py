@@ -1,0 +1,101 @@
+"""What a full store still accepts, so that it can be emptied (decision 0094).
+
+A write may replace data that it deletes. Beyond that it can only *borrow*, for a lease or a key of
+a lease, and the loan ends with that lease or key. So the data of a full region never grows by more
+than `HEADROOM_BYTES`.
+"""
+
+from collections import Counter
+from collections.abc import Iterable, Mapping
+from typing import Any, NamedTuple
+
+from ...messages.access import OPERATOR
+
+HEADROOM_BYTES = 2 * 2**20
+
+LEASE_BYTES_MAX = 16_384
+"""How much one lease and its keys may borrow."""
+
+SESSION_SHARE = 16
+"""A session may hold this fraction of the headroom that is left, so there is always some left."""
+
+OVERHEAD_BYTES = 256
+"""What a loan costs in addition to the bytes of its key and value."""
+
+BRIEF_TTL_MS = 60_000
+"""Leases with a longer TTL get only half of the headroom, unless the write also deletes a key."""
+
+
+class Loan(NamedTuple):
+    """The headroom that one lease, or one key of a lease, has taken."""
+
+    size: int
+    lease: int
+    session: int
+    user: bytes | None
+
+    @property
+    def accounts(self) -> tuple[object, ...]:
+        """Everything that the loan counts against."""
+        return "all", ("lease", self.lease), ("session", self.session), ("user", self.user)
+
+
+class Headroom:
+    """The replicated record of a region's loans.
+
+    Attributes:
+        loans: The loans, by the key of the index row that lists the lease or attaches the key.
+        is_used: Whether, since the last NOSPACE alarm ended, a lease was granted that may use the
+            headroom, or a write was let past an alarm.
+    """
+
+    def __init__(self, dump: tuple[Any, ...] = ()) -> None:
+        self.is_used, loans = dump or (False, ())
+        self.loans: dict[bytes, Loan] = {}
+        self._owed = Counter[object]()
+        self.update((), {row: Loan(*fields) for row, fields in loans})
+
+    def dump(self) -> tuple[Any, ...]:
+        """Return the state as plain values, which the constructor accepts."""
+        return (self.is_used, tuple(self.loans.items())) if self.is_used or self.loans else ()
+
+    def on_used(self) -> None:
+        """Record that the region has clients that can use the headroom."""
+        self.is_used = True
+
+    def on_disarmed(self) -> None:
+        """Record that no NOSPACE alarm is active."""
+        self.is_used = False
+
+    def allows(self, ended: Iterable[bytes], new: Mapping[bytes, Loan], *, is_brief: bool) -> bool:
+        """Return whether a write may end the loans of the rows `ended`, and take `new` ones."""
+        added = _costs(new.values())
+        added.subtract(_costs(self.loans[row] for row in ended if row in self.loans))
+        left = HEADROOM_BYTES // (1 if is_brief else 2) - self._owed["all"] - added["all"]
+        for loan in new.values():
+            _, lease, session, user = loan.accounts
+            limits = {lease: LEASE_BYTES_MAX, session: left // SESSION_SHARE}
+            if loan.user not in (None, OPERATOR):
+                limits[user] = left
+            if any(
+                added[each] > max(0, limit - self._owed[each]) for each, limit in limits.items()
+            ):
+                return False
+        return True
+
+    def update(self, ended: Iterable[bytes], new: Mapping[bytes, Loan]) -> None:
+        """End the loans of the rows `ended`, if they have any, and record `new` ones."""
+        for account, cost in _costs(self.loans.pop(r) for r in ended if r in self.loans).items():
+            self._owed[account] -= cost
+            if not self._owed[account]:
+                del self._owed[account]
+        self.loans.update(new)
+        self._owed.update(_costs(new.values()))
+
+
+def _costs(loans: Iterable[Loan]) -> Counter[object]:
+    costs = Counter[object]()
+    for loan in loans:
+        for account in loan.accounts:
+            costs[account] += loan.size + OVERHEAD_BYTES
+    return costs

@@ -1,0 +1,140 @@
+"""However a store is full, new workers can empty it, and producers are then accepted again."""
+
+import io
+import threading
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, contextmanager, suppress
+from itertools import count
+from typing import Any
+
+import pytest
+
+import kvorum
+from kvorum import Clerk, DiskFull, OutcomeUnknown, op
+from kvorum.backup.create import Backup
+from kvorum.cluster.data_directory import has_supervisor
+from tests.cluster.harness.cluster import until
+from tests.smalldisk import mounted
+
+pytestmark = pytest.mark.slow
+
+MIB = 2**20
+RESERVE_BYTES = 16 * MIB
+JOB = bytes(200_000)
+PATIENT = {"election_timeout_ms_min": 1_000, "election_timeout_ms_max": 2_000}
+
+Connect = Callable[[], Clerk]
+
+
+@contextmanager
+def hammering(connect: Connect) -> Iterator[None]:
+    """Run a producer that tries every way of adding data."""
+    is_done = threading.Event()
+
+    def hammer() -> None:
+        with connect() as clerk:
+            lease = clerk.grant(3_600)
+            for number in count():
+                key = f"junk/{number}"
+                requests: list[op.Request[Any]] = [
+                    op.put(key, b"x"),
+                    op.put(key, bytes(100), ttl=3_600),
+                    op.put(key, bytes(1_000), lease=lease),
+                    op.txn(then=[op.delete(key), op.put(key, bytes(20_000))]),
+                    op.grant(3_600),
+                ]
+                for request in requests:
+                    with suppress(DiskFull, OutcomeUnknown):
+                        clerk.call(request)
+                if is_done.is_set():
+                    return
+
+    thread = threading.Thread(target=hammer)
+    thread.start()
+    try:
+        yield
+    finally:
+        is_done.set()
+        thread.join()
+
+
+def is_accepted(clerk: Clerk) -> bool:
+    with suppress(DiskFull):
+        clerk.queue("jobs").put(JOB)
+        return True
+    return False
+
+
+def fill_and_empty(connect: Connect) -> None:
+    with connect() as producer:
+        while is_accepted(producer):
+            pass
+    with hammering(connect), connect() as worker:
+        queue = worker.queue("jobs", max_attempts=2, backoff=0.001)
+        backlog = queue.length()
+        assert backlog >= 30
+        with worker.lock("lock"), worker.election("election", "me"):
+            backup = Backup(worker, fast=True)
+            # The store stays full while every job fails until it is a dead letter.
+            for attempt in range(2 * backlog):
+                queue.take(timeout=30).fail("boom " * 100)
+                if attempt == 10:
+                    backup.write(io.BytesIO(), lambda _: None)
+                    backup.record(worker)
+        letters = [(letter.id, letter.error[:9]) for letter in queue.dead_letters()]
+        assert [error for _, error in letters] == ["boom boom"] * backlog
+        assert all(queue.retry(job) for job, _ in letters)
+        for _ in range(backlog):
+            job = queue.take(timeout=30)
+            job.done(op.put(f"jobs//queue/result/{job.id}", b"ok"))
+        until(lambda: is_accepted(worker), what="producers are accepted again")
+
+
+def connector(endpoints: list[str], *, is_sharded: bool) -> Connect:
+    with Clerk(endpoints, timeout=30) as clerk:
+        clerk.create_space("work", sharded=is_sharded)
+    return lambda: Clerk(f"kvorum://{','.join(endpoints)}/work", timeout=30)
+
+
+@pytest.mark.parametrize(
+    ("nodes", "is_sharded"),
+    [(1, False), (1, True), (3, False)],
+    ids=["one", "sharded", "followers"],
+)
+def test_a_full_disk_can_be_emptied(make_cluster, nodes, is_sharded):
+    cluster = make_cluster(nodes, start=False, disk_reserve_bytes=RESERVE_BYTES, **PATIENT)
+    with ExitStack() as mounts:
+        for node in cluster.ids[-2:]:
+            mounts.enter_context(mounted(cluster.directory / cluster.nodes[node].name, 64 * MIB))
+        mounts.callback(cluster.kill)  # a node fails if its disk is unmounted
+        cluster.start()
+        with Clerk(cluster.endpoints(), timeout=30) as clerk:
+            clerk.admin.transfer_leadership(cluster.ids[0])
+        fill_and_empty(connector(cluster.endpoints(), is_sharded=is_sharded))
+
+
+def test_an_embedded_node_starts_on_a_disk_that_other_files_have_filled(tmp_path):
+    with mounted(tmp_path / "disk", 192 * MIB) as disk:
+        with kvorum.open(disk / "data", timeout=30) as clerk:
+            for _ in range(40):
+                clerk.queue("jobs").put(bytes(MIB))
+        until(lambda: not has_supervisor(disk / "data"))
+        with suppress(OSError), (disk / "ballast").open("wb", buffering=0) as ballast:
+            while True:
+                ballast.write(bytes(MIB))
+        with kvorum.open(disk / "data", timeout=30) as clerk:
+            until(lambda: not is_accepted(clerk))
+            queue = clerk.queue("jobs")
+            for _ in range(queue.length()):
+                queue.take().done()
+            until(lambda: is_accepted(clerk), what="producers are accepted again")
+        until(lambda: not has_supervisor(disk / "data"))
+
+
+@pytest.mark.parametrize(
+    ("quota", "is_sharded"),
+    [("quota_bytes", False), ("bytes_per_space", False), ("bytes_per_space", True)],
+)
+def test_a_reached_quota_can_be_emptied(make_cluster, quota, is_sharded):
+    cluster = make_cluster(1, **{quota: 8 * MIB})
+    fill_and_empty(connector(cluster.endpoints(), is_sharded=is_sharded))
