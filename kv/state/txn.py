@@ -31,7 +31,7 @@ from ...messages.history import (
 from ...messages.meta import DEFAULT_SPACE, INDEX_DATABASE, Alarm, BackupRecord, Space, expiry_key
 from ...messages.regions import RegionCatalog, ShardedSpace
 from ..auth import Guard
-from ..commands import encode
+from ..commands import encode, specs_in
 from ..commands.command import (
     HISTORY_STEPS,
     STEP_BYTES,
@@ -414,7 +414,7 @@ class WriteTxn(ReadView):
 
     def check_growth(self) -> None:
         """After the last change, borrow for what has grown where there is no space, or reject."""
-        if not self.written:
+        if self.has_limits and not any(spec.adds_data for spec in specs_in(self.operation)):
             return
         quota, code = self.machine.settings.quotas.bytes_per_space, self._full_code
         growth: dict[int, int] = {}

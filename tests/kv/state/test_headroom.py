@@ -6,6 +6,7 @@ from typing import Any
 import pytest
 
 from kvorum import op
+from kvorum.kv.commands.backups import ReissueLeases
 from kvorum.kv.state.headroom import HEADROOM_BYTES, LEASE_BYTES_MAX, Headroom, Loan
 from kvorum.kv.state.machine import StateMachine
 from kvorum.messages.errors import ErrorCode
@@ -75,6 +76,14 @@ def test_a_refused_write_does_not_fail_those_that_it_was_sent_with(store):
     put, delete = store.submit(op.put("k", "v")), store.submit(op.delete("old"))
     assert store.wait(delete)
     assert put.outcome.code in FULL
+
+
+def test_a_recovery_reissues_any_number_of_leases_during_an_alarm():
+    cluster = DirectCluster()
+    leases = cluster.call(op.txn(then=[op.grant(600)] * 1_000)).results
+    cluster.call(op.set_alarm(NOSPACE, 7, active=True))
+    cluster.call(op.Request(ReissueLeases()))
+    assert not any(map(cluster.node.machine.leases.get, leases))
 
 
 @pytest.mark.parametrize(
