@@ -51,6 +51,11 @@ class Network:
                 self._dispatch(message)
                 stats["duplicated messages"] += 1
 
+    @property
+    def down_links(self) -> frozenset[Link]:
+        """The links that some partition covers."""
+        return self._down_links
+
     def partition(self, links: Iterable[Link]) -> frozenset[Link]:
         """Start dropping all messages on `links`. Return a handle to pass to `heal`."""
         links = frozenset(links)

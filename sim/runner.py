@@ -5,7 +5,8 @@ python -m kvorum.sim --minutes 60 [--from N] [--jobs J]
 python -m kvorum.sim --seed N [--trace]
 
 By default it simulates bare Raft cores; `--nodes` simulates whole nodes and their clerks, and
-`--regions` a sharded space on such nodes. A failure prints the command that replays it.
+`--regions` a sharded space on such nodes. With `--liveness`, those two end with lasting faults
+instead of healing. A failure prints the command that replays it.
 """
 
 import argparse
@@ -15,7 +16,7 @@ import os
 import time
 import traceback
 from collections import Counter
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import partial
 from itertools import count
 from typing import NamedTuple
@@ -25,7 +26,7 @@ from .nodes.simulation import NodeSimulation
 from .regions.simulation import RegionSimulation
 from .transcript import Transcript
 
-Kind = type[Simulation] | type[NodeSimulation] | type[RegionSimulation]
+Kind = Callable[[int, Transcript], Simulation | NodeSimulation | RegionSimulation]
 
 FLAGS = {Simulation: "", NodeSimulation: "--nodes ", RegionSimulation: "--regions "}
 
@@ -74,7 +75,7 @@ def run_minutes(
 def main(arguments: Sequence[str] | None = None) -> int:
     """Run the command line, and return 0 if every invariant held."""
     options = _parse(arguments)
-    kind = options.kind
+    kind = partial(options.kind, liveness=True) if options.liveness else options.kind
     if options.seed is not None:
         return _replay(options.seed, kind, trace=options.trace)
     if options.minutes is not None:
@@ -132,7 +133,8 @@ def _failure(
 ) -> str:
     """Format a failure: recent events, server states, the violation and a replay command."""
     violation = str(error) if isinstance(error, AssertionError) and str(error) else repr(error)
-    flag = FLAGS[type(simulation)]
+    is_liveness = not isinstance(simulation, Simulation) and simulation.liveness
+    flag = FLAGS[type(simulation)] + "--liveness " * is_liveness
     frame = traceback.extract_tb(error.__traceback__)[-1]
     lines = [
         *transcript.lines()[-60:],
@@ -161,4 +163,8 @@ def _parse(arguments: Sequence[str] | None) -> argparse.Namespace:
     kinds("--nodes", dest="kind", const=NodeSimulation, help="simulate whole nodes")
     kinds("--regions", dest="kind", const=RegionSimulation, help="simulate a sharded space")
     parser.add_argument("--trace", action="store_true", help="with --seed, print every event")
-    return parser.parse_args(arguments)
+    parser.add_argument("--liveness", action="store_true", help="make faults last instead of heal")
+    options = parser.parse_args(arguments)
+    if options.liveness and options.kind is Simulation:
+        parser.error("--liveness needs --nodes or --regions")
+    return options

@@ -195,11 +195,14 @@ class Roster:
 
     def may_lose(self, number: int) -> bool:
         """Return whether this node's disk can be wiped while a majority still keeps its data."""
-        absent = set(filter(self.is_absent, self.disks))
+        return 2 * len(set(self.intact()) - {number}) > len(self.disks)
+
+    def intact(self) -> list[int]:
+        """Return the nodes that are not absent, and that no pending request would remove."""
         # A delayed request can remove a node again after the node has rejoined.
         commands = self._env.invariants.pending_commands()
-        absent.update(command.node for command in commands if type(command) is RemoveMember)
-        return 2 * len(absent | {number}) < len(self.disks)
+        doomed = {command.node for command in commands if type(command) is RemoveMember}
+        return [each for each in self.disks if not (each in doomed or self.is_absent(each))]
 
     def is_leaving(self, number: int) -> bool:
         """Return whether the operator is removing a node."""

@@ -40,7 +40,7 @@ class NodeCluster:
         self.roster = Roster(self.env, self.servers, self._start)
         self.disks = self.roster.disks
         self._is_healed = False
-        self._kept_down = 0
+        self._kept_down: tuple[int, ...] = ()
         self._clocks = {number: self.draw_clock() for number in self.disks}
         level = UPGRADED_LEVEL if is_upgraded else INITIAL_FEATURE_LEVEL
         self._feature_levels = dict.fromkeys(self.disks, level)
@@ -82,17 +82,14 @@ class NodeCluster:
             self.servers[number].crash()
         self.upgrade(number)
 
-    def keep_down(self, number: int) -> None:
-        """Crash node `number`, and prevent it from restarting until the next call.
-
-        Only one node is kept down at a time, so the previous one is restarted. If `number` is 0, no
-        node is crashed.
-        """
-        released, self._kept_down = self._kept_down, number
-        if number in self.servers:
-            self.servers[number].crash()
-        if released:
-            self._start(released)
+    def keep_down(self, *numbers: int) -> None:
+        """Crash these nodes and keep them down. Restart those that the previous call named."""
+        released, self._kept_down = self._kept_down, numbers
+        for number in numbers:
+            if number in self.servers:
+                self.servers[number].crash()
+        for number in released:
+            self._start(number)
 
     def heal(self) -> None:
         """End all faults, and bring every node up on the latest software version."""
@@ -120,7 +117,7 @@ class NodeCluster:
 
     def _start(self, number: int) -> None:
         disk = self.disks[number]
-        is_stopped = disk.is_corrupt or number == self._kept_down
+        is_stopped = disk.is_corrupt or number in self._kept_down
         if is_stopped or number in self.servers or not self.roster.prepare_start(number):
             return
         if self._is_healed or self.timeline.random.random() < 0.3:

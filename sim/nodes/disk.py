@@ -60,6 +60,7 @@ class NodeDisk:
         has_space: Whether there is free space, not counting the emergency reserve.
         is_full: Whether the disk is completely full, including the emergency reserve.
         stalled_until: No write completes before this time.
+        sync_units: How much longer than usual every sync takes.
         is_corrupt: Whether the node has detected a corrupt state, and so must not restart.
         needs_reset: Whether the data is known to be stale, and will be discarded.
     """
@@ -73,6 +74,7 @@ class NodeDisk:
         self.has_space = True
         self.is_full = False
         self.stalled_until = 0
+        self.sync_units = 0
         self.is_corrupt = False
         self.needs_reset = False
         self._before_restore = 0, 0  # the system log's term and last index
@@ -136,6 +138,10 @@ class NodeDisk:
     def stall(self, until: int) -> None:
         """Delay all writes until the given time."""
         self.stalled_until = until
+
+    def slow_down(self, sync_units: int) -> None:
+        """Make every sync take this much longer."""
+        self.sync_units = sync_units
 
     def mark_corrupt(self) -> None:
         """Mark the disk as corrupt, which prevents the node from restarting."""

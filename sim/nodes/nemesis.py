@@ -54,7 +54,11 @@ class NodeNemesis(Nemesis):
         victim = self._nodes.pick(leader=self._random.random() < 0.5)
         victim.disk.fill(including_reserve=self._random.random() < 0.5)
         self._timeline.note(victim.number, "disk is full")
-        self._timeline.after(self._fault_duration(), NodeDisk.free_space, victim.disk)
+        self._timeline.after(self._fault_duration(), self._free_space, victim.disk)
+
+    def _free_space(self, disk: NodeDisk) -> None:
+        if not self._stopped:  # from then on, a full disk is a lasting fault
+            disk.free_space()
 
     def _lose_disk(self) -> None:
         self._operator.wipe(self._nodes.pick(leader=self._random.random() < 0.4).number)

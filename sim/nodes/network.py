@@ -1,11 +1,11 @@
 """The networks of a node simulation: one between peers, and one between clerks and nodes."""
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from typing import Any, NamedTuple, Protocol
 
 from ...messages.hello import PeerHello, node_of
 from ...messages.peer import PeerMessage, StoreReport
-from ..network import Network
+from ..network import Link, Network
 from ..timeline import Timeline
 from .swarm import NodePlan
 
@@ -34,6 +34,11 @@ class PeerNetwork(Network):
     def __init__(self, timeline: Timeline, receive: Callable[[Any], None]) -> None:
         super().__init__(timeline, receive)
         self._region_faults: list[RegionFault] = []
+        self._degraded: dict[Link, int | None] = {}
+
+    def degrade(self, links: Iterable[Link], delay_units: int | None) -> None:
+        """Delay all messages on `links` for the rest of the run. None drops them."""
+        self._degraded |= dict.fromkeys(links, delay_units)
 
     def start_region_fault(self, fault: RegionFault) -> None:
         """Delay or drop a region's messages until `end_region_fault` is called."""
@@ -52,6 +57,13 @@ class PeerNetwork(Network):
         self._region_faults.clear()
 
     def _dispatch(self, message: Any) -> None:  # noqa: ANN401 - PeerMessage or PeerHello
+        delay_units = self._degraded.get((node_of(message.source), node_of(message.target)), 0)
+        if delay_units:
+            self._timeline.after(delay_units, self._dispatch_in_region, message)
+        elif delay_units is not None:
+            self._dispatch_in_region(message)
+
+    def _dispatch_in_region(self, message: Any) -> None:  # noqa: ANN401 - as in _dispatch
         for fault in self._region_faults:
             if isinstance(message, PeerHello) or not fault.affects(message):
                 continue
@@ -101,6 +113,7 @@ class ClientNetwork:
         self._random = timeline.random.random
         self._partitions: list[ClerkLink] = []
         self._last_arrival: dict[tuple[str, int, bool], int] = {}
+        self._delay_units: dict[int, int] = {}  # by node
 
     def attach(self, number: int, clerk: ReceivingClerk) -> None:
         """Register `clerk` to receive the frames addressed to the client with ID `number`."""
@@ -113,6 +126,10 @@ class ClientNetwork:
     def to_clerk(self, node: int, client: bytes, frame: bytes) -> None:
         """Send a response frame from a node to a client."""
         self._send(client.decode(), node, frame, is_request=False)
+
+    def slow_down(self, nodes: Iterable[int], delay_units: int) -> None:
+        """Delay all frames to and from `nodes` for the rest of the run."""
+        self._delay_units |= dict.fromkeys(nodes, delay_units)
 
     def partition(self, link: ClerkLink) -> None:
         """Drop all frames between a client and a node."""
@@ -145,6 +162,7 @@ class ClientNetwork:
         delay = swarm.delay_units + int(random() * swarm.delay_spread_units)
         if swarm.straggler and random() < swarm.straggler:
             delay *= 10
+        delay += self._delay_units.get(node, 0)
         link = (name, node, is_request)
         if swarm.in_order:
             arrival = max(now + delay, self._last_arrival.get(link, 0))

@@ -11,6 +11,7 @@ from .clerks import Workload
 from .cluster import NodeCluster
 from .healing import NodeHealing
 from .limits import lowered_limits
+from .liveness import check_liveness, for_liveness
 from .nemesis import NodeNemesis
 from .operator import Operator
 from .swarm import draw_nodes
@@ -23,19 +24,27 @@ WATCHERS = 2
 
 
 class NodeSimulation:
-    """Simulates whole nodes, with clients, watchers, an operator and fault injection."""
+    """Simulates whole nodes, with clients, watchers, an operator and fault injection.
 
-    def __init__(self, seed: int, transcript: Transcript) -> None:
+    With `liveness`, the run ends with lasting faults instead of healing.
+    """
+
+    def __init__(self, seed: int, transcript: Transcript, *, liveness: bool = False) -> None:
         random = Random(seed)
         self.seed = seed
         self.swarm, self.plan = draw_nodes(random)
+        if liveness:
+            self.swarm, self.plan = for_liveness(self.swarm, self.plan)
+        self.liveness = liveness
         self.timeline = Timeline(random, self.swarm, transcript)
         self.timeline.note(0, "configuration", self.swarm)
         self.timeline.note(0, "node configuration", self.plan)
-        keys = [b"key%d" % number for number in range(self.plan.keys)]
+        self._keys = keys = [b"key%d" % number for number in range(self.plan.keys)]
         calls = ClientCalls(self.timeline.stats, has_duplicates=self.plan.duplicate > 0)
         self.invariants = RegionInvariants(keys, calls, self.timeline.stats)
-        self.cluster = cluster = NodeCluster(self.timeline, self.plan, self.invariants)
+        self.cluster = cluster = NodeCluster(
+            self.timeline, self.plan, self.invariants, is_upgraded=liveness
+        )
         self.workload = workload = Workload(cluster.env, calls, keys)
         self.operator = Operator(cluster, lambda command: workload.pick().call(command))
         self.nemesis = NodeNemesis(cluster, workload.clerks, self.operator)
@@ -62,7 +71,10 @@ class NodeSimulation:
         self.nemesis.stop()
         self.operator.stop()
         self.workload.stop()
-        self.cluster.heal()
-        self.healing.run()
+        if self.liveness:
+            check_liveness(self.cluster, self.workload, self._keys)
+        else:
+            self.cluster.heal()
+            self.healing.run()
         self.timeline.stats["ticks"] += self.timeline.now // TICK
         return self.timeline.stats

@@ -437,7 +437,7 @@ class StateWriterThread:
     def _duration(self, request: ToStateWriter) -> int:
         swarm = self._process.timeline.swarm
         if isinstance(request, FlushState):
-            return swarm.save_units
+            return swarm.save_units + self._disk.sync_units
         if isinstance(request, InstallState):
             return write_units(self._process, self._disk)
         return swarm.stage_units if isinstance(request, StageChunk) else 1
@@ -471,4 +471,4 @@ def write_units(process: Process, disk: NodeDisk) -> int:
     """Return a random duration, in simulated time units, for a disk write and its fsync."""
     swarm, timeline = process.timeline.swarm, process.timeline
     units = swarm.write_units + int(timeline.random.random() * swarm.write_spread_units)
-    return units + max(0, disk.stalled_until - timeline.now)
+    return units + disk.sync_units + max(0, disk.stalled_until - timeline.now)

@@ -78,7 +78,7 @@ class RegionHealing:
         self.wait(f"completion of all calls without S{number}", self._is_usable)
         self._use_all_keys()
         self.wait(f"removal of S{number}", lambda: not roster.is_leaving(number))
-        cluster.keep_down(0)
+        cluster.keep_down()
 
     def rest(self) -> None:
         """Run without client load, and check that region balancing ends and all TTLs expire."""

@@ -37,9 +37,10 @@ OPERATOR_CLERK, WATCH_CLERK = 8, 9
 class RegionSimulation:
     """Simulates nodes that host a sharded space, with clients, an operator and fault injection."""
 
-    def __init__(self, seed: int, transcript: Transcript) -> None:
+    def __init__(self, seed: int, transcript: Transcript, *, liveness: bool = False) -> None:
         random = Random(seed)
         self.seed = seed
+        self.liveness = liveness
         self.swarm, self.plan, plan = draw_regions(random)
         self.timeline = Timeline(random, self.swarm, transcript)
         for settings in self.swarm, self.plan, plan:

@@ -1,0 +1,238 @@
+"""The liveness mode: a majority of the nodes must make progress while the other faults last.
+
+That majority is the *core*. Its nodes run and reach each other, but their disks and links may be
+slow. Anything can be wrong with the other nodes.
+"""
+
+from collections.abc import Callable, Sequence
+from itertools import product
+from typing import Protocol
+
+from ...kv.clerk.outcomes import Ok, Outcome
+from ...kv.commands.command import Key, Value
+from ...kv.commands.delete import Delete
+from ...kv.commands.get import Get
+from ...kv.commands.put import Put
+from ...kv.state.sessions import SESSION_IDLE_MS
+from ...messages.payload import NO_QUOTAS
+from ...messages.peer import SYSTEM_REGION
+from ...raft.state.record import RaftConfig
+from ..network import Link
+from ..swarm import Swarm
+from ..transcript import TICK
+from .clerks import Workload
+from .cluster import NodeCluster
+from .swarm import NodePlan
+
+SYNC_TICKS = 20, 20, 35, 60, 100
+"""How long each sync of a slow disk takes: 200 ms to 1 s."""
+
+ROUND_TRIP_TICKS = 10, 20, 30, 30
+STALLED_TICKS = 10**9
+
+TIMEOUT_S = 5.0
+"""The clerks' default timeout."""
+
+STEADY_TICKS, STEADY_DELAYS = 150, 6
+"""How long all calls must succeed under the same leaders: 1.5 s, and six syncs and round trips."""
+
+RECOVERY_TICKS, RECOVERY_DELAYS = 1_500, 30
+"""How soon that period must begin: within 15 s, and thirty syncs and round trips."""
+
+
+class Call(Protocol):
+    """A client call that the liveness check waits for."""
+
+    outcome: Outcome | None
+
+
+def for_liveness(swarm: Swarm, plan: NodePlan) -> tuple[Swarm, NodePlan]:
+    """Return a seed's settings with the defaults for everything that limits speed.
+
+    A window of one message, for example, rightly stalls a cluster whose syncs take a second.
+    """
+    config = RaftConfig(
+        lease_reads=swarm.config.lease_reads,
+        lease_drift_percent=swarm.config.lease_drift_percent,
+        log_trailing_entries=swarm.config.log_trailing_entries,
+    )
+    swarm = swarm._replace(config=config, fault_ticks=min(swarm.fault_ticks, 150))
+    return swarm, plan._replace(
+        session_idle_ms=SESSION_IDLE_MS,
+        scrub_interval_ms=1_000,
+        hash_check_ms=5_000,
+        pending_bytes_max=67_108_864,
+        client_requests_max=4_096,
+        reads_max=65_536,
+        calls_max=60,
+        tiny_limits=False,
+        quotas=NO_QUOTAS,
+    )
+
+
+class LastingFaults:
+    """Chooses a core, injects faults that never end, and checks that progress resumes.
+
+    Attributes:
+        core: The nodes of the chosen majority.
+        is_core_full: Whether the core's disks are full, apart from their reserves.
+    """
+
+    def __init__(self, cluster: NodeCluster) -> None:
+        self.core: list[int] = []
+        self.is_core_full = False
+        self._cluster = cluster
+        self._timeline = cluster.timeline
+        self._random = cluster.timeline.random
+        self._faults: list[str] = []
+        self._sync_ticks = self._round_trip_ticks = 0  # the longest, apart from stalls
+
+    def start(self) -> None:
+        """End the faults inside a new core, keep those outside it, and add more."""
+        cluster, random = self._cluster, self._random
+        crashed = cluster.disks.keys() - cluster.servers.keys()
+        partitioned = cluster.network.down_links
+        cluster.heal()
+        self._timeline.swarm = self._timeline.swarm._replace(in_order=True)
+        cluster.client_network.plan = cluster.env.plan._replace(
+            timeouts_s=(TIMEOUT_S,), connection_refused=random.choice((0.0, 1.0))
+        )
+        self._choose_core()
+        others = [number for number in cluster.disks if number not in self.core]
+        self._slow_down()
+        if random.random() < 0.1:
+            self.is_core_full = True
+            self._fill(list(cluster.disks), including_reserve=False)
+        self._partition([link for link in sorted(partitioned) if not set(link) <= set(self.core)])
+        for number in others:
+            self._break(number)
+        if down := [each for each in others if each in crashed or random.random() < 0.15]:
+            self.note("crashed nodes", down)
+            cluster.keep_down(*down)
+
+    def note(self, kind: str, detail: object) -> None:
+        """Count a lasting fault, and add it to the report of a violation."""
+        self._faults.append(f"{kind} {detail}")
+        self._timeline.note(0, "from now on:", self._faults[-1])
+        self._timeline.stats[f"lasting faults: {kind}"] += 1
+
+    def require_progress(
+        self, submit: Callable[[], Sequence[Call]], regions: Callable[[], Sequence[int]]
+    ) -> None:
+        """Run until, for a while, all calls succeed and no region elects a new leader.
+
+        Args:
+            submit: Starts a round of calls. The next round starts once they have all ended.
+            regions: Returns the regions that must keep their leaders.
+        """
+        timeline, delay_ticks = self._timeline, self._sync_ticks + self._round_trip_ticks
+        steady_ticks = STEADY_TICKS + STEADY_DELAYS * delay_ticks
+        steady_ticks *= self._random.choice((*[1] * 19, 8))  # timeouts may shorten again
+        recovery_ticks = RECOVERY_TICKS + RECOVERY_DELAYS * delay_ticks
+        started = steady_since = timeline.now
+        terms = None
+        while timeline.now < steady_since + steady_ticks * TICK:
+            calls = submit()
+            while not all(call.outcome for call in calls):
+                timeline.run(TICK)
+            timeline.run(self._random.choice((1, 10, steady_ticks // 3)) * TICK)
+            previous, terms = terms, self._terms(regions())
+            if failed := [call for call in calls if not isinstance(call.outcome, Ok)]:
+                problem = f"{failed[0]} ended as {failed[0].outcome}"
+            elif previous and any(terms[key] > previous.get(key, 0) for key in terms):
+                problem = f"the regions' terms rose from {previous} to {terms}"
+            else:
+                continue
+            steady_since = timeline.now
+            assert steady_since < started + recovery_ticks * TICK, (
+                f"liveness: no steady progress within {recovery_ticks} ticks: {problem}; "
+                f"the core is {self.core}, with {', '.join(self._faults) or 'no faults'}"
+            )
+        timeline.stats["ticks until steady progress"] += (steady_since - started) // TICK
+
+    def _terms(self, regions: Sequence[int]) -> dict[int, int]:
+        stores = [self._cluster.servers[number].raft_store for number in self.core]
+        peers = [peer for store in stores for peer in store.peers.values()]
+        return {
+            region: max((p.raft.current_term for p in peers if p.region == region), default=0)
+            for region in regions
+        }
+
+    def _choose_core(self) -> None:
+        """Pick a bare majority of nodes that have their data, usually without a leader."""
+        cluster, roster = self._cluster, self._cluster.roster
+        size = len(cluster.disks) // 2 + 1
+        # A bootstrap needs every node. The timeline's limit on events ends an endless wait.
+        while len(intact := [each for each in roster.intact() if each in cluster.servers]) < size:
+            self._timeline.run(TICK)
+        self._random.shuffle(intact)
+        if self._random.random() < 0.6:
+            intact.sort(key=lambda number: cluster.servers[number].is_leader)
+        self.core = sorted(intact[:size])
+        self._timeline.note(0, "the core is", self.core)
+
+    def _some_nodes(self) -> list[int]:
+        nodes = list(self._cluster.disks)
+        count = self._random.choice((1, self._random.randint(1, len(nodes)), len(nodes)))
+        return sorted(self._random.sample(nodes, count))
+
+    def _slow_down(self) -> None:
+        cluster, random = self._cluster, self._random
+        if random.random() < 0.4:
+            self._sync_ticks, nodes = random.choice(SYNC_TICKS), self._some_nodes()
+            self.note("slow disks", f"{nodes}: {self._sync_ticks} ticks")
+            for number in nodes:
+                cluster.disks[number].slow_down(self._sync_ticks * TICK)
+        if random.random() < 0.3:
+            self._round_trip_ticks, nodes = random.choice(ROUND_TRIP_TICKS), self._some_nodes()
+            self.note("slow links", f"{nodes}: {self._round_trip_ticks} ticks")
+            units = self._round_trip_ticks * TICK // 2
+            for one, other in product(nodes, cluster.disks):
+                cluster.network.degrade([(one, other), (other, one)], units)
+            if random.random() < 0.5:
+                cluster.client_network.slow_down(nodes, units)
+
+    def _break(self, number: int) -> None:
+        """Give a node outside the core a bad disk, bad links, both or neither."""
+        random = self._random
+        disk_fault = random.choice(("", "", "stalled", "full"))
+        if disk_fault == "stalled":
+            self.note("stalled disks", [number])
+            self._cluster.disks[number].slow_down(STALLED_TICKS * TICK)
+        elif disk_fault == "full":
+            self._fill([number], including_reserve=random.random() < 0.5)
+        sends = [(number, other) for other in self._cluster.disks if other != number]
+        receives = [(other, one) for one, other in sends]
+        some = [link for link in sends if random.random() < 0.5]
+        partial = some + [(other, one) for one, other in some]
+        scattered = [link for link in sends + receives if random.random() < 0.3]
+        self._partition(random.choice(([], [], sends, receives, partial, partial, scattered)))
+
+    def _fill(self, nodes: list[int], *, including_reserve: bool) -> None:
+        self.note("exhausted disks" if including_reserve else "full disks", nodes)
+        for number in nodes:
+            self._cluster.disks[number].fill(including_reserve=including_reserve)
+
+    def _partition(self, links: list[Link]) -> None:
+        if links:
+            is_two_way = all(link[::-1] in links for link in links)
+            self.note("partitions" if is_two_way else "one-way partitions", links)
+            self._cluster.network.degrade(links, None)
+
+
+def check_liveness(cluster: NodeCluster, workload: Workload, keys: list[bytes]) -> None:
+    """Check that every clerk can write and read under lasting faults."""
+    faults, random = LastingFaults(cluster), cluster.timeline.random
+    faults.start()
+    workload.resume()
+
+    def submit() -> list[Call]:
+        calls: list[Call] = []
+        for clerk in workload.clerks:
+            key, value = Key(random.choice(keys)), Value(b"at %d" % cluster.timeline.now)
+            calls.append(clerk.call(Delete(key) if faults.is_core_full else Put(key, value)))
+            calls.append(clerk.call(Get(key)))
+        return calls
+
+    faults.require_progress(submit, lambda: [SYSTEM_REGION])
+    workload.calls.check_linearizable()
