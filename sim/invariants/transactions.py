@@ -37,6 +37,7 @@ class _Prepared(NamedTuple):
     keys: list[bytes]
     part: Transaction
     is_rejected: bool
+    decider: int
 
 
 class _Commit(NamedTuple):
@@ -122,7 +123,9 @@ class TransactionInvariants:
         is_rejected = trial.do(_writes_of(command.part)).code != ErrorCode.OK
         assert is_rejected == bool(vote.rejection), f"result: {vote} for {command}"
         model.deadlines_added = trial.deadlines_added
-        prepared = _Prepared(self._keys_of(command.part), command.part, is_rejected)
+        prepared = _Prepared(
+            self._keys_of(command.part), command.part, is_rejected, command.decider
+        )
         self.prepared[region, command.transaction] = prepared
 
     def _decide(self, region: int, command: Decide, call: ShardCall) -> None:
@@ -130,6 +133,7 @@ class TransactionInvariants:
             n: part for (n, owner), part in self.prepared.items() if owner == command.transaction
         }
         missing = set(command.participants) - parts.keys()
+        missing = missing if call.is_write else set()  # a reader's clerk notices a lost lock
         assert not missing, f"atomicity: committed without the locks of regions {missing}: {call}"
         if any(part.is_rejected for part in parts.values()):
             assert not command.part.then, f"atomicity: committed although it is rejected: {call}"

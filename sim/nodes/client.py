@@ -26,6 +26,7 @@ class ClientProcess(ABC):
     """
 
     router_type = Router
+    extra_timeout_units = 0
 
     def __init__(
         self, env: Environment, number: int, credentials: Credentials | None = None
@@ -124,7 +125,8 @@ class ClientProcess(ABC):
         return self._timeline.now / UNITS_PER_S
 
     def _deadline(self) -> float:
-        return self._now() + self._timeline.random.choice(self._env.plan.timeouts_s)
+        timeout_s = self._timeline.random.choice(self._env.plan.timeouts_s)
+        return self._now() + timeout_s + self.extra_timeout_units / UNITS_PER_S
 
     def _wake(self) -> None:
         if not self._is_turn_due:

@@ -6,13 +6,14 @@ slow. Anything can be wrong with the other nodes.
 
 from collections.abc import Callable, Sequence
 from itertools import product
-from typing import Protocol
+from typing import Protocol, TypeVar
 
 from ...kv.clerk.outcomes import Ok, Outcome
 from ...kv.commands.command import Key, Value
 from ...kv.commands.delete import Delete
 from ...kv.commands.get import Get
 from ...kv.commands.put import Put
+from ...kv.placement.settings import PlacementSettings
 from ...kv.state.sessions import SESSION_IDLE_MS
 from ...messages.payload import NO_QUOTAS
 from ...messages.peer import SYSTEM_REGION
@@ -46,6 +47,9 @@ class Call(Protocol):
     outcome: Outcome | None
 
 
+C = TypeVar("C", bound=Call)
+
+
 def for_liveness(swarm: Swarm, plan: NodePlan) -> tuple[Swarm, NodePlan]:
     """Return a seed's settings with the defaults for everything that limits speed.
 
@@ -66,6 +70,7 @@ def for_liveness(swarm: Swarm, plan: NodePlan) -> tuple[Swarm, NodePlan]:
         reads_max=65_536,
         calls_max=60,
         tiny_limits=False,
+        background_ticks=5,
         quotas=NO_QUOTAS,
     )
 
@@ -75,20 +80,30 @@ class LastingFaults:
 
     Attributes:
         core: The nodes of the chosen majority.
+        stalled: The nodes whose disks never finish a write.
         is_core_full: Whether the core's disks are full, apart from their reserves.
     """
 
     def __init__(self, cluster: NodeCluster) -> None:
         self.core: list[int] = []
+        self.stalled: list[int] = []
         self.is_core_full = False
         self._cluster = cluster
         self._timeline = cluster.timeline
         self._random = cluster.timeline.random
         self._faults: list[str] = []
-        self._sync_ticks = self._round_trip_ticks = 0  # the longest, apart from stalls
+        self._sync_ticks = self._round_trip_ticks = 0
 
-    def start(self) -> None:
-        """End the faults inside a new core, keep those outside it, and add more."""
+    @property
+    def delay_ticks(self) -> int:
+        """The duration of the slowest sync and the slowest round trip, apart from stalls."""
+        return self._sync_ticks + self._round_trip_ticks
+
+    def start(self, calm_chance: float) -> None:
+        """End the faults inside a new core, keep those outside it, and add more.
+
+        With `calm_chance`, the other nodes are as healthy as the core.
+        """
         cluster, random = self._cluster, self._random
         crashed = cluster.disks.keys() - cluster.servers.keys()
         partitioned = cluster.network.down_links
@@ -99,10 +114,13 @@ class LastingFaults:
         )
         self._choose_core()
         others = [number for number in cluster.disks if number not in self.core]
-        self._slow_down()
+        if cluster.env.plan.placement.report_ms == PlacementSettings().report_ms:
+            self._slow_down()  # shorter intervals assume a fast cluster
         if random.random() < 0.1:
             self.is_core_full = True
             self._fill(list(cluster.disks), including_reserve=False)
+        if random.random() < calm_chance:
+            return
         self._partition([link for link in sorted(partitioned) if not set(link) <= set(self.core)])
         for number in others:
             self._break(number)
@@ -117,31 +135,39 @@ class LastingFaults:
         self._timeline.stats[f"lasting faults: {kind}"] += 1
 
     def require_progress(
-        self, submit: Callable[[], Sequence[Call]], regions: Callable[[], Sequence[int]]
+        self,
+        submit: Callable[[], Sequence[C]],
+        regions: Callable[[], Sequence[int]],
+        *,
+        is_excused: Callable[[C], bool] = lambda _: False,
+        unfinished: Callable[[], str] = str,
     ) -> None:
         """Run until, for a while, all calls succeed and no region elects a new leader.
 
         Args:
             submit: Starts a round of calls. The next round starts once they have all ended.
             regions: Returns the regions that must keep their leaders.
+            is_excused: Returns whether a call was allowed to fail.
+            unfinished: Describes what else must end first, or returns "".
         """
-        timeline, delay_ticks = self._timeline, self._sync_ticks + self._round_trip_ticks
+        timeline, delay_ticks = self._timeline, self.delay_ticks
         steady_ticks = STEADY_TICKS + STEADY_DELAYS * delay_ticks
         steady_ticks *= self._random.choice((*[1] * 19, 8))  # timeouts may shorten again
         recovery_ticks = RECOVERY_TICKS + RECOVERY_DELAYS * delay_ticks
         started = steady_since = timeline.now
-        terms = None
+        terms: dict[int, int] = {}
         while timeline.now < steady_since + steady_ticks * TICK:
             calls = submit()
             while not all(call.outcome for call in calls):
                 timeline.run(TICK)
-            timeline.run(self._random.choice((1, 10, steady_ticks // 3)) * TICK)
+            timeline.run(self._random.choice((2, steady_ticks // 3, steady_ticks // 2)) * TICK)
             previous, terms = terms, self._terms(regions())
-            if failed := [call for call in calls if not isinstance(call.outcome, Ok)]:
+            failed = [c for c in calls if not (isinstance(c.outcome, Ok) or is_excused(c))]
+            if failed:
                 problem = f"{failed[0]} ended as {failed[0].outcome}"
-            elif previous and any(terms[key] > previous.get(key, 0) for key in terms):
+            elif any(term > previous.get(region, term) for region, term in terms.items()):
                 problem = f"the regions' terms rose from {previous} to {terms}"
-            else:
+            elif not (problem := unfinished()):
                 continue
             steady_since = timeline.now
             assert steady_since < started + recovery_ticks * TICK, (
@@ -198,6 +224,7 @@ class LastingFaults:
         disk_fault = random.choice(("", "", "stalled", "full"))
         if disk_fault == "stalled":
             self.note("stalled disks", [number])
+            self.stalled.append(number)
             self._cluster.disks[number].slow_down(STALLED_TICKS * TICK)
         elif disk_fault == "full":
             self._fill([number], including_reserve=random.random() < 0.5)
@@ -223,7 +250,7 @@ class LastingFaults:
 def check_liveness(cluster: NodeCluster, workload: Workload, keys: list[bytes]) -> None:
     """Check that every clerk can write and read under lasting faults."""
     faults, random = LastingFaults(cluster), cluster.timeline.random
-    faults.start()
+    faults.start(calm_chance=0.1)
     workload.resume()
 
     def submit() -> list[Call]:

@@ -99,7 +99,7 @@ class SimulatedNode(Process):
         self._env = env
         self._checks = _ServerChecks(env, disk)
         self._clock_offset = env.timeline.random.getrandbits(40)
-        self._server_due_ms = 0
+        self._server_due_ms = self._ticks = 0
         self._options = MachineOptions(
             number, feature_level, env.plan.session_idle_ms, env.plan.scrub_interval_ms
         )
@@ -218,7 +218,9 @@ class SimulatedNode(Process):
     def _on_tick(self, _: object) -> None:
         if self.is_alive:
             self.timeline.after(self.tick_units, self._on_tick)
-            for actor in self._actor:
+            self._ticks += 1
+            is_due = self._ticks % self._env.plan.background_ticks == 0
+            for actor in self._actor if is_due else [self._actor.raft]:
                 actor.on_tick()
 
     def _led_regions(self) -> list[int]:

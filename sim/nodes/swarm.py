@@ -71,6 +71,7 @@ class NodePlan(NamedTuple):
     bootstrap_fault_ticks: int  # mean interval between faults of bootstrapping nodes; 0 for none
     quotas: Quotas = NO_QUOTAS  # of the nodes with odd numbers, so that the configurations differ
     placement: PlacementSettings = PlacementSettings()
+    background_ticks: int = 1  # between the timer ticks of all actors but Raft
 
     def without_faults(self) -> "NodePlan":
         """Return a copy of these settings with faults disabled and a long client timeout."""

@@ -85,7 +85,7 @@ class RegionOperator(Operator):
         for command in self._invariants.pending_commands():
             if type(command) is CreateShardedSpace and command.replicas < TOLERANT_REPLICAS:
                 return False
-        return all(self._has_quorum(record, lost) for record in records if record.peers)
+        return all(self.has_quorum(record, lost) for record in records if record.peers)
 
     def create_space(self) -> None:
         """Take the next step toward creating the simulation's sharded space. Call this repeatedly.
@@ -165,7 +165,8 @@ class RegionOperator(Operator):
                 self._clerk.write(op.put(key, b"0", ttl=1))
         self._submit(MergeRegions(left.id, right.id))
 
-    def _has_quorum(self, record: RegionRecord, lost: Collection[int]) -> bool:
+    def has_quorum(self, record: RegionRecord, lost: Collection[int]) -> bool:
+        """Return whether a region is sure to have a quorum without the replicas in `lost`."""
         shards = self._invariants.shards
         if record.state is RegionState.SEALED and self._is_replaced(record, lost):
             return True

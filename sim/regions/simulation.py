@@ -14,9 +14,10 @@ from ..timeline import Timeline
 from ..transcript import TICK, Transcript
 from .clerks import COUNTER, LOG, OPERATOR_LOGIN, SEPARATOR, ShardClerk, Workload, shard_keys
 from .healing import RegionHealing
+from .liveness import RegionLiveness
 from .nemesis import RegionNemesis
 from .operator import RegionOperator
-from .swarm import draw_regions
+from .swarm import draw_for_liveness, draw_regions
 from .watchers import ShardWatcher
 
 SETUP_TICKS_MAX = 300
@@ -35,13 +36,16 @@ OPERATOR_CLERK, WATCH_CLERK = 8, 9
 
 
 class RegionSimulation:
-    """Simulates nodes that host a sharded space, with clients, an operator and fault injection."""
+    """Simulates nodes that host a sharded space, with clients, an operator and fault injection.
+
+    With `liveness`, the run ends with lasting faults instead of healing.
+    """
 
     def __init__(self, seed: int, transcript: Transcript, *, liveness: bool = False) -> None:
         random = Random(seed)
         self.seed = seed
         self.liveness = liveness
-        self.swarm, self.plan, plan = draw_regions(random)
+        self.swarm, self.plan, plan = (draw_for_liveness if liveness else draw_regions)(random)
         self.timeline = Timeline(random, self.swarm, transcript)
         for settings in self.swarm, self.plan, plan:
             self.timeline.note(0, "configuration", settings)
@@ -81,21 +85,25 @@ class RegionSimulation:
             self.operator.create_space()
             self.timeline.run(TICK)
 
-    def _split_once(self) -> None:
-        """Give transactions two regions from the start, because faults delay most splits."""
-        admin = self._other_clerks[0]
-        shards, invariants = self.workload.shards, self.invariants
+    def _split(self, key: bytes) -> None:
+        """Give transactions another region from the start, because faults delay most splits."""
+        admin, invariants = self._other_clerks[0], self.invariants
+        sealed = sum(shard.is_sealed for shard in invariants.shards.values())
         for _ in range(SETUP_TICKS_MAX):
-            if any(shard.is_sealed for shard in invariants.shards.values()):
+            if sum(shard.is_sealed for shard in invariants.shards.values()) > sealed:
                 break
-            if len(invariants.records) == 1 and not invariants.calls.pending:
-                admin.call(SplitRegion(Name(SPACE), Key(shards[len(shards) // 2])))
+            is_split = any(record.start == key for record in invariants.records.values())
+            if not (is_split or invariants.calls.pending):
+                admin.call(SplitRegion(Name(SPACE), Key(key)))
             self.timeline.run(TICK)
 
     def _run(self) -> Counter[str]:
         self.set_up()
-        if self.workload.transaction_chance:
-            self._split_once()
+        shards = self.workload.shards
+        if self.liveness:
+            self._split(shards[-1])
+        if self.liveness or self.workload.transaction_chance:
+            self._split(shards[len(shards) // 2])
         self.workload.start()
         self.nemesis.start()
         self.operator.start_requests()
@@ -105,6 +113,14 @@ class RegionSimulation:
         self.nemesis.stop()
         self.operator.stop_requests()
         self.workload.stop()
+        if self.liveness:
+            RegionLiveness(self.cluster, self.invariants, self.workload, self.operator).run()
+        else:
+            self._heal()
+        self.timeline.stats["ticks"] += self.timeline.now // TICK
+        return self.timeline.stats
+
+    def _heal(self) -> None:
         self.cluster.heal()
         if self.timeline.random.random() < RECONNECT_CHANCE:
             for clerk in (*self.workload.clerks, *self._other_clerks):
@@ -115,5 +131,3 @@ class RegionSimulation:
         if self._has_dead_node and self.cluster.running():
             self.healing.run_without_a_node(self.operator)
         self.healing.run(self.watchers)
-        self.timeline.stats["ticks"] += self.timeline.now // TICK
-        return self.timeline.stats

@@ -5,6 +5,7 @@ from typing import NamedTuple
 
 from ...kv.placement.settings import PlacementSettings
 from ...kv.state.sessions import SESSION_IDLE_MS
+from ..nodes.liveness import for_liveness
 from ..nodes.swarm import NodePlan, draw_plan
 from ..swarm import Swarm, choose_kinds, draw
 
@@ -62,6 +63,21 @@ def draw_regions(random: Random) -> tuple[Swarm, NodePlan, RegionPlan]:
     if plan.has_auth:
         swarm = swarm._replace(faults=swarm.faults | {"revoke": 40})
     return swarm, _draw_node_plan(random), plan
+
+
+def draw_for_liveness(random: Random) -> tuple[Swarm, NodePlan, RegionPlan]:
+    """Like `draw_regions`, but the regions come to rest, and several are usually left."""
+    swarm, plan, regions = draw_regions(random)
+    swarm, plan = for_liveness(swarm, plan)
+    requests = swarm.requests | {"split": 60, "merge": 100}
+    placement = plan.placement._replace(
+        report_ms=random.choice((100, 1_000, 1_000)),
+        store_timeout_ms=random.choice((5_000, 600_000)),
+        region_bytes_max=UNLIMITED,
+        region_load_max=0,
+    )
+    swarm = swarm._replace(requests=requests, fault_ticks=60)
+    return swarm, plan._replace(placement=placement), regions._replace(shard_keys=4, watchers=1)
 
 
 def _draw_swarm(random: Random) -> Swarm:
