@@ -187,6 +187,7 @@ class RegionRecord(NamedTuple):
     is_recovering: bool = False  # it lost its quorum, and its only peer must carry on alone
     boundary: Boundary = Boundary.CHOSEN  # at its start
     merge_lag: Lag | None = None  # set if it is a parent in a merge
+    is_closing: bool = False  # it is SPLITTING, and must finish its transactions and start no more
 
     @property
     def desired_peers(self) -> list[RegionPeer]:
@@ -309,11 +310,14 @@ class Shard(NamedTuple):
 
 
 LEADS, VOTES, SEALED, PREPARED, DAMAGED, HOT, INDIVISIBLE, SCANNED = (1 << bit for bit in range(8))
+WAITING, DRAINED = 1 << 8, 1 << 9
 """The flags of a `PeerReport`.
 
 PREPARED means that the peer has copied its keys to the children. HOT means that its load has been
 too high for a while. INDIVISIBLE means that it should split, but holds only one shard key.
-SCANNED means that it is sealed, and a scan or a backup is still reading its history.
+SCANNED means that it is sealed, and a scan or a backup is still reading its history. WAITING means
+that a transaction has long been waiting for another region. DRAINED means that the region has no
+transactions, and will accept none until its record changes.
 """
 
 

@@ -44,6 +44,7 @@ from .regions import (
     PlaceRegion,
     RecoverRegion,
     Seal,
+    SetClosed,
     SetRegionLeader,
     SetSpaceFull,
     SplitRegion,
@@ -166,6 +167,7 @@ COMMANDS: dict[int, Spec] = {
     65: Spec(RecordDenial, Kind.READ, on_full_disk=True),
     66: Spec(MergeRegions, Kind.WRITE, needs_admin=True),
     67: Spec(StartMerge, Kind.WRITE, needs_admin=True),
+    68: Spec(SetClosed, Kind.WRITE, on_full_disk=True, needs_admin=True),
     70: Spec(Prepare, Kind.WRITE, Cost.HEAVY),  # its other properties follow from its part
     71: Spec(Decide, Kind.WRITE, Cost.HEAVY),  # likewise
     72: Spec(Finish, Kind.WRITE, Cost.LARGE_RESULT, on_full_disk=True),

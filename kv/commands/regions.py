@@ -24,6 +24,9 @@ from .command import Bound, Key, Name, Rejected, Signed, Sliced, Txn, View
 if TYPE_CHECKING:
     from ..state.txn import WriteTxn
 
+if TYPE_CHECKING:
+    from ..state.txn import WriteTxn
+
 PAGE_REGIONS, PAGE_BYTES = 1_000, 524_288
 """The limits of one ListRegions page: its regions, and the bytes of their start and end keys."""
 
@@ -220,6 +223,7 @@ class AdvanceRegion(NamedTuple):
     region: int
     generation: int
     state: int
+    is_closing: int = 0
 
     def apply(self, txn: Txn) -> None:
         with txn.admin().edit_regions() as catalog:
@@ -256,6 +260,22 @@ class SetSpaceFull(NamedTuple):
     def apply(self, txn: Txn) -> None:
         with txn.admin().edit_regions() as catalog:
             catalog.set_full(self.name, is_full=bool(self.is_full))
+
+
+class SetClosed(NamedTuple):
+    """Make a region refuse or accept new transactions, as version `generation` of its record says.
+
+    The region's leader appends this command to the region's own log.
+    """
+
+    generation: int
+    is_closed: int
+
+    def apply(self, txn: "WriteTxn") -> None:
+        txn.admin()
+        if txn.machine.shard is None:
+            raise Rejected(ErrorCode.WRONG_REGION)
+        txn.defer(lambda: txn.machine.transactions.set_closed(*self))
 
 
 class Seal(NamedTuple):

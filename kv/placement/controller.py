@@ -18,6 +18,7 @@ from typing import NamedTuple
 from ...messages.hello import node_of
 from ...messages.regions import (
     DAMAGED,
+    DRAINED,
     LEADS,
     PREPARED,
     SCANNED,
@@ -25,6 +26,7 @@ from ...messages.regions import (
     SERVING,
     STORE_PEERS_MAX,
     VOTES,
+    WAITING,
     Boundary,
     PeerReport,
     RegionCatalog,
@@ -224,6 +226,15 @@ class _Decision:
             )
         )
 
+    def _can_drain(self, record: RegionRecord) -> bool:
+        """Return whether a region, and its partner in a merge, can finish their transactions."""
+        leaders = (self._leaders[each.id] for each in self._cluster.catalog.partners(record))
+        return all(leader and not leader.flags & WAITING for leader in leaders)
+
+    def _is_drained(self, record: RegionRecord) -> bool:
+        leader = self._leaders[record.id]
+        return bool(leader and leader.flags & DRAINED and leader.generation == record.generation)
+
     def _host(self, node: int) -> str:
         return self._cluster.hosts.get(node) or str(node)
 
@@ -237,7 +248,9 @@ class _Decision:
         for record in self._records.values():
             peers.update(peer.node for peer in record.peers)
             is_splitting = record.state in (RegionState.SPLITTING, RegionState.SEALING)
-            is_splitting = is_splitting and self._acts_for_partners(record)
+            is_splitting = (
+                is_splitting and self._acts_for_partners(record) and self._can_drain(record)
+            )
             if record.state is not RegionState.PENDING:
                 # A change that cannot finish must not block repairs on its node.
                 can_finish = self._leaders[record.id] is not None
@@ -278,7 +291,8 @@ class _Decision:
         elif record.state is RegionState.SEALED:
             yield from self._retire(record, is_dropping=is_dropping)
         elif state := self._next_state(record, is_dropping=is_dropping):
-            yield AdvanceRegion(region, generation, state)
+            closes = state is RegionState.SPLITTING and not record.is_closing
+            yield AdvanceRegion(region, generation, state, int(closes))
 
     def _next_state(self, record: RegionRecord, *, is_dropping: bool) -> RegionState | None:
         if not self._acts_for_partners(record):
@@ -405,13 +419,17 @@ class _Decision:
     def _after_preparing(self, record: RegionRecord) -> RegionState | None:
         """Return the next state of a region whose replicas are copying their keys to children.
 
-        The result is SEALING to stop writes and finish the change, ACTIVE to abandon it, or
-        None to keep waiting for the copies.
+        The result is SPLITTING to close it to new transactions or to reopen it, SEALING to stop
+        writes and finish the change, ACTIVE to abandon it, or None to keep waiting.
         """
         parents = self._cluster.catalog.partners(record)
         peers = [peer for parent in parents for peer in parent.peers]
         if any(map(self._must_leave, peers)):
             return RegionState.ACTIVE  # its peers cannot change during the copy
+        if record.is_closing:  # a seal cannot be undone, so nothing may be left to wait for
+            if all(map(self._is_drained, parents)):
+                return RegionState.SEALING
+            return None if self._can_drain(record) else RegionState.SPLITTING
         waiting = {peer.store for peer in peers if not self._has_flag(peer, PREPARED)}
         wait_ms = PREPARE_REPORTS * self._settings.report_ms
         if 2 * len(waiting) >= len(record.peers):
@@ -425,7 +443,7 @@ class _Decision:
         waited_ms = self._duration_ms("prepared", record.id, record.generation)
         is_overdue = waited_ms >= wait_ms
         is_ready = is_overdue or not any(map(self._free_bytes.get, waiting))
-        return RegionState.SEALING if is_ready else None
+        return RegionState.SPLITTING if is_ready and self._can_drain(record) else None
 
     def _retire(self, record: RegionRecord, *, is_dropping: bool) -> Iterator[Command]:
         """Yield the commands that clean up a sealed region.
@@ -491,7 +509,7 @@ class _Decision:
 
     def _split(self, record: RegionRecord) -> Iterator[Command]:
         leader = self._leaders[record.id]
-        if leader is None or not leader.split_key:
+        if leader is None or not leader.split_key or not self._can_drain(record):
             return
         nodes = [peer.node for peer in record.peers]
         is_busy = any(self._changes[node] >= CHANGES_PER_STORE_MAX for node in nodes)
@@ -533,7 +551,7 @@ class _Decision:
 
     def _merge(self, left: RegionRecord, right: RegionRecord) -> Iterator[Command]:
         """Move one peer of the smaller region to the larger one's stores, or start the merge."""
-        if not (self._is_settled(left) and self._is_settled(right)):
+        if not all(self._is_settled(each) and self._can_drain(each) for each in (left, right)):
             return
         smaller, larger = sorted((right, left), key=lambda each: self._sizes[each.id])
         sources, targets = ({peer.node for peer in each.peers} for each in (smaller, larger))

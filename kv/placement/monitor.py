@@ -198,8 +198,12 @@ class ClusterReports:
             failures = (self._failure(each, peer.node) for each in parents for peer in each.peers)
             reason = DROPPING if is_dropping else next(filter(None, failures), None)
             return f"abandon the {'merge' if record.merge_lag else 'split'}", reason
+        if command.is_closing:
+            return f"close {them} to new transactions", "its keys have been copied"
+        if command.state == RegionState.SPLITTING:
+            return f"reopen {them}", "a region that it waits for has no quorum"
         if command.state == RegionState.SEALING:
-            return f"seal {them}", "its keys have been copied" if record.children else DROPPING
+            return f"seal {them}", "no transaction is left" if record.children else DROPPING
         if not record.children:
             return "mark it as sealed", DROPPING
         noun = "regions" if len(record.children) > 1 else "region"

@@ -36,6 +36,7 @@ from ...messages.local import (
 from ...messages.peer import SYSTEM_REGION, StoreRemoved
 from ...messages.regions import (
     DAMAGED,
+    DRAINED,
     PREPARED,
     PeerReport,
     RegionCatalog,
@@ -43,7 +44,7 @@ from ...messages.regions import (
     RegionState,
 )
 from ..commands import encode
-from ..commands.regions import Seal
+from ..commands.regions import Seal, SetClosed
 from ..region.hash_check import CHECK_INTERVAL_MS, StateMismatch
 from ..region.host import Host
 from ..region.region import Region
@@ -108,6 +109,7 @@ class _LocalPeer:
     copy: tuple[ChildCopy, ...] = ()  # as last sent to the StateWriter
     split: Split = Split.NONE
     flushed_at_ms: int = 0
+    was_drained: bool = False
 
 
 class LocalPeers:
@@ -198,6 +200,9 @@ class LocalPeers:
                     is_second = record is not None and record in catalog.partners(record)[1:]
                     if local.split is Split.PREPARED or is_second:
                         report = report._replace(flags=report.flags | PREPARED)
+                    # A deposed leader's entry may close a region after its split was abandoned.
+                    if record and _close_or_reopen(self._regions[record.id], record):
+                        report = report._replace(flags=report.flags | DRAINED)
                     reports.append(report)
         return reports
 
@@ -297,6 +302,9 @@ class LocalPeers:
         elif is_flush_due and not _is_seal_flushed(region):
             local.flushed_at_ms = self._now_ms
             region.flushes.start()
+        is_drained = _close_or_reopen(region, record)
+        self.is_report_due |= is_drained and not local.was_drained
+        local.was_drained = is_drained
         transactions = region.machine.transactions
         is_draining = transactions.is_closing and not transactions.is_drained
         if record.state is RegionState.SEALING and shard and not (sealed_index or is_draining):
@@ -384,6 +392,15 @@ class LocalPeers:
             # The StateWriter has abandoned the copy.
             if first := self._peers.get(self._peers.pop(child).parents[0]):
                 first.split = Split.COPYING
+
+
+def _close_or_reopen(region: Region, record: RegionRecord) -> bool:
+    """Make a region follow `record.is_closing`, and return whether it is closed and drained."""
+    transactions = region.machine.transactions
+    is_outdated = transactions.closed_in < record.generation and record.state < RegionState.SEALING
+    if is_outdated and (record.is_closing or transactions.is_closing):
+        region.propose_internal([encode(SetClosed(record.generation, int(record.is_closing)))])
+    return transactions.closed_in == record.generation and transactions.is_drained
 
 
 def _is_seal_flushed(region: Region) -> bool:

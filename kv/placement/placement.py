@@ -16,8 +16,8 @@ from ...messages.notices import decode_notices
 from ...messages.payload import PeerFlags
 from ...messages.peer import SYSTEM_REGION, RegionNotices, StoreReport
 from ...messages.regions import (
-    PREPARED,
     SERVING,
+    WAITING,
     PeerReport,
     RegionCatalog,
     StoreStatus,
@@ -254,11 +254,9 @@ class Placement:
 
     def _report(self) -> None:
         catalog, system = self.catalog, self._system
-        # A region that waits for another cannot be sealed, so that must not be decided yet.
+        stuck = self._courier.stuck
         self._reports = [
-            each._replace(flags=each.flags & ~PREPARED)
-            if each.region in self._courier.stuck
-            else each
+            each._replace(flags=each.flags | WAITING) if each.region in stuck else each
             for each in self.peers.reports(catalog)
         ]
         self.peers.is_report_due = False

@@ -596,7 +596,7 @@ class StateMachine:
         If transactions still depend on the region, only close it to new ones.
         """
         assert self.shard is not None
-        self.transactions.close()
+        self.transactions.set_closed()
         if not self.transactions.is_drained:
             return
         self.shard = self.shard._replace(sealed_index=self.applied_index + 1)

@@ -285,12 +285,13 @@ class CatalogEditor:
         for record in (left, right):
             self._update(record, state=SPLITTING, children=(child,))
 
-    def advance(self, region: int, generation: int, state: int) -> None:
+    def advance(self, region: int, generation: int, state: int, is_closing: int = 0) -> None:
         """Move a region to `state`, the next step in splitting, merging or dropping it.
 
         A split goes from SPLITTING (copying the keys) through SEALING to SEALED (closed to writes).
         Going from SPLITTING back to ACTIVE abandons the split. A drop goes from ACTIVE directly to
-        SEALING. The parents of a merge take the steps of a split together.
+        SEALING. The parents of a merge take the steps of a split together. Staying in SPLITTING
+        sets or clears `is_closing`.
         """
         record = self._record(region, generation, ACTIVE, SPLITTING, SEALING)
         is_dropping = self.catalog.spaces[record.space].is_dropping
@@ -299,6 +300,9 @@ class CatalogEditor:
             self._remove(record.children)
             for parent in partners:
                 self._update(parent, state=ACTIVE, children=(), merge_lag=None)
+        elif step == (SPLITTING, SPLITTING):
+            for parent in partners:
+                self._update(parent, is_closing=bool(is_closing))
         elif step == (SPLITTING, SEALING) or (step == (ACTIVE, SEALING) and is_dropping):
             for parent in partners:
                 self._update(parent, state=SEALING)
@@ -556,6 +560,7 @@ class CatalogEditor:
         **fields: Any,  # noqa: ANN401 - those of RegionRecord
     ) -> None:
         record = record._replace(generation=record.generation + 1, **fields)
+        record = record._replace(is_closing=record.is_closing and record.state is SPLITTING)
         if by_operator:
             record = record._replace(operator_generation=record.generation)
         self._change(regions={**self.catalog.regions, record.id: record})

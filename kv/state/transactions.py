@@ -8,6 +8,7 @@ from collections.abc import Iterable, Sequence
 from typing import Any, NamedTuple
 
 from ...messages.client import Operation
+from ...messages.codec import INTEGER_MAX
 from ...messages.errors import ErrorCode
 from ...messages.notices import Notice, NoticeKind
 from ..commands import OPCODE, TWO_PHASE_OPCODES, decode, encode
@@ -110,16 +111,16 @@ class Transactions:
         waiters: The refused requests, oldest first. No later transaction may take their keys.
         decisions: The committed transactions that a participant may still ask about.
         epoch: Transactions that name another epoch count as aborted.
-        is_closing: Whether the region refuses new transactions, because it is to be sealed.
+        closed_in: The generation of the region's record that closed it to new transactions, or 0.
         replies: The notices that applied entries have produced. They are not part of the state.
     """
 
     def __init__(self, dump: tuple[Any, ...] = ()) -> None:
-        epoch, is_closing, next_barrier_ms, locks, waiters, decisions, aborts, finished, bans = (
+        epoch, closed_in, next_barrier_ms, locks, waiters, decisions, aborts, finished, bans = (
             dump + _EMPTY[len(dump) :]  # a new region has only an epoch
         )
         self.epoch: int = epoch
-        self.is_closing: bool = is_closing
+        self.closed_in: int = closed_in
         self._next_barrier_ms: int = next_barrier_ms
         self.locks: dict[int, Lock] = {
             owner: Lock(Footprint(*keys), *fields) for owner, (keys, *fields) in locks
@@ -141,7 +142,7 @@ class Transactions:
     def dump(self) -> tuple[Any, ...]:
         """Return the state as plain values, which the constructor accepts."""
         tables = self.locks.items(), self.waiters.items(), self.decisions.items()
-        state = self.epoch, self.is_closing, self._next_barrier_ms, *map(tuple, tables)
+        state = self.epoch, self.closed_in, self._next_barrier_ms, *map(tuple, tables)
         state += tuple(self._aborts), tuple(self._finished.items()), tuple(self._bans.items())
         return () if state == _EMPTY else state
 
@@ -150,9 +151,15 @@ class Transactions:
         """Whether no transaction depends on this region."""
         return not (self.locks or self.decisions)
 
-    def close(self) -> None:
-        """Refuse new transactions from now on."""
-        self.is_closing = True
+    @property
+    def is_closing(self) -> bool:
+        """Whether the region refuses new transactions, because it is to be sealed."""
+        return self.closed_in > 0
+
+    def set_closed(self, generation: int = INTEGER_MAX, is_closed: int = 1) -> None:
+        """Refuse or accept new transactions. A leader with an outdated record changes nothing."""
+        if generation > self.closed_in:
+            self.closed_in = generation if is_closed else 0
 
     def skip_epochs(self, count: int) -> None:
         """Advance the epoch, which aborts the undecided transactions."""

@@ -58,7 +58,7 @@ def test_regions_on_different_stores_merge_under_load(monkeypatch):
 
 def test_a_child_waits_for_the_second_seal(monkeypatch):
     scenario = Neighbors(monkeypatch)
-    scenario.merge_until(RegionState.SPLITTING)
+    scenario.merge_until(RegionState.SEALING)
     scenario.cluster.network.start_region_fault(fault := RegionFault(RIGHT, None))
     scenario.healing.wait("one seal", lambda: scenario.invariants.shards[LEFT].is_sealed)
     write = scenario.user.write(op.increment("a/n"))

@@ -10,10 +10,13 @@ import pytest
 
 from kvorum.kv.clerk import op
 from kvorum.kv.clerk.outcomes import Failed, Ok
+from kvorum.kv.commands import encode
+from kvorum.kv.commands.regions import MergeRegions, SetClosed, SetRegionLeader
 from kvorum.kv.commands.two_phase import Decide, Finish, Prepare
 from kvorum.kv.state import transactions
 from kvorum.messages.errors import ErrorCode
 from kvorum.messages.peer import SYSTEM_REGION
+from kvorum.messages.regions import RegionState
 from kvorum.sim.nodes.network import RegionFault
 from kvorum.sim.transcript import TICK
 from tests.sim.test_regions import Scenario
@@ -175,3 +178,71 @@ def test_a_backup_delays_only_transactions_across_regions(scenario, monkeypatch)
     scenario.proceed()
 
     scenario.succeed(cut, transfer)
+
+
+def test_a_backup_whose_decider_is_down_does_not_delay_the_other_regions_forever(scenario):
+    scenario.split(b"c/")
+    cut = scenario.stop_before(Decide, start=scenario.user.cut)
+    heal = scenario.cut_off(DECIDER)
+
+    scenario.succeed(scenario.other.write(op.put_many({"b/n": "1", "c/n": "1"})))
+    heal()
+    scenario.proceed()
+    scenario.succeed(cut)
+
+
+@pytest.mark.parametrize("is_merge", [True, False], ids=["merge", "split"])
+@pytest.mark.parametrize("step", [Decide, Finish])
+def test_regions_serve_while_their_change_waits_for_a_third_region(scenario, step, is_merge):
+    scenario.split(b"c/")
+    middle, right = scenario.invariants.records[PARTICIPANT].children
+    scenario.stop_before(step)
+    # One of them is left with a lock, or the other with a decision.
+    third, waiting, key = (DECIDER, right, "c/log") if step is Decide else (right, DECIDER, "a/log")
+    heal = scenario.cut_off(third)
+    if is_merge:
+        scenario.succeed(scenario.other.call(MergeRegions(middle, waiting)))
+    else:
+        scenario.start_split(b"d/" if step is Decide else b"a0")
+    scenario.healing.wait("closing", lambda: scenario.invariants.records[waiting].is_closing)
+    scenario.timeline.run(10 * TICK)
+
+    scenario.succeed(scenario.other.write(op.put("b/log", "")))
+    scenario.succeed(scenario.other.write(op.put_many({"b/log": "", key: ""})))
+    heal()
+    scenario.healing.settle()
+    assert scenario.invariants.records[waiting].state is RegionState.SEALED
+
+
+def test_a_stream_of_transactions_does_not_starve_a_merge(scenario):
+    scenario.other.call(MergeRegions(DECIDER, PARTICIPANT))
+    calls = []
+    while scenario.invariants.records[DECIDER].state is not RegionState.SEALED:
+        assert len(calls) < 200
+        calls += [clerk.write(TRANSFER) for clerk in (scenario.user, scenario.other)]
+        scenario.timeline.run(TICK // 2)
+
+    scenario.succeed(*calls)
+
+
+def test_a_region_reopens_after_a_deposed_leader_has_closed_it(scenario):
+    scenario.succeed(scenario.other.call(SetRegionLeader(PARTICIPANT, 0, 1)))
+    scenario.healing.settle()
+    region = scenario.leader(PARTICIPANT).server.regions[PARTICIPANT]
+    region.propose_internal([encode(SetClosed(1, 1))])
+    scenario.healing.wait("closing", lambda: region.machine.transactions.is_closing)
+
+    scenario.succeed(scenario.user.write(TRANSFER))
+
+
+@pytest.mark.parametrize("step", [Decide, Finish])
+def test_a_transaction_ends_although_the_two_leaders_cannot_reach_each_other(scenario, step):
+    system = scenario.leader(SYSTEM_REGION).number
+    one, other = (number for number in scenario.cluster.disks if number != system)
+    for region, node in ((DECIDER, one), (PARTICIPANT, other)):
+        scenario.succeed(scenario.other.call(SetRegionLeader(region, 0, node)))
+    scenario.healing.rest()
+    scenario.stop_before(step)
+    scenario.cluster.network.partition([(one, other), (other, one)])
+
+    scenario.healing.wait("the end", scenario.healing._is_drained)

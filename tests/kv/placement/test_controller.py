@@ -31,6 +31,7 @@ from kvorum.messages.hello import NODE_IDS, node_of
 from kvorum.messages.peer import Membership
 from kvorum.messages.regions import (
     DAMAGED,
+    DRAINED,
     LEADS,
     NO_REGIONS,
     PREPARED,
@@ -98,6 +99,7 @@ class Stores:
         flags = LEADS * (peer == leader and 2 * len(up) > len(record.desired_peers))
         flags |= VOTES * (not self.is_frozen or peer.id in record.initial_peers)
         flags |= PREPARED * (record.state is RegionState.SPLITTING)
+        flags |= DRAINED * record.is_closing
         flags |= SEALED * (record.state >= RegionState.SEALING)
         removed = [each.id for each in record.peers if each.is_leaving and not self.is_frozen]
         return PeerReport(
