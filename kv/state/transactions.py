@@ -56,6 +56,9 @@ BAN_FACTOR, ABANDONED_BAN_FACTOR = 2, 4
 The first is lower, because an election in the decider's region also makes locks overdue.
 """
 
+BARRIER_MS_MAX = 10_000
+"""After this, a barrier ends without its decider. Its backup gets no result, and starts again."""
+
 RESULT_MS = 60_000
 """How long the result of a part that was applied without its clerk is kept."""
 
@@ -267,6 +270,9 @@ class Transactions:
     ) -> None:
         """Make a writer start again if a barrier is here, so that it holds no lock meanwhile."""
         self._expire_waiters(now_ms)
+        for owner, lock in list(self.locks.items()):
+            if lock.footprint == _BARRIER and now_ms - lock.since_ms >= BARRIER_MS_MAX:
+                del self.locks[owner]
         is_new_barrier = footprint.is_barrier and transaction not in self.waiters
         if is_new_barrier and now_ms < self._next_barrier_ms:
             raise Rejected(ErrorCode.REGION_BUSY)
@@ -405,6 +411,7 @@ class Transactions:
 
 
 _EMPTY: tuple[Any, ...] = 1, False, 0, (), (), (), (), (), ()
+_BARRIER = Footprint((), (), is_barrier=True)
 _ALL_KEYS = Footprint((), ((b"", b""),))
 
 

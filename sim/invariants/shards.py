@@ -162,6 +162,7 @@ class ShardInvariants(GroupInvariants):
         model.end_entry()
         assert machine.revision == model.revision, f"state: wrong revision in {self.record}"
         self.is_sealed = machine.is_sealed
+        self._system.transactions.forget_barriers(self.record.id, machine.transactions.locks)
         assert not (self.is_sealed and model.locked_keys()), f"locks: {self.record} was sealed"
         self.publish()
 

@@ -5,12 +5,13 @@ up with the model's values, and the client with its results.
 """
 
 from collections import Counter
-from collections.abc import Mapping
+from collections.abc import Container, Mapping
 from copy import copy
 from typing import NamedTuple, Protocol
 
 from ...kv.commands import decode, encode, is_write
 from ...kv.commands.backups import Cut
+from ...kv.commands.footprint import is_barrier
 from ...kv.commands.spans import spans_of
 from ...kv.commands.transaction import Transaction
 from ...kv.commands.two_phase import Decide, Finish, HandleNotice, Prepare, Vote
@@ -71,6 +72,12 @@ class TransactionInvariants:
         """Return the keys of a region that must not change."""
         parts = (part for (number, _), part in self.prepared.items() if number == region)
         return {key for part in parts for key in part.keys}
+
+    def forget_barriers(self, region: int, remaining: Container[int]) -> None:
+        """Stop tracking the barriers that a region has ended by itself."""
+        for (number, owner), prepared in list(self.prepared.items()):
+            if number == region and owner not in remaining and is_barrier(prepared.part.then):
+                del self.prepared[number, owner]
 
     def on_executed(
         self, region: int, call: ShardCall, operation: Operation, result: Result
