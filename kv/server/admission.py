@@ -175,7 +175,9 @@ class Admission:
         elif replica.id != SYSTEM_REGION and replica.machine.shard is None:  # it awaits a snapshot
             replica.refuse(client, 0, request.request_id, ErrorCode.NOT_LEADER)
         elif replica.id != SYSTEM_REGION and not self._may_serve(replica, self.user_of(client)):
-            replica.refuse(client, 0, request.request_id, ErrorCode.OVERLOADED)
+            # A client retries OVERLOADED at the same node, which may be the only one affected.
+            code = ErrorCode.OVERLOADED if replica.is_leader else ErrorCode.NOT_LEADER
+            replica.refuse(client, 0, request.request_id, code)
         elif isinstance(request, OpenWatch):
             region.watches.open(client, request)
             return True
