@@ -1,13 +1,15 @@
 """Carries notices between regions, which lets them finish transactions without the clerk.
 
 Nothing here is replicated or acknowledged. A leader repeats a notice for as long as it has the lock
-or the decision that the notice is about.
+or the decision that the notice is about. The two leaders may be unable to reach each other, so
+their followers pass on the notices that they see repeated.
 """
 
 from collections import defaultdict
 from collections.abc import Iterator, Mapping
 from itertools import islice
 
+from ...messages.hello import node_of
 from ...messages.notices import Addressed, Notice, NoticeKind, encode_notices
 from ...messages.peer import SYSTEM_REGION, RegionNotices
 from ...messages.regions import RegionState
@@ -53,6 +55,8 @@ class Courier:
         self._walks: dict[int, Iterator[Notice]] = {}  # those in progress, by region
         self._inboxes: defaultdict[int, dict[Notice, None]] = defaultdict(dict)  # by region
         self._outboxes: defaultdict[int, list[Addressed]] = defaultdict(list)  # by store
+        self._seen: set[tuple[int, Notice]] = set()  # as a follower, since `_seen_at_ms`
+        self._seen_at_ms = 0
 
     def receive(self, target: int, notice: Notice) -> None:
         """Queue a notice for the log of region `target`, if this node leads it."""
@@ -64,6 +68,11 @@ class Courier:
                 self._send(target, notice._replace(kind=_DEFAULT_REPLIES[notice.kind]))
         elif region.replica.is_leader and len(self._inboxes[target]) < NOTICES_MAX:
             self._inboxes[target][notice] = None
+        elif not region.replica.is_leader and self._carries(region, notice):
+            leader = node_of(region.replica.role.leader_id)
+            for store in self._host.system.machine.membership.servers():
+                if node_of(store) == leader and len(self._outboxes[store]) < NOTICES_MAX:
+                    self._outboxes[store].append((target, notice))
         self._host.timers.call_within(self._round_ms, self.turn)
 
     def turn(self) -> None:
@@ -81,8 +90,9 @@ class Courier:
         for region in self._regions.values():
             transactions = region.replica.machine.transactions
             notices = transactions.take_replies() if transactions.replies else []
-            for notice in notices if region.replica.is_leader else ():
-                self._send(region.id, notice)
+            for notice in notices:
+                if self._carries(region, notice):
+                    self._send(region.id, notice)
             has_work = region.id in self._since_ms or not transactions.is_drained
             if has_work and region.id not in self._walks and (is_repeat or self._is_urgent(region)):
                 self._walks[region.id] = self._walk(region)
@@ -110,7 +120,8 @@ class Courier:
             since_ms[notice] = earlier.get(notice, now_ms)
             reports = (now_ms - since_ms[notice]) // self._report_ms
             is_stuck |= reports >= STUCK_REPORTS
-            if is_leader and (reports >= PATIENCE_REPORTS or self._is_urgent(region)):
+            is_due = reports >= PATIENCE_REPORTS or (is_leader and self._is_urgent(region))
+            if is_due and self._carries(region, notice):
                 self._send(region.id, notice)
             if is_leader and record and record.is_recovering:
                 # The recovery of one lost region must not wait forever for another lost region.
@@ -126,12 +137,23 @@ class Courier:
         if is_stuck:
             self.stuck.add(region.id)
 
+    def _carries(self, region: Region, notice: Notice) -> bool:
+        """Return whether this node leads a region, or follows it and sees a notice again."""
+        if region.replica.is_leader or not region.replica.role.leader_id:
+            return region.replica.is_leader
+        if self._host.timers.now_ms - self._seen_at_ms >= STUCK_REPORTS * self._report_ms:
+            self._seen, self._seen_at_ms = set(), self._host.timers.now_ms
+        is_repeated = (region.id, notice) in self._seen
+        if len(self._seen) < NOTICES_MAX:
+            self._seen.add((region.id, notice))
+        return is_repeated
+
     def _send(self, source: int, notice: Notice) -> None:
         system, target = self._regions[SYSTEM_REGION].replica, notice.region
         catalog = system.machine.catalog.regions
         record = catalog.regions.get(target)
         if target == SYSTEM_REGION:
-            stores = [system.role.leader_id] if system.role.leader_id else []
+            stores = sorted(system.machine.membership.servers())
         elif record is not None and record.state is not RegionState.SEALED:
             stores = [peer.store for peer in record.peers]
         else:

@@ -180,7 +180,8 @@ def test_a_backup_delays_only_transactions_across_regions(scenario, monkeypatch)
     scenario.succeed(cut, transfer)
 
 
-def test_a_backup_whose_decider_is_down_does_not_delay_the_other_regions_forever(scenario):
+def test_a_backup_whose_decider_is_down_stops_delaying_other_regions(scenario, monkeypatch):
+    monkeypatch.setattr(transactions, "BARRIER_MS_MAX", 500)
     scenario.split(b"c/")
     cut = scenario.stop_before(Decide, start=scenario.user.cut)
     heal = scenario.cut_off(DECIDER)
