@@ -141,6 +141,7 @@ class LastingFaults:
         *,
         is_excused: Callable[[C], bool] = lambda _: False,
         unfinished: Callable[[], str] = str,
+        is_brief: bool = False,
     ) -> None:
         """Run until, for a while, all calls succeed and no region elects a new leader.
 
@@ -149,6 +150,7 @@ class LastingFaults:
             regions: Returns the regions that must keep their leaders.
             is_excused: Returns whether a call was allowed to fail.
             unfinished: Describes what else must end first, or returns "".
+            is_brief: Whether one round without a problem is enough.
         """
         timeline, delay_ticks = self._timeline, self.delay_ticks
         steady_ticks = STEADY_TICKS + STEADY_DELAYS * delay_ticks
@@ -160,7 +162,8 @@ class LastingFaults:
             calls = submit()
             while not all(call.outcome for call in calls):
                 timeline.run(TICK)
-            timeline.run(self._random.choice((2, steady_ticks // 3, steady_ticks // 2)) * TICK)
+            pause_ticks = self._random.choice((2, steady_ticks // 3, steady_ticks // 2))
+            timeline.run((2 if is_brief else pause_ticks) * TICK)
             previous, terms = terms, self._terms(regions())
             failed = [c for c in calls if not (isinstance(c.outcome, Ok) or is_excused(c))]
             if failed:
@@ -168,6 +171,8 @@ class LastingFaults:
             elif any(term > previous.get(region, term) for region, term in terms.items()):
                 problem = f"the regions' terms rose from {previous} to {terms}"
             elif not (problem := unfinished()):
+                if is_brief:
+                    break
                 continue
             steady_since = timeline.now
             assert steady_since < started + recovery_ticks * TICK, (

@@ -53,18 +53,19 @@ class RegionLiveness:
         faults = self._faults
         faults.start(calm_chance=0.4)  # a merge starts only if all its peers are healthy
         self._admin.extra_timeout_units = TRANSACTION_DELAYS * faults.delay_ticks * TICK
-        self._require_progress()
+        self._require_progress(is_brief=True)
         if len(self._working()) > 1 and not faults.is_core_full:
             survivor = self._lose_region() if self._random.random() < 0.7 else None
             self._change(survivor or self._random.choice(self._working()))
-            self._require_progress()
+        self._require_progress(is_brief=False)
 
-    def _require_progress(self) -> None:
+    def _require_progress(self, *, is_brief: bool) -> None:
         self._faults.require_progress(
             self._submit,
             lambda: [SYSTEM_REGION, *(record.id for record in self._working())],
             is_excused=self._is_excused,
             unfinished=lambda: next(self._unfinished(), ""),
+            is_brief=is_brief,
         )
 
     def _submit(self) -> list[ShardCall]:
