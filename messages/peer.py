@@ -352,7 +352,7 @@ class StoreHeartbeat(NamedTuple):
 
 
 class Ping(NamedTuple):
-    """Measures the round trip to another node, and tells it how slow the sender is.
+    """Measures the round trip to another node, and tells it the sender's speed and condition.
 
     All times are in ticks. A reply repeats the `sent_at` of the request.
     """
@@ -364,6 +364,9 @@ class Ping(NamedTuple):
     sent_at: int
     write_ticks: int  # how long a log write takes
     pause_ticks: int  # how late the node wakes up
+    has_space: bool = True
+    reaches_system: bool = True  # the system region's leader answers its pings
+    writers: tuple[int, ...] = ()  # the nodes that it reaches whose disks work, including itself
 
 
 class StoreRemoved(NamedTuple):

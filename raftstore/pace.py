@@ -15,6 +15,7 @@ from ..messages.peer import SYSTEM_REGION, Ping
 from ..raft.state.quorum import majority
 from ..raft.state.record import NO_DELAYS, Delays, Raft
 from ..raft.timeouts import MARGIN
+from .fitness import Fitness
 
 PERIOD_TICKS, PERIODS = 50, 30
 """Measurements are kept for PERIODS periods of PERIOD_TICKS each, 15 s in production."""
@@ -24,6 +25,12 @@ LASTING_PERIODS = 3
 
 HEALTHY_PING_PERIODS = 4
 """How rarely a node pings while it has a leader and has seen no delay."""
+
+FAILED_TERMS = 3
+"""After this many terms without an entry, the fastest voters are presumed to withhold their votes.
+
+The timeouts then allow for all that respond.
+"""
 
 
 class Samples:
@@ -72,8 +79,11 @@ class Pace:
         self._neighbors: dict[int, Neighbor] = {}  # by node
         self._is_slow = False  # some measurement is not negligible
         self.is_outdated = False  # `update` has work to do
+        self.fitness = Fitness(system)
 
-    def tick(self, now: int, servers: Mapping[int, int]) -> list[Ping]:
+    def tick(
+        self, now: int, servers: Mapping[int, int], *, has_space: bool, is_stalled: bool
+    ) -> list[Ping]:
         """Start a new period, and return the pings to send. `servers` maps nodes to server IDs."""
         self._now = now
         self._neighbors = {node: each for node, each in self._neighbors.items() if node in servers}
@@ -84,6 +94,9 @@ class Pace:
         if not self._writes:
             self._last_write = 0
         self.is_outdated |= self._is_slow
+        self.is_outdated |= self.fitness.update(
+            self._links(), has_space=has_space, is_stalled=is_stalled
+        )
         self._is_slow = any(windows) or any(each.write or each.pause for each in neighbors)
         is_healthy = self._system.leader_id and not self._is_slow
         if is_healthy and now % (HEALTHY_PING_PERIODS * PERIOD_TICKS):
@@ -103,6 +116,7 @@ class Pace:
 
     def on_ping(self, ping: Ping, now: int) -> list[Ping]:
         """Record a member's figures, and return the reply if it asks for one."""
+        self.fitness.on_ping(ping)
         node = node_of(ping.source)
         before = self._neighbors.get(node) or Neighbor(Samples())
         after = before._replace(write=ping.write_ticks, pause=ping.pause_ticks)
@@ -153,7 +167,7 @@ class Pace:
         return ticks
 
     def _ping(self, server: int, sent_at: int, *, is_reply: bool) -> Ping:
-        own = self._write, self._pauses.lasting
+        own = self._write, self._pauses.lasting, *self.fitness.own
         return Ping(SYSTEM_REGION, self._system.server_id, server, is_reply, sent_at, *own)
 
     def _links(self) -> dict[int, tuple[int, int]]:
@@ -174,6 +188,8 @@ class Pace:
         for group in filter(None, (voters, outgoing)):
             others = (links.get(node_of(server)) for server in group if server != raft.server_id)
             count = majority(group) - (raft.server_id in group)
+            if raft.current_term - raft.log.last_term >= FAILED_TERMS:
+                count = len(group)
             needed += sorted(filter(None, others), key=sum)[:count]
         round_trip, quorum_write = map(max, zip(*needed, strict=True))
         delays = Delays(round_trip, self._write, quorum_write)

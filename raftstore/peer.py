@@ -202,7 +202,7 @@ class Peer:
             self._follow_catalog(self._placement)
 
     def set_pace(self, delays: Delays, slower_nodes: Container[int]) -> None:
-        """Adapt the timeouts, and keep leadership away from nodes with much slower disks."""
+        """Adapt the timeouts, and keep leadership away from much slower or less fit nodes."""
         core.set_delays(self.raft, delays)
         self._slower_nodes = slower_nodes
 

@@ -189,7 +189,7 @@ class Store:
         if self._ticks % JOIN_TICKS == 0:
             self._requests_join = self._space.has_space and not self.system.is_voter
         if self._ticks % PERIOD_TICKS == 0:
-            self._pings = self._pace.tick(self._ticks, self.servers()) or self._pings
+            self._next_period()
         if self._ticks % ANNOUNCE_TICKS == 0:
             self._endpoints = self._addresses.endpoints()
             self._to_peers += self._addresses.announcements()
@@ -305,10 +305,21 @@ class Store:
     def _late_ticks_max(self) -> int:
         return max(0, TURN_TICKS_MAX // len(self._idle.awake) - 1)
 
+    def _next_period(self) -> None:
+        rafts, pace = map(_RAFT, self._idle.awake.values()), self._pace
+        is_stalled = any(
+            raft.writing and raft.write_elapsed >= timeouts.disk_stall(raft) for raft in rafts
+        )
+        pings = pace.tick(
+            self._ticks, self.servers(), has_space=self._space.has_space, is_stalled=is_stalled
+        )
+        self._pings = pings or self._pings
+        self.on_local(pace.fitness.transfers(map(_RAFT, self.peers.values())))
+
     def _adapt_to_pace(self) -> None:
         peers, slower_nodes = self.peers.values(), self._pace.slower_nodes()
         for peer, delays in zip(peers, self._pace.update(list(map(_RAFT, peers))), strict=True):
-            peer.set_pace(delays, slower_nodes)
+            peer.set_pace(delays, slower_nodes | self._pace.fitness.less_fit(peer.raft))
 
     def _after_ticks(self) -> None:
         self._pace.on_pause(self._turn_ticks - 1 - self._sleep_ticks)
