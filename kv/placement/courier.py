@@ -22,7 +22,7 @@ PATIENCE_REPORTS = 2
 """For how many report intervals a transaction is left to its clerk."""
 
 STUCK_REPORTS = 5
-"""After this many report intervals, the other region of a transaction is presumed to be down."""
+"""After this many more without any reply from it, the other region is presumed to be down."""
 
 ROUNDS_PER_REPORT, REPEAT_ROUNDS = 50, 12
 """How often the courier runs, and after how many rounds it repeats a notice."""
@@ -57,12 +57,15 @@ class Courier:
         self._outboxes: defaultdict[int, list[Addressed]] = defaultdict(list)  # by store
         self._seen: set[tuple[int, Notice]] = set()  # as a follower, since `_seen_at_ms`
         self._seen_at_ms = 0
+        self._replied_ms: dict[tuple[int, int], int] = {}  # by region, and the one that replied
 
     def receive(self, target: int, notice: Notice) -> None:
         """Queue a notice for the log of region `target`, if this node leads it."""
         region = self._regions.get(target)
         if region is None:
             return
+        if notice.kind in _DEFAULT_REPLIES.values():
+            self._replied_ms[target, notice.region] = self._host.timers.now_ms
         if region.machine.is_sealed:
             if notice.kind in _DEFAULT_REPLIES:
                 self._send(target, notice._replace(kind=_DEFAULT_REPLIES[notice.kind]))
@@ -87,6 +90,8 @@ class Courier:
             self._repeat_at_ms = now_ms + REPEAT_ROUNDS * self._round_ms
             self._since_ms = {n: each for n, each in self._since_ms.items() if n in self._regions}
             self.stuck &= self._regions.keys()
+            oldest_ms = now_ms - STUCK_REPORTS * self._report_ms
+            self._replied_ms = {key: ms for key, ms in self._replied_ms.items() if ms > oldest_ms}
         for region in self._regions.values():
             transactions = region.replica.machine.transactions
             notices = transactions.take_replies() if transactions.replies else []
@@ -119,7 +124,7 @@ class Courier:
             now_ms, is_leader = self._host.timers.now_ms, region.replica.is_leader
             since_ms[notice] = earlier.get(notice, now_ms)
             reports = (now_ms - since_ms[notice]) // self._report_ms
-            is_stuck |= reports >= STUCK_REPORTS
+            is_stuck |= self._is_stuck(region, notice, reports)
             is_due = reports >= PATIENCE_REPORTS or (is_leader and self._is_urgent(region))
             if is_due and self._carries(region, notice):
                 self._send(region.id, notice)
@@ -136,6 +141,11 @@ class Courier:
             self._since_ms[region.id] = since_ms
         if is_stuck:
             self.stuck.add(region.id)
+
+    def _is_stuck(self, region: Region, notice: Notice, reports: int) -> bool:
+        """Return whether the target of a notice of this age is down, and not merely slow."""
+        has_replied = (region.id, notice.region) in self._replied_ms
+        return reports >= PATIENCE_REPORTS + STUCK_REPORTS and not has_replied
 
     def _carries(self, region: Region, notice: Notice) -> bool:
         """Return whether this node leads a region, or follows it and sees a notice again."""
