@@ -133,10 +133,18 @@ class Pace:
         links = self._links()
         return [self._delays(raft, links) for raft in rafts]
 
-    def slower_nodes(self) -> set[int]:
-        """Return the nodes whose disks are much slower than this one's, and should not lead."""
-        limit = max(MARGIN * self._write, self._system.config.election_ticks_min)
-        return {node for node, each in self._neighbors.items() if each.write > limit}
+    def slower_nodes(self, delays: Delays) -> set[int]:
+        """Return the nodes that should not lead a group, for their much slower disks or links."""
+        least = self._system.config.election_ticks_min
+        write, round_trip = (
+            max(MARGIN * self._write, least),
+            max(MARGIN * delays.round_trip, least // MARGIN),
+        )
+        return {
+            node
+            for node, each in self._neighbors.items()
+            if each.write > write or each.round_trips.lasting > round_trip
+        }
 
     def counters(self, tick_ms: int) -> CounterList:
         """Return this node's lasting delays in milliseconds, for the operator.

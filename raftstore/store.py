@@ -317,9 +317,9 @@ class Store:
         self.on_local(pace.fitness.transfers(map(_RAFT, self.peers.values())))
 
     def _adapt_to_pace(self) -> None:
-        peers, slower_nodes = self.peers.values(), self._pace.slower_nodes()
-        for peer, delays in zip(peers, self._pace.update(list(map(_RAFT, peers))), strict=True):
-            peer.set_pace(delays, slower_nodes | self._pace.fitness.less_fit(peer.raft))
+        peers, pace = self.peers.values(), self._pace
+        for peer, delays in zip(peers, pace.update(list(map(_RAFT, peers))), strict=True):
+            peer.set_pace(delays, pace.slower_nodes(delays) | pace.fitness.less_fit(peer.raft))
 
     def _after_ticks(self) -> None:
         self._pace.on_pause(self._turn_ticks - 1 - self._sleep_ticks)

@@ -11,6 +11,7 @@ from kvorum.messages.local import (
     Applied,
     Committed,
     DesiredPeers,
+    DiskSpace,
     LogStatus,
     LogStatusRequest,
     LogWritten,
@@ -37,7 +38,9 @@ class Cluster:
         write_ticks: By node.
         pause_ticks: By node: it runs in bursts that are up to this far apart.
         link_ticks: The delay of each message.
+        far: By node: a further delay of its messages.
         cut: The nodes that neither send nor receive.
+        cut_links: The pairs of nodes that cannot reach each other.
     """
 
     def __init__(self, seed: int, size: int = 3) -> None:
@@ -49,9 +52,10 @@ class Cluster:
             for node in self.nodes
         }
         self.write_ticks, self.pause_ticks = defaultdict[int, int](int), defaultdict[int, int](int)
+        self.far: dict[int, int] = {}
         self.link_ticks = self.now = self.pings = 0
-        self.cut = set[int]()
         self._inbox = {node: list[Any]() for node in self.nodes}  # (arrival, handler, messages)
+        self.cut, self.cut_links = set[int](), list[set[int]]()
         self._ran_at, self._runs_at = dict.fromkeys(self.nodes, 0), dict.fromkeys(self.nodes, 0)
 
     def add_region(self, preferred_leader):
@@ -120,8 +124,9 @@ class Cluster:
         to_peers, to_server, to_writer, *_ = store.turn()
         for message in to_peers:
             self.pings += isinstance(message, Ping)
-            if not self.cut & {node, target := node_of(message.target)}:
-                arrival = self.now + self.link_ticks
+            link = {node, target := node_of(message.target)}
+            if not self.cut & link and link not in self.cut_links:
+                arrival = self.now + self.link_ticks + sum(self.far.get(each, 0) for each in link)
                 self._inbox[target].append((arrival, self.stores[target].on_remote, [message]))
         for write in to_writer:
             written = [LogWritten(write.region, write.number, self.write_ticks[node] * 10**7)]
@@ -288,3 +293,76 @@ def test_a_ping_from_a_stranger_is_ignored():
     store.on_remote([Ping(SYSTEM_REGION, 9, 1, False, 0, 500, 500)])
 
     assert store.turn().to_peers == []
+
+
+def with_region():
+    """Return a cluster whose region prefers, and has, another leader than the system region."""
+    cluster = Cluster(0)
+    cluster.elect()
+    preferred = cluster.leader() % 3 + 1
+    cluster.add_region(preferred)
+    cluster.serve(5 * SECOND, REGION)
+    assert cluster.leader(REGION) == preferred
+    return cluster, preferred
+
+
+def assert_moved_for_good(cluster, unfit):
+    cluster.serve(7 * SECOND, REGION)
+    term = cluster.term(REGION)
+    cluster.serve(10 * SECOND, REGION)
+    assert cluster.leader(REGION) not in {0, unfit} and cluster.term(REGION) == term
+
+
+def test_a_leader_with_a_full_disk_hands_over_until_it_has_space():
+    cluster, preferred = with_region()
+
+    cluster.stores[preferred].on_local([DiskSpace(has_space=False)])
+    assert_moved_for_good(cluster, preferred)
+
+    cluster.stores[preferred].on_local([DiskSpace(has_space=True)])
+    cluster.serve(5 * SECOND, REGION)
+    assert cluster.leader(REGION) == preferred
+
+
+def test_a_leader_that_is_cut_off_from_the_system_region_hands_over():
+    cluster, preferred = with_region()
+
+    cluster.cut_links.append({preferred, cluster.leader()})
+
+    assert_moved_for_good(cluster, preferred)
+
+
+def test_a_region_does_not_go_to_a_preferred_leader_behind_slow_links():
+    cluster = Cluster(0)
+    cluster.far = {1: 15}
+    cluster.run(5 * SECOND)
+    cluster.add_region(preferred_leader=1)
+
+    assert_moved_for_good(cluster, 1)
+
+
+@pytest.mark.parametrize("trouble", ["full", "stalled"])
+def test_a_leader_stays_if_no_node_is_better_off(trouble):
+    cluster = Cluster(0)
+    cluster.serve(5 * SECOND)
+    leader, term = cluster.leader(), cluster.term()
+
+    for node in cluster.nodes:
+        cluster.stores[node].on_local([DiskSpace(has_space=trouble != "full")])
+        cluster.write_ticks[node] = 100 * SECOND * (trouble == "stalled" and node != leader)
+    cluster.serve(15 * SECOND)
+
+    assert (cluster.leader(), cluster.term()) == (leader, term)
+
+
+def test_a_leader_hands_over_if_its_quorum_depends_on_a_stalled_disk():
+    cluster = Cluster(0, size=5)
+    cluster.serve(5 * SECOND)
+    leader = cluster.leader()
+    stalled, _, *unreachable = set(cluster.nodes) - {leader}
+
+    cluster.write_ticks[stalled] = 100 * SECOND
+    cluster.cut_links += [{leader, node} for node in unreachable]
+    cluster.serve(10 * SECOND)
+
+    assert cluster.leader() not in {0, leader}
