@@ -25,6 +25,8 @@ from .clerks import Workload
 from .cluster import NodeCluster
 from .swarm import NodePlan
 
+SLOW_DISK_CHANCE, SLOW_LINK_CHANCE = 0.4, 0.3
+
 SYNC_TICKS = 20, 20, 35, 60, 100
 """How long each sync of a slow disk takes: 200 ms to 1 s."""
 
@@ -142,6 +144,7 @@ class LastingFaults:
         is_excused: Callable[[C], bool] = lambda _: False,
         unfinished: Callable[[], str] = str,
         is_brief: bool = False,
+        recovery_delays: int = RECOVERY_DELAYS,
     ) -> None:
         """Run until, for a while, all calls succeed and no region elects a new leader.
 
@@ -151,11 +154,12 @@ class LastingFaults:
             is_excused: Returns whether a call was allowed to fail.
             unfinished: Describes what else must end first, or returns "".
             is_brief: Whether one round without a problem is enough.
+            recovery_delays: How many syncs and round trips the recovery may take.
         """
         timeline, delay_ticks = self._timeline, self.delay_ticks
         steady_ticks = STEADY_TICKS + STEADY_DELAYS * delay_ticks
         steady_ticks *= self._random.choice((*[1] * 19, 8))  # timeouts may shorten again
-        recovery_ticks = RECOVERY_TICKS + RECOVERY_DELAYS * delay_ticks
+        recovery_ticks = RECOVERY_TICKS + recovery_delays * delay_ticks
         started = steady_since = timeline.now
         terms: dict[int, int] = {}
         while timeline.now < steady_since + steady_ticks * TICK:
@@ -209,12 +213,12 @@ class LastingFaults:
 
     def _slow_down(self) -> None:
         cluster, random = self._cluster, self._random
-        if random.random() < 0.4:
+        if random.random() < SLOW_DISK_CHANCE:
             self._sync_ticks, nodes = random.choice(SYNC_TICKS), self._some_nodes()
             self.note("slow disks", f"{nodes}: {self._sync_ticks} ticks")
             for number in nodes:
                 cluster.disks[number].slow_down(self._sync_ticks * TICK)
-        if random.random() < 0.3:
+        if random.random() < SLOW_LINK_CHANCE:
             self._round_trip_ticks, nodes = random.choice(ROUND_TRIP_TICKS), self._some_nodes()
             self.note("slow links", f"{nodes}: {self._round_trip_ticks} ticks")
             units = self._round_trip_ticks * TICK // 2

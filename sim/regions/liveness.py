@@ -21,6 +21,14 @@ from .operator import RegionOperator
 
 USER_CLERK, ADMIN_CLERK = 6, 7
 
+CALM_CHANCE = 0.4
+"""The chance that all nodes are healthy, though perhaps slow. Only then can a merge start."""
+
+LOSS_CHANCE = 0.7
+
+RECOVERY_DELAYS = 120
+"""How many syncs and round trips it may take until the regions have merged and come to rest."""
+
 TRANSACTION_DELAYS = 12
 """How many syncs and round trips a transaction across regions may take, beyond the timeout."""
 
@@ -51,11 +59,11 @@ class RegionLiveness:
     def run(self) -> None:
         """Require progress, and again after a region is lost while its neighbors change."""
         faults = self._faults
-        faults.start(calm_chance=0.4)  # a merge starts only if all its peers are healthy
+        faults.start(CALM_CHANCE)
         self._admin.extra_timeout_units = TRANSACTION_DELAYS * faults.delay_ticks * TICK
         self._require_progress(is_brief=True)
         if len(self._working()) > 1 and not faults.is_core_full:
-            survivor = self._lose_region() if self._random.random() < 0.7 else None
+            survivor = self._lose_region() if self._random.random() < LOSS_CHANCE else None
             self._change(survivor or self._random.choice(self._working()))
         self._require_progress(is_brief=False)
 
@@ -66,10 +74,12 @@ class RegionLiveness:
             is_excused=self._is_excused,
             unfinished=lambda: next(self._unfinished(), ""),
             is_brief=is_brief,
+            recovery_delays=RECOVERY_DELAYS,
         )
 
     def _submit(self) -> list[ShardCall]:
-        clerk, keys = self._user, self._usable_keys()
+        clerk = self._user if self._invariants.denied_since is None else self._admin
+        keys = self._usable_keys()
         logs, counters = ([key for key in keys if key.endswith(name)] for name in (LOG, COUNTER))
         self._keys_of = {self._admin.call(Noop()): []}  # a write to the system region
         for key in logs:

@@ -45,6 +45,13 @@ REGION_EVENTS = (
 
 REGION_SEEDS_MIN = 60
 
+LASTING_FAULTS = (
+    *("slow disks", "slow links", "stalled disks", "full disks", "exhausted disks"),
+    *("partitions", "one-way partitions", "crashed nodes"),
+)
+
+LIVENESS_SEEDS_MIN = 30
+
 
 @pytest.mark.parametrize("piece", range(SLICES))
 def test_core_simulation(request: pytest.FixtureRequest, piece: int) -> None:
@@ -69,13 +76,24 @@ def test_region_simulation_passes_and_exercises_every_feature(
     assert missing_events("--regions", seeds, REGION_EVENTS) == set()
 
 
+@pytest.mark.parametrize("flag", ["--nodes", "--regions"])
+def test_a_majority_makes_progress_under_every_lasting_fault(
+    request: pytest.FixtureRequest, flag: str
+) -> None:
+    seeds = max(LIVENESS_SEEDS_MIN, request.config.getoption("--seeds") // 20)
+    faults = LASTING_FAULTS if flag == "--nodes" else ("regions without a quorum",)
+    events = tuple(f"lasting faults: {fault}" for fault in faults)
+
+    assert missing_events(f"{flag} --liveness", seeds, events) == set()
+
+
 def test_every_mutant_is_caught() -> None:
     run("tests.mutants")
 
 
-def missing_events(flag: str, seeds: int, events: tuple[str, ...]) -> set[str]:
+def missing_events(flags: str, seeds: int, events: tuple[str, ...]) -> set[str]:
     """Run a simulation, and return those of the events that never occurred."""
-    lines = run("kvorum.sim", flag, f"--seeds={seeds}").splitlines()
+    lines = run("kvorum.sim", *flags.split(), f"--seeds={seeds}").splitlines()
     counts = {name: count for count, _, name in (line.strip().partition(" ") for line in lines)}
     return {name for name in events if counts.get(name, "0") == "0"}
 

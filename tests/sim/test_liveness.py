@@ -1,0 +1,51 @@
+"""The liveness mode, with the odds raised for one kind of fault at a time.
+
+tests/mutants/liveness.py names these tests. tests/sim/test_seeds.py runs the mode unchanged.
+"""
+
+from functools import partial
+
+import pytest
+
+from kvorum.sim import runner
+from kvorum.sim.nodes import liveness as nodes
+from kvorum.sim.nodes.simulation import NodeSimulation
+from kvorum.sim.regions import liveness as regions
+from kvorum.sim.regions.simulation import RegionSimulation
+from kvorum.sim.transcript import Transcript
+
+pytestmark = pytest.mark.slow
+
+
+def assert_progress(simulation, seeds):
+    for seed in range(seeds):
+        outcome = runner.run_seed(seed, Transcript(), partial(simulation, liveness=True))
+        assert not outcome.failure, outcome.failure
+
+
+@pytest.mark.parametrize("cause", ["disks", "links"])
+def test_a_slow_majority_elects_and_keeps_a_leader(monkeypatch, cause):
+    monkeypatch.setattr(nodes, "SLOW_DISK_CHANCE", cause == "disks")
+    monkeypatch.setattr(nodes, "SLOW_LINK_CHANCE", cause == "links")
+
+    assert_progress(NodeSimulation, seeds=8)
+
+
+def test_regions_serve_and_merge_beside_one_without_a_quorum(monkeypatch):
+    for name in ("SLOW_DISK_CHANCE", "SLOW_LINK_CHANCE"):
+        monkeypatch.setattr(nodes, name, 0)
+    for name in ("CALM_CHANCE", "LOSS_CHANCE"):
+        monkeypatch.setattr(regions, name, 1)
+
+    assert_progress(RegionSimulation, seeds=8)
+
+
+def test_a_stall_is_reported_with_the_lasting_faults_and_a_replay_command(monkeypatch, capsys):
+    monkeypatch.setattr(nodes, "SLOW_DISK_CHANCE", 1)
+    monkeypatch.setattr(nodes, "TIMEOUT_S", 0.0001)
+
+    assert runner.main(["--nodes", "--liveness", "--seed=0"]) == 1
+
+    report = capsys.readouterr().out
+    assert "liveness: no steady progress" in report and "with slow disks" in report
+    assert "python -m kvorum.sim --nodes --liveness --seed 0" in report
