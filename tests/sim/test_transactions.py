@@ -17,6 +17,7 @@ from kvorum.kv.state import transactions
 from kvorum.messages.errors import ErrorCode
 from kvorum.messages.peer import SYSTEM_REGION
 from kvorum.messages.regions import RegionState
+from kvorum.sim.invariants.keys import ShardCall
 from kvorum.sim.nodes.network import RegionFault
 from kvorum.sim.transcript import TICK
 from tests.sim.test_regions import Scenario
@@ -217,7 +218,7 @@ def test_regions_serve_while_their_change_waits_for_a_third_region(scenario, ste
 
 def test_a_stream_of_transactions_does_not_starve_a_merge(scenario):
     scenario.other.call(MergeRegions(DECIDER, PARTICIPANT))
-    calls = []
+    calls: list[ShardCall] = []
     while scenario.invariants.records[DECIDER].state is not RegionState.SEALED:
         assert len(calls) < 200
         calls += [clerk.write(TRANSFER) for clerk in (scenario.user, scenario.other)]
