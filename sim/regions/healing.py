@@ -6,6 +6,7 @@ from ...kv.clerk import op
 from ...kv.clerk.outcomes import Ok
 from ...messages.peer import SYSTEM_REGION
 from ...messages.regions import Boundary, RegionRecord, RegionState
+from ...raft.state.record import LEADER
 from ..invariants.keys import SPACE, ShardCall
 from ..invariants.shards import CatalogInvariants
 from ..nodes.cluster import NodeCluster
@@ -137,8 +138,13 @@ class RegionHealing:
         )
 
     def _has_leader(self, record: RegionRecord) -> bool:
-        regions = (node.server.regions.get(record.id) for node in self._cluster.servers.values())
-        return any(region.replica.is_leader for region in regions if region)
+        """Return whether a region has a leader with a quorum. CheckQuorum may be disabled."""
+        peers = (node.raft_store.peers.get(record.id) for node in self._cluster.servers.values())
+        return any(
+            2 * len(peer.senders.silent() & set(voters)) < len(voters)
+            for peer in peers
+            if peer and peer.raft.role is LEADER and (voters := peer.raft.membership.voters)
+        )
 
     def _is_usable(self) -> bool:
         invariants, nodes = self._invariants, self._cluster.servers.values()
