@@ -171,8 +171,8 @@ class RegionLiveness:
         return self._invariants.catalog.regions.partners(record)
 
     def _must_wait(self, record: RegionRecord) -> bool:
-        if any(peer.node in self._faults.stalled for peer in record.peers):
-            return True  # for a minute, in which that peer may only be slow to copy
+        if self._faults.is_core_full or any(p.node in self._faults.stalled for p in record.peers):
+            return True  # for a minute, in which those peers may yet copy their keys
         regions = (self._cluster.servers[node].server.regions for node in self._faults.core)
         states = [each[record.id].machine.transactions for each in regions if record.id in each]
         deciders = [lock.decider for each in states for lock in each.locks.values()]
