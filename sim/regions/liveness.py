@@ -176,5 +176,6 @@ class RegionLiveness:
         regions = (self._cluster.servers[node].server.regions for node in self._faults.core)
         states = [each[record.id].machine.transactions for each in regions if record.id in each]
         deciders = [lock.decider for each in states for lock in each.locks.values()]
-        participants = [one for each in states for ids in each.decisions.values() for one in ids]
+        decisions = [decision for each in states for decision in each.decisions.values()]
+        participants = [one for decision in decisions for one in decision.participants]
         return not all(map(self._works, [record.id, *deciders, *participants]))
