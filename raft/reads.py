@@ -136,14 +136,19 @@ def on_read_index_reply(raft: Raft, message: ReadIndexReply) -> None:
     The reads that waited for this reply appear in the next `Ready`. The caller serves them once it
     has applied the log up to the read index.
     """
-    if message.read_id in raft.forwarded:
+    config, extra = raft.config, raft.forward_extra_ticks
+    if request := raft.forwarded.get(message.read_id):
+        raft.forward_extra_ticks = min(extra, timeouts.MARGIN * (raft.clock - request.sent_at))
         contexts = _take_forwarded(raft, message.read_id)
         raft.read_states += [ReadState(context, message.read_index) for context in contexts]
+    else:  # the leader may need a slow link for its quorum, which this server cannot measure
+        raft.forward_extra_ticks = min(extra + config.election_ticks_max, config.delay_ticks_max)
 
 
 def expire(raft: Raft) -> None:
     """Fail the forwarded reads that the leader has not answered within an election timeout."""
     cutoff = raft.clock - timeouts.for_writes(raft, raft.config.election_ticks_max)
+    cutoff -= raft.forward_extra_ticks
     for read_id in [
         read_id for read_id, request in raft.forwarded.items() if request.sent_at <= cutoff
     ]:

@@ -326,6 +326,7 @@ class Raft:
     reads_to_forward: list[int] = field(default_factory=list)  # for the next ReadIndex
     forwarded: dict[int, ForwardedReads] = field(default_factory=dict)  # keyed by read ID
     reads_forwarded: int = 0  # the total number of reads in `forwarded`
+    forward_extra_ticks: int = 0  # added to their timeout while the leader replies too late
     # snapshot.py
     receiving: IncomingSnapshot | None = None
     # ready.py: the durable state, the write in flight, and output for the next Ready

@@ -16,6 +16,8 @@ from kvorum.messages.local import (
     LogStatusRequest,
     LogWritten,
     Propose,
+    ReadIndexRequest,
+    ReadIndexResponse,
     StartPeer,
 )
 from kvorum.messages.peer import SYSTEM_REGION, HardState, Membership, Ping, Snapshot
@@ -52,6 +54,7 @@ class Cluster:
             for node in self.nodes
         }
         self.write_ticks, self.pause_ticks = defaultdict[int, int](int), defaultdict[int, int](int)
+        self.read_indexes: list[int | None] = []
         self.far: dict[int, int] = {}
         self.link_ticks = self.now = self.pings = 0
         self._inbox = {node: list[Any]() for node in self.nodes}  # (arrival, handler, messages)
@@ -132,6 +135,8 @@ class Cluster:
             written = [LogWritten(write.region, write.number, self.write_ticks[node] * 10**7)]
             self._inbox[node].append((self.now + self.write_ticks[node], store.on_local, written))
         for each in to_server:
+            if isinstance(each, ReadIndexResponse):
+                self.read_indexes.append(each.read_index)
             if isinstance(each, Committed):
                 store.on_local([Applied(each.region, each.first_index + len(each.entries) - 1)])
         return to_server
@@ -366,3 +371,22 @@ def test_a_leader_hands_over_if_its_quorum_depends_on_a_stalled_disk():
     cluster.serve(10 * SECOND)
 
     assert cluster.leader() not in {0, leader}
+
+
+def test_a_follower_waits_for_a_leader_whose_quorum_needs_a_slower_link_than_its_own():
+    cluster = Cluster(0, size=5)
+    cluster.serve(5 * SECOND)
+    leader = cluster.leader()
+    follower, far, near, down = set(cluster.nodes) - {leader}
+    cluster.cut, cluster.cut_links, cluster.far = {down}, [{leader, near}], {far: 5}
+    for delay in (10, 20):  # gradually, so that the leader stays
+        cluster.serve(5 * SECOND)
+        cluster.far[far] = delay
+    cluster.serve(5 * SECOND)
+
+    for context in range(3):
+        cluster.stores[follower].on_local([ReadIndexRequest(SYSTEM_REGION, context, lease=False)])
+        cluster.run(SECOND)
+
+    assert cluster.leader() == leader
+    assert [index is not None for index in cluster.read_indexes] == [False, True, True]
