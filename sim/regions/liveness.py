@@ -173,6 +173,8 @@ class RegionLiveness:
     def _must_wait(self, record: RegionRecord) -> bool:
         if self._faults.is_core_full or any(p.node in self._faults.stalled for p in record.peers):
             return True  # for a minute, in which those peers may yet copy their keys
+        if not all(self._cluster.servers[node].raft().leader_id for node in self._faults.core):
+            return True  # a system leader outside the core may reach only a part of it
         regions = (self._cluster.servers[node].server.regions for node in self._faults.core)
         states = [each[record.id].machine.transactions for each in regions if record.id in each]
         deciders = [lock.decider for each in states for lock in each.locks.values()]
