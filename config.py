@@ -56,6 +56,12 @@ If writing one value counted as a stall, each new leader would step down at the 
 LAUNCHER_RECORD = "launcher.json"
 """The file in the data directory in which `kvorum up` records how it started the cluster."""
 
+EMBEDDED_CONFIG = "embedded.yaml"
+"""The config file in a directory that `kvorum.open` created."""
+
+SOCKETS = "node.sockets"
+"""The subdirectory of the data directory that holds the nodes' Unix sockets."""
+
 OLDER, DAMAGED = ".older", ".damaged"
 """Suffixes for a node's directory that is moved aside because it is stale or damaged."""
 
@@ -72,7 +78,7 @@ class NodeAddress(NamedTuple):
     name: str
     node_id: int
     host: str  # an IPv6 address has no brackets
-    client_port: int
+    client_port: int  # both ports are 0 if the node has only its Unix socket
     peer_port: int
 
     @property
@@ -84,6 +90,14 @@ class NodeAddress(NamedTuple):
     def peer(self) -> str:
         """The `host:port` that other nodes connect to."""
         return join_endpoint(self.host, self.peer_port)
+
+
+NO_ADDRESS = "localhost:0"
+"""The client address of a node that has only its Unix socket."""
+
+
+def without_address(name: str, node_id: int) -> NodeAddress:
+    return NodeAddress(name, node_id, "localhost", 0, 0)
 
 
 def _pattern(regex: str, description: str) -> Meta:
@@ -287,7 +301,7 @@ class Config(Struct, frozen=True):
     def web_port(self, node: NodeAddress) -> int | None:
         """Return the port of the node's metrics and web page, or None if both are disabled."""
         port = node.client_port + self.web.port_offset
-        return port if self.web.access != "none" and port <= PORT_MAX else None
+        return port if self.web.access != "none" and node.client_port and port <= PORT_MAX else None
 
     def etcd_port(self, node: NodeAddress) -> int | None:
         """Return the port of the node's etcd gateway, or None if the gateway is disabled.
@@ -312,7 +326,12 @@ class Config(Struct, frozen=True):
         return {purpose: port for purpose, port in ports.items() if port}
 
     def listen_address(self, node: NodeAddress, purpose: str) -> tuple[str, int]:
-        """Return the host and port that `node` binds for "client", "peer", "web" or "etcd"."""
+        """Return the host and port that `node` binds for "client", "peer", "web" or "etcd".
+
+        The host is empty if the node has no such port.
+        """
+        if purpose not in self.ports(node):
+            return "", 0
         port = getattr(self.host, f"listen_{purpose}_port") or self.ports(node)[purpose]
         return normalize_host(self.host.listen_address or node.host), port
 
@@ -727,6 +746,9 @@ def _parse_fields(struct: type[Struct], prefix: str, raw: Mapping[Any, object]) 
 def _parse_nodes(raw: object) -> tuple[NodeAddress, ...]:
     if not isinstance(raw, list) or not 1 <= len(raw) <= MEMBERS_MAX:
         raise _invalid("nodes", raw, f"a list of 1 to {MEMBERS_MAX} nodes")
+    if len(raw) == 1 and isinstance(raw[0], dict) and raw[0].keys() == {"name", "id"}:
+        node = parse_node("nodes[0]", raw[0] | {"host": "h", "client_port": 1, "peer_port": 2})
+        return (without_address(node.name, node.node_id),)
     nodes = tuple(parse_node(f"nodes[{index}]", entry) for index, entry in enumerate(raw))
     owners: dict[tuple[str, str], NodeAddress] = {}
     for node in nodes:

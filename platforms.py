@@ -8,14 +8,17 @@ import ctypes
 import errno
 import mmap
 import os
+import shutil
 import signal
 import socket
 import struct
 import subprocess
 import sys
+import tempfile
 import threading
 import time
-from contextlib import suppress
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager, suppress
 from functools import cache
 from pathlib import Path
 from typing import Any
@@ -40,6 +43,9 @@ UNLIMITED_DESCRIPTORS = 131_072
 DESCRIPTOR_GAP_MAX = 1_024
 """A search for open descriptors ends after this many closed ones in a row."""
 
+SOCKET_PATH_MAX = 103
+"""The longest path of a Unix socket on macOS. Linux allows 107 bytes."""
+
 _UNSUPPORTED = {errno.EINVAL, errno.ENOSYS, errno.ENOTSUP, errno.ENOTTY, errno.EOPNOTSUPP}
 _NOT_WRITABLE = {errno.EROFS, errno.EPERM, *_UNSUPPORTED}
 
@@ -48,6 +54,8 @@ _M_TRIM_THRESHOLD, _M_MMAP_THRESHOLD = -1, -3
 _PROC_PIDTASKINFO = 4
 _RESIDENT_SIZE = struct.Struct("8xQ80x")  # proc_taskinfo.pti_resident_size
 _SIZE_IN_USE = struct.Struct("8xQ16x")  # malloc_statistics_t.size_in_use
+
+_SO_PEEK_OFF, _PEEK_OFFSET_MAX = 42, 2**31 - 1
 
 _BYTES_RECEIVED = {
     "TCP_CONNECTION_INFO": struct.Struct("88xQ"),  # macOS: tcp_connection_info.tcpi_rxbytes
@@ -197,22 +205,59 @@ def open_descriptors() -> list[int]:
 # Sockets
 
 
+@contextmanager
+def short_path(directory: Path) -> Iterator[Path]:
+    """Yield a short, absolute name for a directory, so that its sockets' names fit an address.
+
+    On Linux, the name stays with the directory if that is moved or replaced.
+    """
+    descriptor = os.open(directory, getattr(os, "O_PATH", os.O_RDONLY) | os.O_DIRECTORY)
+    with ExitStack() as stack:
+        stack.callback(os.close, descriptor)
+        name = PROC / f"self/fd/{descriptor}"
+        if not name.is_dir():
+            name = directory.absolute()
+            if len(bytes(name)) > SOCKET_PATH_MAX // 4:
+                name = Path(tempfile.mkdtemp(prefix="kvorum-", dir="/tmp"), "d")  # TMPDIR is long
+                stack.callback(shutil.rmtree, name.parent, ignore_errors=True)
+                name.symlink_to(directory.absolute())
+        yield name
+
+
+def start_counting(descriptor: int, name: str) -> bool:
+    """Make `bytes_received` count the next 2 GiB, if this is a Unix socket with that name.
+
+    Linux has no statistics for these sockets, but each read lowers the offset for MSG_PEEK.
+    """
+    with suppress(OSError), _borrow(descriptor) as connection:
+        if sys.platform == "linux" and connection.getsockname() == name:
+            connection.setsockopt(socket.SOL_SOCKET, _SO_PEEK_OFF, _PEEK_OFFSET_MAX)
+            return True
+    return False
+
+
 def bytes_received(descriptor: int) -> int | None:
-    """Return how many bytes a TCP socket has received.
+    """Return how many bytes a TCP socket has received, or a Unix socket since `start_counting`.
 
     Return None for any other descriptor, or if the system does not count the bytes.
     """
-    try:
-        connection = socket.socket(fileno=descriptor)
-    except OSError:
-        return None
-    try:
+    with suppress(OSError), _borrow(descriptor) as connection:
+        if sys.platform == "linux" and connection.family == socket.AF_UNIX:
+            offset = connection.getsockopt(socket.SOL_SOCKET, _SO_PEEK_OFF)
+            return _PEEK_OFFSET_MAX - offset if offset > 0 else None
         for name, field in _BYTES_RECEIVED.items():
             if option := getattr(socket, name, None):
                 with suppress(OSError, struct.error):
                     info = connection.getsockopt(socket.IPPROTO_TCP, option, field.size)
                     return int(field.unpack(info)[0])
-        return None
+    return None
+
+
+@contextmanager
+def _borrow(descriptor: int) -> Iterator[socket.socket]:
+    connection = socket.socket(fileno=descriptor)
+    try:
+        yield connection
     finally:
         connection.detach()
 
@@ -261,6 +306,13 @@ def _poll_parent(parent: int) -> None:
     while os.getppid() == parent:
         time.sleep(PARENT_POLL_S)
     os.kill(os.getpid(), signal.SIGKILL)
+
+
+def pid_namespace() -> str:
+    """Return a name that is equal in two running processes if they see the same process IDs."""
+    with suppress(OSError):
+        return str((PROC / "self/ns/pid").readlink())
+    return ""
 
 
 def command_line(pid: int) -> list[str]:

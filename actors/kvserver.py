@@ -6,6 +6,7 @@ which writes the state to disk.
 
 import time
 from collections.abc import Callable
+from pathlib import Path
 from typing import Any
 
 import zmq
@@ -69,9 +70,10 @@ class KVServerActor(Actor):
         log: The node's event log.
         audit: The node's audit log.
         is_encrypted: Whether the client port uses CURVE.
+        local: A Unix socket on which to serve clients as well.
     """
 
-    def __init__(
+    def __init__(  # noqa: PLR0913 - the last two are optional
         self,
         context: Context,
         server: Server,
@@ -82,6 +84,7 @@ class KVServerActor(Actor):
         audit: AuditLog,
         *,
         is_encrypted: bool = False,
+        local: Path | None = None,
     ) -> None:
         super().__init__(TICK_MS, server.timers)
         self._server = server
@@ -94,7 +97,7 @@ class KVServerActor(Actor):
         self._current_key = current_key
         self._set_key(current_key())
         keys = client_port_keys(self._key) if is_encrypted else None
-        self._listener = Listener(context, *bind, request_bytes, CLIENT_DOMAIN, keys)
+        self._listener = Listener(context, *bind, request_bytes, CLIENT_DOMAIN, keys, local)
         self._inbox = Inbox(self._listener)
         server.audit.use_addresses(self._inbox.address_of)
         self._router = self._listener.router

@@ -56,6 +56,7 @@ from .host.systemd import Notifier
 from .kvserver import KVServerActor
 from .log_writer import LogWriterActor
 from .net.keys import ClusterKey
+from .net.local import served_socket
 from .net.member_key import create_member_key, read_member_keys
 from .net.peers import PeerTransport
 from .net.sockets import Context
@@ -424,4 +425,5 @@ class Node:
                 self._process.path.parent, address.name, config.logging.file_bytes_max, self._log
             ),
             is_encrypted=self._process.encryption.covers(address.client),
+            local=served_socket(config, address),
         )

@@ -31,6 +31,7 @@ from .loop import send
 from .net.curve import port_keys
 from .net.keys import CurveKeys
 from .net.listener import Listener
+from .net.local import served_socket
 from .net.peers import PeerTransport
 from .net.sockets import CLIENT_DOMAIN
 from .process import NodeProcess
@@ -58,7 +59,10 @@ class StandbyPort:
         bind = process.config.listen_address(address, "client")
         self._key = process.key
         keys = port_keys(process.config, address, self._key)
-        self.listener = Listener(process.context, *bind, REQUEST_BYTES_MIN, CLIENT_DOMAIN, keys)
+        local = served_socket(process.config, address)
+        self.listener = Listener(
+            process.context, *bind, REQUEST_BYTES_MIN, CLIENT_DOMAIN, keys, local
+        )
         self._process = process
         self._reason_ticks = 0
         self._permitted_until = 0.0

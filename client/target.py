@@ -74,7 +74,8 @@ def resolve_target(
     if login is not None:
         target = target._replace(credentials=Credentials(*login))
     if public_key is not None:
-        target = target._replace(encryption=encryption_with_key(public_key))
+        encryption = encryption_with_key(public_key)._replace(local=target.encryption.local)
+        target = target._replace(encryption=encryption)
     return target
 
 

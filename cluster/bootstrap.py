@@ -10,7 +10,7 @@ from collections.abc import Callable, Mapping
 from contextlib import closing
 
 from ..actors.bootstrap import AWAITING_BOOTSTRAP, CLUSTER_EXISTS, NOT_A_MEMBER, join_names
-from ..actors.net.curve import Encryption
+from ..actors.net.curve import configured_encryption
 from ..actors.net.keys import FILE as KEY_FILE
 from ..actors.net.keys import KeySource, client_port_keys, read_key
 from ..client.status import StatusPoller, is_from, leadership
@@ -81,7 +81,7 @@ def bootstrap_new_nodes(config: Config, timeout_s: float, is_running: Callable[[
 def _poller(config: Config) -> StatusPoller:
     key = read_key(config.data_directory)
     # The requests contain this key's login, so a server with any other key must not get them.
-    encryption = Encryption(config.client_encryption, (client_port_keys(key).public,))
+    encryption = configured_encryption(config)._replace(trusted=(client_port_keys(key).public,))
     endpoints = {node.name: node.client for node in config.nodes}
     return StatusPoller(endpoints, POLL_INTERVAL_S, encryption, KeySource(key).operator())
 

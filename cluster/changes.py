@@ -21,6 +21,7 @@ from ..client.target import operator_target
 from ..config import (
     DAMAGED,
     LAG_MAX,
+    PEER_PORT_OFFSET,
     ConfigError,
     NodeAddress,
     check_ports,
@@ -466,6 +467,11 @@ class MemberChanges:
     def _allocate_node(self, name: str) -> NodeAddress:
         """Choose an unused ID and the next free ports on this machine."""
         config, nodes = self._cluster.config, self._snapshot.nodes
+        if private := [node for node in nodes.values() if not node.client_port]:
+            raise ConfigError(
+                f"other nodes cannot reach {private[0].name}, which has no address: pass `address`"
+                " to kvorum.open, or run `kvorum member move`"
+            )
         local = [node for node in nodes.values() if is_local(node.host)]
         if not local:
             raise ConfigError(
@@ -546,6 +552,6 @@ def _with_address(node: NodeAddress, address: str) -> NodeAddress:
     host, port = split_endpoint(address)
     if not host or not port.isdecimal() or address != join_endpoint(host, port):
         raise ConfigError(f"invalid address {address}: it must be HOST:PORT or [IPV6]:PORT")
-    shift = int(port) - node.client_port
-    ports = {"client_port": node.client_port + shift, "peer_port": node.peer_port + shift}
+    offset = node.peer_port - node.client_port or PEER_PORT_OFFSET
+    ports = {"client_port": int(port), "peer_port": int(port) + offset}
     return parse_node("node", {"name": node.name, "id": node.node_id, "host": host} | ports)

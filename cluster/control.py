@@ -2,14 +2,20 @@
 
 import json
 import secrets
+import time
+from contextlib import ExitStack
+from pathlib import Path
 from typing import Any, NamedTuple
 
 import zmq
 
 from ..actors.loop import send
 from ..actors.net.sockets import Context, local_dealer, local_router
+from ..platforms import short_path
+from .data_directory import SOCKET, has_supervisor
 
 REQUESTS_PER_TURN_MAX = 64
+LIVENESS_CHECK_MS = 100
 
 Report = dict[str, Any]
 """A supervisor's response, or the part of it that describes one node, as a JSON object."""
@@ -32,9 +38,12 @@ class ControlSocket:
     Access is controlled by the permissions of the socket's directory.
     """
 
-    def __init__(self, endpoint: str) -> None:
+    def __init__(self, data: Path) -> None:
         self._context: Context = zmq.Context()
-        self._socket = local_router(self._context, endpoint)
+        self._resources = ExitStack()
+        path = self._resources.enter_context(short_path(data)) / SOCKET
+        self._resources.callback(path.unlink, missing_ok=True)
+        self._socket = local_router(self._context, f"ipc://{path}")
 
     def receive(self, timeout_s: float) -> list[ControlRequest]:
         """Wait up to `timeout_s` for a request, then return all that have arrived."""
@@ -51,20 +60,25 @@ class ControlSocket:
 
     def close(self) -> None:
         self._context.destroy(linger=0)
+        self._resources.close()
 
 
-def send_request(endpoint: str, action: str, node: str, timeout_s: float) -> Report | None:
-    """Send one request to a supervisor and return its response, or None on timeout."""
+def send_request(data: Path, action: str, node: str, timeout_s: float) -> Report | None:
+    """Send one request to a directory's supervisor. Return None if it exits or does not respond."""
     context: Context = zmq.Context()
-    try:
-        socket = local_dealer(context, endpoint, b"control" + secrets.token_bytes(8))
-        send(socket, [json.dumps([action, node]).encode()])
-        if not socket.poll(int(timeout_s * 1000)):
-            return None
-        report: Report = json.loads(socket.recv_multipart()[0])
-        return report
-    finally:
-        context.destroy(linger=0)
+    deadline = time.monotonic() + timeout_s
+    with short_path(data) as directory:
+        try:
+            name = b"control" + secrets.token_bytes(8)
+            socket = local_dealer(context, f"ipc://{directory / SOCKET}", name)
+            send(socket, [json.dumps([action, node]).encode()])
+            while not socket.poll(LIVENESS_CHECK_MS):
+                if time.monotonic() >= deadline or not has_supervisor(data):
+                    return None
+            report: Report = json.loads(socket.recv_multipart()[0])
+            return report
+        finally:
+            context.destroy(linger=0)
 
 
 def _decode(frames: list[bytes]) -> ControlRequest | None:

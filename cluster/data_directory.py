@@ -7,7 +7,6 @@ import fcntl
 import json
 import os
 import shutil
-import tempfile
 import time
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
@@ -17,15 +16,12 @@ from typing import NamedTuple
 from ..actors.host import first_start, key_generation, members_file
 from ..actors.host.audit import audit_files
 from ..actors.net import keys as cluster_key
-from ..config import DAMAGED, LAUNCHER_RECORD, OLDER, ConfigError
+from ..config import DAMAGED, EMBEDDED_CONFIG, LAUNCHER_RECORD, OLDER, SOCKETS, ConfigError
 from ..platforms import make_directory, sync_directory
 from ..storage.lmdb_env import RESERVE, free_bytes
 
 LOCK = "launcher.lock"
 SOCKET = "launcher.ipc"
-
-EMBEDDED_CONFIG = "embedded.yaml"
-"""The config file in a directory that `kvorum.open` created."""
 
 ATTACH_LOCK = "embedded.lock"
 """Each process that has opened an embedded node holds a shared lock on this file."""
@@ -38,9 +34,6 @@ GITIGNORE, GITIGNORE_TEXT = ".gitignore", "# This directory holds the cluster's 
 NODE_FILES = {"member", "member.key", "creating", "log", "state", "regions"}
 """The names of the files and directories that a node creates in its own directory."""
 
-SOCKET_PATH_MAX = 100
-"""The longest socket path to use in the data directory. macOS allows only 103 bytes."""
-
 LOCK_RETRY_S = 0.3
 """How long a starting supervisor keeps trying to lock the data directory.
 
@@ -52,7 +45,7 @@ class LauncherRecord(NamedTuple):
     """The saved options of the last `kvorum up`, so that later commands need not repeat them."""
 
     pid: int  # the supervisor's process ID
-    endpoint: str  # the supervisor's control socket
+    namespace: str  # the PID namespace in which `pid` is valid
     config: str | None  # the config file; None for the defaults
     nodes: int | None
     base_port: int | None
@@ -192,25 +185,6 @@ def read_record(data: Path) -> LauncherRecord | None:
         return None
 
 
-def socket_path(data: Path) -> Path:
-    """Return a path for the supervisor's control socket.
-
-    It is in the data directory unless that exceeds the length limit for Unix socket paths, in
-    which case a temporary directory is created.
-    """
-    path = data.absolute() / SOCKET
-    if len(os.fsencode(path)) <= SOCKET_PATH_MAX:
-        return path
-    return Path(tempfile.mkdtemp(prefix="kvorum-")) / SOCKET
-
-
-def remove_socket(data: Path, path: Path) -> None:
-    """Remove a socket created at `socket_path(data)`, and its temporary directory if any."""
-    path.unlink(missing_ok=True)
-    if path.parent != data.absolute():
-        path.parent.rmdir()
-
-
 def cluster_files(data: Path, names: Iterable[str]) -> list[Path]:
     """Return the existing files that belong to the named nodes, the cluster or its supervisor."""
     names = tuple(names)
@@ -224,7 +198,7 @@ def cluster_files(data: Path, names: Iterable[str]) -> list[Path]:
     files += audit_files(data)
     files += [
         data / name
-        for name in (first_start.FILE, key_generation.FILE, EMBEDDED_CONFIG, ATTACH_LOCK)
+        for name in (first_start.FILE, key_generation.FILE, EMBEDDED_CONFIG, ATTACH_LOCK, SOCKETS)
     ]
     if (data / GITIGNORE).is_file() and (data / GITIGNORE).read_bytes() == GITIGNORE_TEXT.encode():
         files.append(data / GITIGNORE)
@@ -234,7 +208,7 @@ def cluster_files(data: Path, names: Iterable[str]) -> list[Path]:
 def _is_foreign(path: Path) -> bool:
     """Return whether a directory has a node's name but holds unrelated files, not node data."""
     member = path / "member"
-    if not path.is_dir() or (member.exists() and member.stat().st_size):
+    if path.name == SOCKETS or not path.is_dir() or (member.exists() and member.stat().st_size):
         return False
     return any(file.name not in NODE_FILES for file in path.iterdir())
 

@@ -10,10 +10,18 @@ from ..actors.host.members_file import KnownMembers, read_members_file
 from ..actors.net.addresses import is_local
 from ..actors.net.keys import FILE as KEY_FILE
 from ..actors.net.keys import make_key, read_cluster_id, read_key
-from ..config import Config, ConfigError, NodeAddress, find_config, load, setting_variables
+from ..config import (
+    EMBEDDED_CONFIG,
+    Config,
+    ConfigError,
+    NodeAddress,
+    find_config,
+    load,
+    setting_variables,
+)
+from ..platforms import pid_namespace
 from .control import Report, send_request
 from .data_directory import (
-    EMBEDDED_CONFIG,
     LauncherRecord,
     check_recovery_finished,
     has_supervisor,
@@ -147,22 +155,23 @@ class ClusterHandle(NamedTuple):
         """Return whether it is up to this directory's supervisor to run a node."""
         # The embedded nodes of several directories may share a machine.
         is_ours = self.embedded_node in {"", node.name} or (self.data / node.name).exists()
-        return is_ours and is_local(node.host)
+        return is_ours and (not node.client_port or is_local(node.host))
 
     def known_members(self) -> KnownMembers:
         """Read the membership changes recorded in the data directory's members.json."""
         return read_members_file(self.data)
 
-    def record(self, pid: int, endpoint: str) -> LauncherRecord:
+    def record(self) -> LauncherRecord:
         """Build the record that `kvorum up` saves so that later commands can find the cluster.
 
-        It holds the startup options, and the supervisor's process ID and control `endpoint`.
+        It holds the startup options, and the ID of the calling process.
         """
         selector = self.selector
         file = str(selector.config) if selector.config else None
-        clients = [node.client for node in self.config.nodes]
+        clients = [node.client for node in self.config.nodes if node.client_port]
         options = (selector.nodes, selector.base_port, selector.etcd_port)
-        return LauncherRecord(pid, endpoint, file, *options, clients, setting_variables(os.environ))
+        variables = setting_variables(os.environ)
+        return LauncherRecord(os.getpid(), pid_namespace(), file, *options, clients, variables)
 
     def request(self, action: str, node: str = "") -> Report:
         """Send a command to the supervisor. Return a dict from node name to process state.
@@ -171,15 +180,14 @@ class ClusterHandle(NamedTuple):
             NoSupervisorError: No supervisor is running, or it did not respond.
             ConfigError: The supervisor rejected the action.
         """
-        record = read_record(self.data)
-        if record is None or not has_supervisor(self.data):
+        if not has_supervisor(self.data):
             raise NoSupervisorError(
                 f"no cluster is running in {self.data}: start one with `kvorum up`, or use --data"
                 " to select the directory of one that was started that way"
             )
-        response = send_request(record.endpoint, action, node, SUPERVISOR_TIMEOUT_S)
+        response = send_request(self.data, action, node, SUPERVISOR_TIMEOUT_S)
         if response is None:
-            raise NoSupervisorError(f"the supervisor (pid {record.pid}) is not responding")
+            raise NoSupervisorError(f"the supervisor of {self.data} is not responding")
         if response["error"]:
             raise ConfigError(response["error"])
         reports: Report = response["nodes"]

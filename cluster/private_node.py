@@ -15,14 +15,14 @@ from ..actors.host.first_start import is_first_start
 from ..actors.net.curve import configured_encryption
 from ..actors.net.keys import FILE as KEY_FILE
 from ..client.status import StatusPoller
-from ..config import CONFIG_FILE, PREFIX, Config, ConfigError, load, local_nodes
+from ..config import CONFIG_FILE, PREFIX, Config, ConfigError, load
 from ..platforms import child_options, make_directory
 from ..storage.identity import has_joined
 from .bootstrap import bootstrap_new_nodes
 from .data_directory import GITIGNORE, GITIGNORE_TEXT, LOCK, acquire_supervisor_lock, read_record
 from .detach import LAUNCHER
 from .handle import ClusterHandle, OperationError, Selector
-from .testing import EXIT_TIMEOUT_S, ClusterFailed, reserve_ports
+from .testing import EXIT_TIMEOUT_S
 
 SUBDIRECTORY = "kvorum"
 POLL_INTERVAL_S = 0.05
@@ -53,11 +53,8 @@ def private_node(directory: Path, settings: Mapping[str, object]) -> Iterator[Pr
         OperationError: The node failed.
     """
     data = _claim(directory.absolute())
+    config = _write_config(data, settings)
     with ExitStack() as stack:
-        try:
-            config = _write_config(data, settings, reserve_ports(1, stack))
-        except ClusterFailed as error:
-            raise OperationError(str(error)) from None
         ClusterHandle(config, Selector()).ensure_key()
         is_new = is_first_start(data)
         if not is_new and not has_data(directory):
@@ -100,17 +97,9 @@ def _claim(directory: Path) -> Path:
     return data
 
 
-def _write_config(data: Path, settings: Mapping[str, object], base_port: int) -> Config:
-    node = local_nodes(base_port, 1)[0]._asdict()
-    node["id"] = node.pop("node_id")
-    private = {
-        "data_directory": ".",
-        "nodes": [node],
-        # The handshake needs the port's public key, which only cluster.key reveals. Without
-        # encryption, any local user could bypass the gateway's client certificates.
-        "security": {"client_encryption": "always"},
-        "web": {"access": "none"},
-    }
+def _write_config(data: Path, settings: Mapping[str, object]) -> Config:
+    # On a TCP port, any local user could bypass the gateway's client certificates.
+    private = {"data_directory": ".", "nodes": [{"name": "node1", "id": 1}]}
     file = data / CONFIG_FILE
     file.write_text("# Rewritten at every start.\n" + yaml.safe_dump({**settings, **private}))
     return load(file, environment={})

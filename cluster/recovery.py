@@ -11,7 +11,7 @@ from ..actors.host.members_file import KnownMembers, read_members_file, write_me
 from ..actors.net.keys import make_key, read_key, write_private_file
 from ..actors.net.member_key import create_member_key
 from ..client.revisions import fresh_revision
-from ..config import ConfigError
+from ..config import EMBEDDED_CONFIG, ConfigError
 from ..kv.clerk.op import set_member
 from ..kv.commands import encode
 from ..kv.commands.audit import RecordRecovery
@@ -43,7 +43,7 @@ from ..storage.lmdb_env import ReadFailed
 from ..storage.log import LogStore
 from ..storage.peers import check_state
 from ..storage.state import StateStore
-from .data_directory import EMBEDDED_CONFIG, recovery_target
+from .data_directory import recovery_target
 from .salvage import RegionPlan, copy_peers, intact_peers, plan_regions
 
 RECOVERY_HINT = "recover from another node, or restore a backup"

@@ -87,7 +87,6 @@ class Supervisor:
         self,
         cluster: ClusterHandle,
         node_command: Callable[[str], Sequence[str]],
-        endpoint: str,
         observer: Observer,
         waiter: StartupWaiter | None = None,
     ) -> None:
@@ -96,7 +95,6 @@ class Supervisor:
         Args:
             cluster: The cluster's settings and current members.
             node_command: Returns the command line that runs the node with a given name.
-            endpoint: The ipc:// endpoint on which to accept control requests.
             observer: Receives log messages and the cluster's status, for display.
             waiter: Is notified when startup has succeeded or failed.
         """
@@ -111,7 +109,7 @@ class Supervisor:
         self._children = {node.name: self._new_child(node.name) for node in cluster.local_nodes}
         self._leaving: dict[str, Child] = {}  # nodes that were removed, or moved to another machine
         operator = follow_key(config.data_directory).operator()
-        self._control = ControlSocket(endpoint)
+        self._control = ControlSocket(config.data_directory)
         self._poller = StatusPoller(
             _endpoints(config),
             STATUS_INTERVAL_S,

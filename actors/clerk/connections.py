@@ -10,14 +10,15 @@ import os
 import threading
 import time
 from collections.abc import Callable, Iterable
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from errno import EMFILE, ENFILE
+from pathlib import Path
 from random import SystemRandom
 from typing import Any, NamedTuple
 
 import zmq
 
-from ...config import split_endpoint
+from ...config import NO_ADDRESS, split_endpoint
 from ...kv.clerk.admin import NodeRequest
 from ...kv.clerk.explain import cross_shard_advice, ranges_of, show_crossing
 from ...kv.clerk.login import Credentials, Forwarding
@@ -35,6 +36,7 @@ from ...messages.errors import ErrorCode
 from ..net.addresses import look_up
 from ..net.curve import WITHOUT_KEY, ConnectionProbe, Encryption, NoPublicKey, connection_keys
 from ..net.keys import RELOAD_S
+from ..net.local import short_name
 from ..net.resolver import REFRESH_S, resolve
 from ..net.sockets import (
     Context,
@@ -100,6 +102,7 @@ _LISTS_ADDRESSES = {
     ErrorCode.INVALID_KEY,
     ErrorCode.BAD_VERSION,
 }
+_NO_DIRECTORY = "it has no address, and its directory is gone or belongs to another user"
 _OUTDATED_KEY = (
     ", which did not accept the local cluster.key: after a recovery or a key rotation, select the"
     " data directory that has the new one"
@@ -145,22 +148,32 @@ def _is_resolvable(endpoint: str) -> bool:
 
 
 class Connection:
-    """A client's socket to one server."""
+    """A client's socket to one server. It uses the Unix socket `local`, if that is given."""
 
-    def __init__(self, context: Context, endpoint: str, server_key: bytes, now: float) -> None:
+    def __init__(
+        self, context: Context, endpoint: str, server_key: bytes, local: Path | None, now: float
+    ) -> None:
         keys = connection_keys(server_key)
         self.server_key = server_key  # empty for plaintext
         self.endpoint = endpoint
-        self.address = resolve(endpoint)  # empty until the host name has been resolved
-        self.socket = tcp_dealer(
-            context, self.address, REPLY_BYTES_MAX, keys, frames_max=UNSENT_FRAMES_MAX
-        )
+        self.local = local
+        with ExitStack() as stack:
+            # The address is empty until the host name has been resolved.
+            self.address = stack.enter_context(short_name(local)) if local else resolve(endpoint)
+            self.socket = tcp_dealer(
+                context, self.address, REPLY_BYTES_MAX, keys, frames_max=UNSENT_FRAMES_MAX
+            )
+            self._name = stack.pop_all()  # libzmq needs it to reconnect
         self.descriptor = get_option(self.socket, zmq.FD)
         self.created_at = now
         self.received_at = -NEVER
         self.is_up = False
         # Outgoing frames wait here for the first connect. None once connected, or after CONNECT_S.
         self.buffered: list[_Frame] | None = []
+
+    def close(self) -> None:
+        self.socket.close()
+        self._name.close()
 
     def events(self) -> int:
         return get_option(self.socket, EVENTS)
@@ -170,6 +183,8 @@ class Connection:
 
         When the name resolves for the first time, this also connects the socket, and returns False.
         """
+        if self.local:
+            return False
         has_failed = not self.is_up and now - self.created_at >= ADDRESS_S
         address = resolve(self.endpoint, self.address, has_failed=has_failed)
         if address and not self.address:
@@ -351,7 +366,7 @@ class Connections:
         del self._by_descriptor[descriptor]
         self._unchecked.discard(connection)
         self._backlogged = [other for other in self._backlogged if other != descriptor]
-        connection.socket.close()
+        connection.close()
 
     def close(self) -> list[Completion]:
         """Close all connections, and return each pending request with the error that ends it."""
@@ -368,12 +383,13 @@ class Connections:
         self._maintain_at = now + REFRESH_S
         for connection in list(self._by_endpoint.values()):
             spare = self._spares.get(connection.endpoint)
-            if connection.has_moved(now) or (spare and spare.has_moved(now)):
+            is_rerouted = connection.local != self._encryption.socket_of(connection.endpoint)
+            if is_rerouted or connection.has_moved(now) or (spare and spare.has_moved(now)):
                 self.disconnect(connection.endpoint)
                 self.router.on_unreachable(connection.endpoint, now)
-        if self._probe and self._by_endpoint:
+        if self._probe and (remote := [e for e, c in self._by_endpoint.items() if not c.local]):
             with suppress(zmq.ZMQError):  # out of descriptors, or an invalid address
-                self._probe.poll(tuple(self._by_endpoint), now)
+                self._probe.poll(remote, now)
 
     def _check_keys(self, now: float) -> None:
         """Drop the connections whose key was retired, and find the key that each server has."""
@@ -415,8 +431,11 @@ class Connections:
         codes, states = [], []
         for endpoint in endpoints:
             connection = self._by_endpoint.get(endpoint)
+            local = self._encryption.socket_of(endpoint)
             if self._lacks_key(endpoint):
                 code, state = ErrorCode.UNREACHABLE, "skipped: it requires public_key"
+            elif not (connection and connection.is_up) and (local or endpoint == NO_ADDRESS):
+                code, state = ErrorCode.UNREACHABLE, "not running" if local else _NO_DIRECTORY
             elif not (connection and connection.is_up):
                 code = faults.get(endpoint, ErrorCode.UNREACHABLE)
                 state = _STATES.get(code, "handshake failed")
@@ -427,7 +446,7 @@ class Connections:
             else:
                 code, state = ErrorCode.NOT_RESPONDING, "connected but silent"
             codes.append(code)
-            states.append(f"{endpoint} ({state})")
+            states.append(f"{local or endpoint} ({state})")
         return min(codes, key=_MOST_SPECIFIC_FIRST.index), f"tried {', '.join(states)}"
 
     def _disconnect_if_silent(self, endpoint: str, now: float) -> None:
@@ -493,7 +512,7 @@ class Connections:
                 send_frame(connection.socket, frame, NO_BLOCK)
             else:
                 connection.buffered.append(frame)
-        except zmq.ZMQError as error:
+        except (zmq.ZMQError, OSError) as error:
             if error.errno in (EMFILE, ENFILE):
                 self.router.on_no_descriptor(endpoint, time.monotonic())
             else:
@@ -526,7 +545,10 @@ class Connections:
                     self._spares[endpoint] = self._open(endpoint, server_key)
 
     def _open(self, endpoint: str, server_key: bytes) -> Connection:
-        connection = Connection(self._context, endpoint, server_key, time.monotonic())
+        local = None if server_key else self._encryption.socket_of(endpoint)
+        if endpoint == NO_ADDRESS and not local:
+            raise FileNotFoundError(_NO_DIRECTORY)
+        connection = Connection(self._context, endpoint, server_key, local, time.monotonic())
         self._unchecked.add(connection)
         self._by_descriptor[connection.descriptor] = connection
         self._watch(connection.descriptor)

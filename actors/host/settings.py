@@ -13,7 +13,8 @@ def reported_settings(config: Config, node: NodeAddress) -> CounterList:
 
     docs/wire.md describes each name.
     """
-    is_on_network = not all(map(is_loopback, (node.host, config.listen_address(node, "client")[0])))
+    hosts = node.host, config.listen_address(node, "client")[0] or node.host
+    is_on_network = not all(map(is_loopback, hosts))
     has_etcd = config.etcd_port(node) is not None
     return (
         (VERSION_PREFIX + __version__, 1),

@@ -6,6 +6,7 @@ client tell a node from an impostor. Clients authenticate separately, by logging
 
 import sys
 from collections.abc import Iterable, Sequence
+from pathlib import Path
 from typing import NamedTuple
 
 import zmq
@@ -20,6 +21,7 @@ from ...config import (
 )
 from ...messages.errors import ErrorCode
 from .keys import ClusterKey, CurveKeys, KeySource, client_port_keys, follow_key, format_public_keys
+from .local import local_sockets
 from .resolver import is_unknown, resolve
 from .sockets import Context, tcp_dealer
 
@@ -47,10 +49,17 @@ class NoPublicKey(ConfigError):  # noqa: N818 - it names a condition
 
 
 class Encryption(NamedTuple):
-    """A client's settings for which connections to encrypt, and which servers to trust."""
+    """A client's settings for which connections to encrypt, and which servers to trust.
+
+    `local` maps a node's address to the Unix socket that replaces it, and needs no encryption.
+    """
 
     mode: str = AUTO
     trusted: tuple[bytes, ...] | KeySource = ()
+    local: dict[str, Path] | None = None
+
+    def socket_of(self, endpoint: str) -> Path | None:
+        return self.local.get(endpoint) if self.local else None
 
     @property
     def public_keys(self) -> tuple[bytes, ...]:
@@ -65,6 +74,8 @@ class Encryption(NamedTuple):
 
     def covers(self, endpoint: str) -> bool:
         """Return whether connections to `endpoint` (host:port) are encrypted."""
+        if self.socket_of(endpoint):
+            return False
         is_local = is_loopback(split_endpoint(endpoint)[0])
         return self.mode == ALWAYS or (self.mode == AUTO and not is_local)
 
@@ -85,7 +96,8 @@ class Encryption(NamedTuple):
         """
         if self.mode == NEVER:
             return NONE
-        return format_public_keys(self.public_keys) if any(map(self.covers, endpoints)) else None
+        is_needed = any(map(self._replace(local=None).covers, endpoints))
+        return format_public_keys(self.public_keys) if is_needed else None
 
     def server_keys(self, endpoint: str) -> tuple[bytes, ...]:
         """Return the public keys that `endpoint` may have. An empty key stands for plaintext.
@@ -119,9 +131,10 @@ def configured_encryption(config: Config) -> Encryption:
     `security.public_key` in the config.
     """
     try:
-        return Encryption(config.client_encryption, follow_key(config.data_directory))
+        key = follow_key(config.data_directory)
     except ConfigError:
         return Encryption(config.client_encryption, _decode(config.security.public_key or ""))
+    return Encryption(config.client_encryption, key, local_sockets(config) or None)
 
 
 def encryption_with_key(public_key: str) -> Encryption:

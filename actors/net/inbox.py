@@ -1,7 +1,7 @@
 """Receives clients' requests fairly, and disconnects (expels) a client that floods the node.
 
 libzmq reads everything that a client sends, and cannot close a single connection of a ROUTER
-socket. This module therefore shuts down the underlying TCP socket (decision 0054).
+socket. This module therefore shuts down the underlying socket (decision 0054).
 """
 
 import socket as tcp
@@ -13,7 +13,13 @@ from dataclasses import dataclass
 
 import zmq
 
-from ...platforms import allocated_bytes, bytes_received, open_descriptors, trim_heap
+from ...platforms import (
+    allocated_bytes,
+    bytes_received,
+    open_descriptors,
+    start_counting,
+    trim_heap,
+)
 from ..loop import DRAIN_BYTES_MAX, MESSAGE_BYTES
 from .listener import Listener
 from .sockets import get_option, receive_frame
@@ -140,7 +146,7 @@ class Inbox:
             return
 
     def address_of(self, client: bytes) -> str:
-        """Return a client's IP address, or "" if its connection has been forgotten."""
+        """Return a client's IP address or "localhost", or "" if it has been forgotten."""
         connection = self._connections.get(client)
         return connection.address if connection else ""
 
@@ -242,14 +248,17 @@ class Inbox:
         unfinished multipart message without reporting it. Where there are no such statistics, the
         listener's memory limit ends a flood by disconnecting all clients.
         """
-        listener = self._listener
+        listener, local = self._listener, self._listener.local_name
         framing = CURVE_FRAMING_BYTES if listener.is_encrypted else FRAMING_BYTES
         allowed = BACKLOG_REQUESTS_MAX * listener.message_bytes_max
         backlogs: list[tuple[int, _Connection | None, int, int]] = []
         for descriptor in open_descriptors():
             connection = self._connections.get(self._latest.get(descriptor, b""))
+            received = bytes_received(descriptor)
+            if received is None and local and start_counting(descriptor, local) and connection:
+                connection.payload_bytes = connection.frames = 0
             handled = connection.payload_bytes + framing * connection.frames if connection else 0
-            backlog = (bytes_received(descriptor) or 0) - handled
+            backlog = (received or 0) - handled
             if backlog > min(STALLED_BYTES_MIN, allowed) and self._is_client(descriptor):
                 backlogs.append((descriptor, connection, handled, backlog))
         amplified = AMPLIFICATION_MAX * sum(backlog for *_, backlog in backlogs)
@@ -267,8 +276,8 @@ class Inbox:
         """Return whether a descriptor is a connection to this port that is still being read."""
         if any(held.fileno() == descriptor for _, held in self._held):
             return False
-        with suppress(OSError), tcp.fromfd(descriptor, tcp.AF_INET, tcp.SOCK_STREAM) as socket:
-            return bool(socket.getsockname()[1] == self._listener.port)
+        with suppress(OSError), tcp.fromfd(descriptor, tcp.AF_UNIX, tcp.SOCK_STREAM) as socket:
+            return self._listener.has_name_of(socket)
         return False
 
     def _cut_off(self, descriptor: int, received_bytes_min: int) -> bool:
@@ -279,14 +288,15 @@ class Inbox:
         has received at least `received_bytes_min` bytes.
         """
         try:
-            socket = tcp.fromfd(descriptor, tcp.AF_INET, tcp.SOCK_STREAM)  # cannot be reused
+            socket = tcp.fromfd(descriptor, tcp.AF_UNIX, tcp.SOCK_STREAM)  # cannot be reused
         except OSError:
             return False
         with suppress(OSError):
-            socket.getpeername()  # fails for the listening socket, which has the same port
+            peer = socket.getpeername()  # fails for the listening socket, which has the same port
             received = bytes_received(socket.fileno())
-            is_large = received is None or received >= received_bytes_min
-            if is_large and socket.getsockname()[1] == self._listener.port:
+            # A Unix socket's count began later than the connection.
+            is_large = received is None or received >= received_bytes_min or not peer
+            if is_large and self._listener.has_name_of(socket):
                 # After SHUT_RD, an empty receive buffer reads as the end of the stream, but the
                 # client is told nothing.
                 socket.setsockopt(tcp.SOL_SOCKET, tcp.SO_RCVBUF, 1)
@@ -303,6 +313,7 @@ class Inbox:
 
 def _peer_address(frame: zmq.Frame) -> str:
     try:
-        return str(frame.get("Peer-Address")).removeprefix("::ffff:")
+        address = str(frame.get("Peer-Address")).removeprefix("::ffff:")
     except (zmq.ZMQError, UnicodeError):  # the connection was reset while it was accepted
         return ""
+    return "localhost" if address.startswith("localhost") else address  # libzmq appends a PID

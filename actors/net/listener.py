@@ -11,13 +11,17 @@ many abusive connections at once. inbox.py disconnects a single abusive client m
 
 import errno
 import math
+import socket
 import time
+from contextlib import ExitStack
+from pathlib import Path
 
 import zmq
 
 from ...platforms import allocated_bytes, trim_heap
 from ..host.resources import DESCRIPTORS_RESERVED, has_descriptors_for_clients
 from .keys import CurveKeys
+from .local import listen_locally
 from .sockets import PEER_DOMAIN, Context, Socket, listen, tcp_router
 
 GROWTH_BYTES_MAX = 536_870_912
@@ -53,6 +57,7 @@ class Listener:
     Attributes:
         router: The port's ZeroMQ ROUTER socket. Dropping all connections replaces it with a new
             one.
+        local_name: The name of the Unix socket, or None if there is none.
     """
 
     def __init__(
@@ -63,8 +68,12 @@ class Listener:
         message_bytes_max: int,
         domain: bytes,
         keys: CurveKeys | None,
+        local: Path | None = None,
     ) -> None:
-        """Open the port, encrypted if `keys` are given, or raise `PortUnavailable`."""
+        """Open the port, encrypted if `keys` are given, or raise `PortUnavailable`.
+
+        There is no TCP port if `host` is empty. `local` is a Unix socket to listen on as well.
+        """
         self.floods = 0  # how many times all connections were closed
         self._context = context
         self.message_bytes_max = message_bytes_max
@@ -75,11 +84,20 @@ class Listener:
         minimum = PEERS_DESCRIPTORS_LEFT_MIN if is_for_peers else DESCRIPTORS_LEFT_MIN
         self._descriptors_left_min = minimum
         self._baseline_bytes = allocated_bytes()
-        self._port = listen(host, port)
+        with ExitStack() as stack:
+            self._port = stack.enter_context(listen(host, port)) if host else None
+            self._local = stack.enter_context(listen_locally(local)) if local else None
+            self._sockets = stack.pop_all()
         self._trim_at = math.inf
-        self.port: int = self._port.getsockname()[1]
+        self.port: int = self._port.getsockname()[1] if self._port else 0
+        self.local_name: str | None = self._local.getsockname() if self._local else None
         self.is_encrypted = keys is not None
         self.router = self._open()
+
+    def has_name_of(self, connection: socket.socket) -> bool:
+        """Return whether a socket is bound to this port. AF_UNIX has room for any name."""
+        name = connection.getsockname()
+        return bool(name[1] == self.port if isinstance(name, tuple) else name == self.local_name)
 
     def enforce_limits(self) -> bool:
         """Drop all connections if the process is running out of memory or file descriptors.
@@ -126,8 +144,8 @@ class Listener:
     def close(self) -> None:
         """Close the port and all connections."""
         self.router.close()
-        self._port.close()
+        self._sockets.close()
 
     def _open(self) -> Socket:
         size = self.message_bytes_max
-        return tcp_router(self._context, self._port, size, self._domain, self._keys)
+        return tcp_router(self._context, self._port, size, self._domain, self._keys, self._local)

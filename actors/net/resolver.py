@@ -100,15 +100,11 @@ def is_unknown(endpoint: str) -> bool:
 def connect_locally(config: Config, node: NodeAddress) -> None:
     """Make this process connect to the local `node` at the address that the node listens on.
 
-    The node's advertised address may depend on DNS or hairpin NAT, and health probes and gateways
-    on the same machine must work without those.
+    The node's advertised address may depend on DNS or hairpin NAT, and health probes on the same
+    machine must work without those.
     """
     host, port = config.listen_address(node, "client")
     if host in ALL_INTERFACES:  # "::" includes IPv4
         host = "127.0.0.1" if is_local("127.0.0.1") else "::1"
-    redirect(node.client, join_endpoint(host, port))
-
-
-def redirect(endpoint: str, destination: str) -> None:
-    """Make this process's connections to `endpoint`, including open ones, go to `destination`."""
-    _local_endpoints[endpoint] = destination
+    if host:
+        _local_endpoints[node.client] = join_endpoint(host, port)

@@ -126,15 +126,16 @@ def listen(host: str, port: int) -> tcp.socket:
 
 def tcp_router(
     context: Context,
-    port: tcp.socket,
+    port: tcp.socket | None,
     message_bytes_max: int,
     domain: bytes,
     keys: CurveKeys | None,
+    local: tcp.socket | None = None,
 ) -> Socket:
     """Create a ZeroMQ ROUTER socket that accepts connections on the listening TCP socket `port`.
 
     ZeroMQ's authentication handler checks each connection according to `domain`. If `keys` are
-    given, all connections are encrypted with CURVE.
+    given, those connections are encrypted with CURVE. Those on the Unix socket `local` never are.
     """
     socket = context.socket(zmq.ROUTER)
     options: dict[zmq.SocketOption, int] = {
@@ -145,15 +146,19 @@ def tcp_router(
         zmq.AFFINITY: SECOND_THREAD
         if domain == CLIENT_DOMAIN and context.get(zmq.IO_THREADS) > 1
         else FIRST_THREAD,
-        zmq.USE_FD: os.dup(port.fileno()),  # libzmq closes it with the socket
     }
     _set(socket, _TCP_OPTIONS | options)
     socket.setsockopt(zmq.ZAP_DOMAIN, domain)
+    if local:  # each bind keeps the options that were set before it
+        socket.setsockopt(zmq.USE_FD, os.dup(local.fileno()))  # libzmq closes it with the socket
+        socket.bind("ipc://local")
     if keys:
         socket.setsockopt(zmq.CURVE_SERVER, 1)
         socket.setsockopt(zmq.CURVE_SECRETKEY, keys.secret)
-    host, number, *_ = port.getsockname()
-    socket.bind(f"tcp://{join_endpoint(host, number)}")
+    if port:
+        socket.setsockopt(zmq.USE_FD, os.dup(port.fileno()))
+        host, number, *_ = port.getsockname()
+        socket.bind(f"tcp://{join_endpoint(host, number)}")
     _ignore_requested_ids(socket)
     return socket
 
@@ -171,7 +176,7 @@ def tcp_dealer(
 
     Args:
         context: The ZeroMQ context.
-        address: A result of `resolver.resolve`. If it is empty, the socket stays unconnected.
+        address: See `connect`. If it is empty, the socket stays unconnected.
         message_bytes_max: The largest message to accept.
         keys: Encrypt the connection with these keys, if given.
         monitored: If nonzero, connect only once, and report these events to the monitor socket.
@@ -192,9 +197,9 @@ def tcp_dealer(
 
 
 def connect(dealer: Socket, address: str) -> None:
-    """Connect a socket to a result of `resolver.resolve`."""
+    """Connect a socket to a result of `resolver.resolve`, or to the absolute path of a socket."""
     dealer.setsockopt(zmq.IPV6, int(address.startswith("[")))  # it would turn localhost into ::1
-    dealer.connect(f"tcp://{address}")
+    dealer.connect(f"ipc://{address}" if address.startswith("/") else f"tcp://{address}")
 
 
 def _ignore_requested_ids(router: Socket) -> None:

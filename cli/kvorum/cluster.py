@@ -310,9 +310,7 @@ def _supervise(
 ) -> None:
     if not data_directory.acquire_supervisor_lock(cluster.data):
         raise ConfigError(f"a cluster is already running in {cluster.data}: see `kvorum status`")
-    socket = data_directory.socket_path(cluster.data)
-    socket.unlink(missing_ok=True)
-    endpoint, pid = f"ipc://{socket}", os.getpid()
+    pid = os.getpid()
 
     def node_command(name: str) -> list[str]:
         return subprocess_command(cluster, "node", "run", name, "--supervisor", str(pid))
@@ -326,14 +324,11 @@ def _supervise(
 
     if embedded:
         observer = Steward(cluster, observer, stop)
-    supervisor = Supervisor(cluster, node_command, endpoint, observer, waiter)
+    supervisor = Supervisor(cluster, node_command, observer, waiter)
     for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
         signal.signal(number, stop)
-    data_directory.write_record(cluster.data, cluster.record(pid, endpoint))
-    try:
-        raise click.exceptions.Exit(supervisor.run())
-    finally:
-        data_directory.remove_socket(cluster.data, socket)
+    data_directory.write_record(cluster.data, cluster.record())
+    raise click.exceptions.Exit(supervisor.run())
 
 
 def _addresses(cluster: ClusterHandle, *, clients: bool) -> list[str]:

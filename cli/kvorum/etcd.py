@@ -8,7 +8,7 @@ import click
 
 from ...actors.host.logging import EventLog
 from ...actors.host.resources import tune_garbage_collector
-from ...actors.net.resolver import connect_locally
+from ...actors.net.local import socket_path
 from ...actors.net.sockets import PortUnavailable, listen
 from ...client.target import operator_target, parse_endpoints
 from ...cluster.handle import ClusterHandle, Selector
@@ -118,18 +118,21 @@ def sidecar(selector: Selector, name: str, listener_fd: int, stop_fd: int) -> No
     from ...gateways.etcd.gateway import Listener, ServedCluster, serve  # noqa: PLC0415 - the extra
 
     config = ClusterHandle.select(selector, use_record=False).config
-    connect_locally(config, config.node(name))
+    node = config.node(name)
     cluster = ServedCluster(
         config.nodes,
         config.etcd_url,
-        config.node(name).node_id,
+        node.node_id,
         config.data_directory,
         config.etcd.txn_ops_max,
     )
     tls = _tls(config.etcd.cert, config.etcd.key, config.etcd.client_ca)
     listener, stopping = socket.socket(fileno=listener_fd), socket.socket(fileno=stop_fd)
     target, drops = operator_target(config), _drop_reporter(config, name)
-    serve([Listener(listener, tls)], cluster, target, stopping, drops)
+    encryption = target.encryption._replace(local={node.client: socket_path(config, node)})
+    serve(
+        [Listener(listener, tls)], cluster, target._replace(encryption=encryption), stopping, drops
+    )
 
 
 etcd.add_command(import_)

@@ -13,7 +13,6 @@ from ...actors.host.sidecars import Gateway, run_sidecars
 from ...actors.host.systemd import Notifier
 from ...actors.net.resolver import connect_locally
 from ...cluster.control import send_request
-from ...cluster.data_directory import read_record
 from ...cluster.handle import Selector
 from ...cluster.parent import listen_to_parent
 from ...gateways.etcd import sidecar
@@ -67,10 +66,9 @@ def run(selector: Selector, name: str, supervisor_pid: int | None) -> None:
         EventLog(name, config.logging.level, config.logging.format),
         threading.Event(),
     )
-    record = read_record(cluster.data) if supervisor_pid else None
     gateways = []
     if config.web_port(address):
-        supervisor = partial(send_request, record.endpoint) if record else None
+        supervisor = partial(send_request, cluster.data) if supervisor_pid else None
         settings = PageSettings(config, address, supervisor)
         bind = config.listen_address(address, "web")
         gateways.append(Gateway("web", *bind, "kvorum.gateways.web.server", settings))

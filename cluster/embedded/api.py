@@ -106,7 +106,7 @@ def open(
         address: The `host` or `host:port` at which other hosts reach this one. The node listens on
             that port, 7101 by default, and on the port 100 above it. With an address, an empty
             directory never creates a cluster. Without one, the node keeps its previous address, or
-            chooses free loopback ports.
+            has no TCP port at all.
         join: The addresses of one or more members, as a list or separated by commas. Only an empty
             directory needs them, and they may include this host.
         key: The cluster's secret key, as printed by `kvorum key export`.

@@ -7,11 +7,12 @@ import threading
 import time
 from pathlib import Path
 
-from ...actors.net.resolver import redirect
+from ...actors.host import members_file
+from ...actors.net.local import local_sockets
 from ...client import Target
 from ...client.target import operator_target
-from ...config import ConfigError
-from ..data_directory import ATTACH_LOCK, EMBEDDED_CONFIG, has_supervisor, is_same_file
+from ...config import EMBEDDED_CONFIG, ConfigError
+from ..data_directory import ATTACH_LOCK, has_supervisor, is_same_file
 from . import startup
 from .errors import OpenError
 
@@ -31,21 +32,22 @@ class Attachment:
         target: How to connect to the node and the other members.
     """
 
-    def __init__(self, data: Path, *, keeps_address: bool) -> None:
+    def __init__(self, data: Path) -> None:
         self._data = data
-        self._keeps_address = keeps_address
         descriptor = os.open(data / ATTACH_LOCK, os.O_RDWR | os.O_CREAT, 0o600)
         self._lock = os.fdopen(descriptor, "rb", buffering=0)
         self._lock_stat = os.fstat(descriptor)
         try:
             startup.wait_for_lock(data, descriptor, fcntl.LOCK_SH)  # waits out a stopping node
             os.utime(descriptor)  # or the supervisor could miss a short attachment
-            startup.ensure_running(data, keeps_address=keeps_address)
+            startup.ensure_running(data)
+            self._configured_at = self._modified_at()
             config = startup.load(data).config
-            self.target: Target = operator_target(config)._replace(nodes_min=len(config.nodes))
-            self._configured_at = (data / EMBEDDED_CONFIG).stat().st_mtime_ns
-            for endpoint in self.target.endpoints:  # another node may have moved away from there
-                redirect(endpoint, endpoint)
+            self._local, target = local_sockets(config), operator_target(config)
+            self.target: Target = target._replace(
+                encryption=target.encryption._replace(local=self._local),
+                nodes_min=len(config.nodes),
+            )
             self.watch()
         except BaseException:
             self.close()
@@ -64,31 +66,33 @@ class Attachment:
         while not self._lock.closed and is_same_file(self._data / ATTACH_LOCK, self._lock_stat):
             try:
                 self._restart_if_dead()
-                self._follow_address()
+                self._update_sockets()
             except (OpenError, ConfigError, OSError) as error:
                 logger.warning("cannot restart the node in %s: %s", self._data, error)
                 time.sleep(RETRY_S)
             time.sleep(CHECK_INTERVAL_S)
-        self._stop_following()
+        _attachments.discard(self)
+        if not is_same_file(self._data / ATTACH_LOCK, self._lock_stat):
+            self._local.clear()  # whatever is at that path now is not this node
 
     def _restart_if_dead(self) -> None:
         if not has_supervisor(self._data):
             with startup.startup_lock(self._data):
-                startup.ensure_running(self._data, keeps_address=self._keeps_address)
+                startup.ensure_running(self._data)
 
-    def _follow_address(self) -> None:
-        """Redirect the clerk if the only node has moved, because no other member can tell it."""
-        configured_at = (self._data / EMBEDDED_CONFIG).stat().st_mtime_ns
-        if configured_at != self._configured_at and len(self.target.endpoints) == 1:
-            redirect(self.target.endpoints[0], startup.load(self._data).config.nodes[0].client)
+    def _update_sockets(self) -> None:
+        """Keep using the node's socket when the cluster starts to name it by another address."""
+        if (configured_at := self._modified_at()) != self._configured_at:
+            config = startup.load(self._data).config
+            local = local_sockets(config)
+            self._local.update(local)
+            for endpoint in {node.client for node in config.nodes} - local.keys():
+                self._local.pop(endpoint, None)
             self._configured_at = configured_at
 
-    def _stop_following(self) -> None:
-        """Let this process reach whatever listens at the node's old address."""
-        _attachments.discard(self)
-        endpoint = self.target.endpoints[0]
-        if not any(endpoint in other.target.endpoints for other in _attachments.copy()):
-            redirect(endpoint, endpoint)
+    def _modified_at(self) -> list[int]:
+        files = self._data / EMBEDDED_CONFIG, self._data / members_file.FILE
+        return [file.stat().st_mtime_ns for file in files if file.exists()]
 
 
 _attachments = set[Attachment]()

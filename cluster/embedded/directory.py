@@ -15,19 +15,25 @@ import yaml
 from ...actors.host import first_start, members_file
 from ...actors.net import keys
 from ...actors.net.addresses import is_free, look_up
-from ...config import PEER_PORT_OFFSET, Config, NodeAddress, parse_node, split_endpoint
-from ..data_directory import EMBEDDED_CONFIG, GITIGNORE, GITIGNORE_TEXT, has_supervisor
-from .errors import DirectoryLocked, DirectoryUnwritable, ForeignDirectory, OpenError, WrongKey
-
-PRIVATE_HOST = "127.0.0.1"
-PRIVATE_PORTS = range(12_000, 19_900)  # below those of test clusters, and the ephemeral range
-PORT_ATTEMPTS = 100
+from ...actors.net.local import make_private_directory
+from ...config import (
+    EMBEDDED_CONFIG,
+    PEER_PORT_OFFSET,
+    SOCKETS,
+    Config,
+    NodeAddress,
+    parse_node,
+    split_endpoint,
+    without_address,
+)
+from ..data_directory import GITIGNORE, GITIGNORE_TEXT, has_supervisor
+from .errors import DirectoryLocked, DirectoryUnwritable, ForeignDirectory, WrongKey
 
 DEBIAN_OWN_HOST = "127.0.1.1"
 """What a Debian or Ubuntu machine resolves its own name to. Other hosts get its real address."""
 
 _HARMLESS_FILES = {"lost+found", ".DS_Store", ".gitkeep", ".keep", GITIGNORE}
-_SETUP_FILES = (first_start.FILE, keys.FILE, members_file.FILE, EMBEDDED_CONFIG)
+_SETUP_FILES = (first_start.FILE, keys.FILE, members_file.FILE, EMBEDDED_CONFIG, SOCKETS)
 """The prefixes of the files that an interrupted setup can leave behind."""
 
 
@@ -86,7 +92,7 @@ def create(data: Path) -> None:
     _make_private(data)
     first_start.mark_first_start(data)
     keys.make_key(data)
-    _write_config(data, _new_settings(Config().cluster), node_at(private_endpoint()))
+    _write_config(data, _new_settings(Config().cluster), without_address("node1", 1))
 
 
 def create_member(
@@ -116,15 +122,6 @@ def node_at(endpoint: str, node_id: int = 1, name: str = "") -> NodeAddress:
     return parse_node("address", {**identity, "host": host, **ports})
 
 
-def private_endpoint() -> str:
-    """Choose a loopback address at which a node's ports are free."""
-    for _ in range(PORT_ATTEMPTS):
-        endpoint = f"{PRIVATE_HOST}:{secrets.choice(PRIVATE_PORTS)}"
-        if has_free_ports(node_at(endpoint)):
-            return endpoint
-    raise OpenError(f"cannot listen on {PRIVATE_HOST}: check that the loopback interface is up")
-
-
 def has_free_ports(node: NodeAddress) -> bool:
     return is_free(node.client_port, node.host) and is_free(node.peer_port, node.host)
 
@@ -132,6 +129,7 @@ def has_free_ports(node: NodeAddress) -> bool:
 def _make_private(data: Path) -> None:
     with suppress(PermissionError):  # a volume may belong to root; the files are private as well
         data.chmod(0o700)
+    make_private_directory(data / SOCKETS)
     if not (data / GITIGNORE).exists():
         (data / GITIGNORE).write_text(GITIGNORE_TEXT)
 
@@ -147,9 +145,13 @@ def _new_settings(cluster: str) -> dict[str, Any]:
 
 
 def _write_config(data: Path, settings: dict[str, Any], node: NodeAddress) -> None:
-    entry = node._asdict()
+    entry = node._asdict() if node.client_port else {"name": node.name, "node_id": node.node_id}
     entry["id"] = entry.pop("node_id")
     settings = {**settings, "nodes": [entry]}
-    if node.host != DEBIAN_OWN_HOST and look_up(node.host)[0] == DEBIAN_OWN_HOST:
+    if (
+        node.client_port
+        and node.host != DEBIAN_OWN_HOST
+        and look_up(node.host)[0] == DEBIAN_OWN_HOST
+    ):
         settings.setdefault("host", {"listen_address": "::"})
     keys.write_private_file(data / EMBEDDED_CONFIG, yaml.safe_dump(settings, sort_keys=False))

@@ -70,7 +70,7 @@ def _attach(data: Path, endpoint: str, others: list[str], key: ClusterKey | None
             raise OpenError(f"{data} was deleted while it was being opened: try again")
         else:
             directory.create(data)
-        attachment = Attachment(data, keeps_address=bool(endpoint))
+        attachment = Attachment(data)
     try:
         if remote:
             joining.wait_until_joined(startup.load(data))
@@ -109,7 +109,7 @@ def _move(cluster: ClusterHandle, endpoint: str, others: list[str]) -> None:
         if old and not has_supervisor(data):
             joining.check_not_a_copy(cluster, others)
         return
-    if is_attached(data) and not startup.is_private(cluster):
+    if old.client_port and is_attached(data):
         raise DirectoryLocked(
             f"{data} is open with the address {old.client}: pass that, or stop the processes that"
             " use it"

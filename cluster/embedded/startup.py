@@ -11,7 +11,7 @@ from pathlib import Path
 from ...actors.host.outdated import describe_outdated, is_outdated
 from ...actors.net.addresses import is_local
 from ...config import PREFIX, NodeAddress
-from ..data_directory import has_running_node, has_supervisor, read_record, try_lock
+from ..data_directory import has_running_node, has_supervisor, try_lock
 from ..detach import LAUNCHER, start_daemon
 from ..handle import ClusterHandle, NoSupervisorError, Selector
 from ..logs import log_path
@@ -19,7 +19,6 @@ from . import directory
 from .errors import DirectoryLocked, ForeignDirectory, OpenError
 
 START_TIMEOUT_S = 60.0
-START_ATTEMPTS = 3
 POLL_INTERVAL_S = 0.02
 
 RELEASE_S = 2.0
@@ -58,12 +57,6 @@ def startup_lock(data: Path) -> Iterator[None]:
         os.close(lock)
 
 
-def is_private(cluster: ClusterHandle) -> bool:
-    """Return whether only the directory knows its node's address, so that any port will do."""
-    hosts = [node.host for node in cluster.config.nodes]
-    return hosts == [directory.PRIVATE_HOST] and not cluster.known_members().updated
-
-
 def check_can_listen(node: NodeAddress) -> None:
     if not is_local(node.host):
         raise OpenError(f"{node.host} is not an address of this host: check `address`")
@@ -74,33 +67,17 @@ def check_can_listen(node: NodeAddress) -> None:
         )
 
 
-def ensure_running(data: Path, *, keeps_address: bool) -> None:
+def ensure_running(data: Path) -> None:
     """Start the directory's node if necessary. The caller must hold `startup_lock`."""
-    failure = ""
-    for _ in range(START_ATTEMPTS):
-        cluster = load(data)
-        if _is_supervised(cluster):
-            return
-        _check_can_start(cluster)
-        node = cluster.local_nodes[0]
-        may_move = is_private(cluster) and not keeps_address
-        # A copy has the same key, so it would accept the requests that are meant for the original.
-        if may_move and (_was_copied(cluster) or not directory.has_free_ports(node)):
-            endpoint = directory.private_endpoint()
-            directory.set_address(data, directory.node_at(endpoint, node.node_id, node.name))
-        elif failure:
-            break  # another attempt helps only after losing a race for a port
-        elif not may_move:
-            check_can_listen(node)
-        if not (failure := _start(data)):
-            return
+    cluster = load(data)
+    if _is_supervised(cluster):
+        return
+    _check_can_start(cluster)
+    if (node := cluster.local_nodes[0]).client_port:
+        check_can_listen(node)
+    if failure := _start(data):
         wait_until(lambda: not has_supervisor(data), RELEASE_S)
-    raise OpenError(f"the node in {data} did not start: {failure}")
-
-
-def _was_copied(cluster: ClusterHandle) -> bool:
-    record = read_record(cluster.data)
-    return record is not None and record.config != str(cluster.selector.config)
+        raise OpenError(f"the node in {data} did not start: {failure}")
 
 
 def _is_supervised(cluster: ClusterHandle) -> bool:

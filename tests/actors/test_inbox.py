@@ -3,6 +3,7 @@
 import socket
 import time
 from contextlib import ExitStack, closing, suppress
+from pathlib import Path
 from itertools import count
 
 import pytest
@@ -12,6 +13,7 @@ from kvorum.actors.host.logging import EventLog
 from kvorum.actors.net import inbox
 from kvorum.actors.net.inbox import HOLD_S, MALFORMED_BYTES_MAX, Inbox
 from kvorum.actors.net.listener import Listener
+from kvorum.actors.net.local import short_name
 from kvorum.actors.net.sockets import (
     CLIENT_DOMAIN,
     FIRST_THREAD,
@@ -20,6 +22,7 @@ from kvorum.actors.net.sockets import (
     SECOND_THREAD,
 )
 from kvorum.actors.net.zap import ZapActor
+from kvorum.config import SOCKETS
 from tests.cluster.harness.flooder import GREETING, READY, encode_frame
 
 DEADLINE_S = 30.0
@@ -29,12 +32,14 @@ FRAME_BYTES_MAX = 1_000
 class Port:
     """A node's client port, which the test polls in place of an event loop."""
 
-    def __init__(self, resources: ExitStack) -> None:
-        self._resources = resources
+    def __init__(self, resources: ExitStack, local: Path | None) -> None:
+        self._resources, self.local = resources, local
         context = zmq.Context()
         resources.callback(context.destroy, linger=0)
         self._zap = ZapActor(context, EventLog("node1", "error", "human"))
-        self.listener = Listener(context, "127.0.0.1", 0, FRAME_BYTES_MAX, CLIENT_DOMAIN, None)
+        self.listener = Listener(
+            context, "127.0.0.1", 0, FRAME_BYTES_MAX, CLIENT_DOMAIN, None, local
+        )
         self.inbox = Inbox(self.listener)
         for resource in (self._zap, self.listener, self.inbox):
             resources.enter_context(closing(resource))
@@ -51,8 +56,13 @@ class Port:
             self.senders.update({frame: client for client, frame in self.inbox.receive()})
 
     def connect(self) -> socket.socket:
-        client = socket.create_connection(("127.0.0.1", self.listener.port))
+        client = socket.socket(socket.AF_UNIX if self.local else socket.AF_INET)
         self._resources.enter_context(client)
+        if self.local:
+            with short_name(self.local) as name:
+                client.connect(name)
+        else:
+            client.connect(("127.0.0.1", self.listener.port))
         client.sendall(GREETING + bytes([4, len(READY)]) + READY)
         received = bytearray()
 
@@ -72,9 +82,10 @@ class Port:
 
 
 @pytest.fixture
-def port():
+def port(request, tmp_path):
+    is_local = getattr(request, "param", "tcp") == "unix"
     with ExitStack() as resources:
-        yield Port(resources)
+        yield Port(resources, tmp_path / SOCKETS / "node1.ipc" if is_local else None)
 
 
 def is_closed(client: socket.socket) -> bool:
@@ -124,9 +135,24 @@ def test_a_connection_that_inherits_a_descriptor_is_not_expelled(port, has_spoke
     port.deliver(heir, b"served")
 
 
+@pytest.mark.parametrize("port", ["unix"], indirect=True)
+def test_malformed_frames_expel_a_local_connection(port):
+    abuser, other = port.connect(), port.connect()
+    routing_id = port.deliver(abuser, b"garbage")
+    assert port.inbox.address_of(routing_id) == "localhost"
+
+    port.inbox.on_malformed(routing_id, MALFORMED_BYTES_MAX)
+
+    with pytest.raises(BrokenPipeError):
+        abuser.sendall(encode_frame(b"ignored", is_last=True))
+    port.deliver(other, b"served")
+
+
+@pytest.mark.parametrize("port", ["tcp", "unix"], indirect=True)
 def test_a_message_that_never_ends_expels_only_its_connection(port, monkeypatch):
     monkeypatch.setattr(inbox, "INSPECTION_GROWTH_BYTES", -(2**40))
     abuser, busy = port.connect(), port.connect()
+    port.inbox.tick(0)  # a Unix socket is counted from the first inspection
     for number in range(10):  # more than the backlog limit, but all of it is handled
         port.deliver(busy, bytes([number]) * FRAME_BYTES_MAX)
 

@@ -6,7 +6,7 @@ import gc
 import os
 import shutil
 import signal
-import socket
+import stat
 import subprocess
 import sys
 from concurrent.futures import ThreadPoolExecutor
@@ -17,12 +17,11 @@ from typing import Any, assert_type
 import pytest
 
 import kvorum
-from kvorum.actors.net.addresses import is_free
-from kvorum.actors.net.resolver import resolve
 from kvorum.client.target import operator_target
 from kvorum.cluster.data_directory import (
     ATTACH_LOCK,
     LOCK,
+    has_running_node,
     has_supervisor,
     is_attached,
     read_record,
@@ -69,6 +68,15 @@ def supervisor_pid(data: Path) -> int:
     record = read_record(data)
     assert record
     return record.pid
+
+
+def tcp_sockets(pid: int) -> set[str]:
+    """Return the inodes of a process's TCP sockets, whether they listen or not."""
+    tables = [*Path(f"/proc/{pid}/net").glob("tcp*")]
+    assert tables
+    inodes = {line.split()[9] for table in tables for line in table.read_text().splitlines()}
+    links = {os.path.realpath(path) for path in Path(f"/proc/{pid}/fd").iterdir()}
+    return {inode for inode in inodes if f"/proc/{pid}/fd/socket:[{inode}]" in links}
 
 
 def kinds(db) -> list[str]:
@@ -131,12 +139,10 @@ def test_a_single_node_is_private_and_survives_crashes(data, tmp_path, monkeypat
     monkeypatch.setenv("KVORUM_ENDPOINTS", "127.0.0.1:1")
     with kvorum.open("data", codec="text", timeout=60) as db:
         db.put("k", "v")
-        config = startup.load(data).config
-        node = config.nodes[0]
-        assert config.ports(node).keys() == {"client", "peer"}
+        assert not tcp_sockets(db.admin.status("node1", timeout=60).pid)
+        (socket,) = data.glob("*/*.ipc")
+        assert socket.is_socket() and stat.S_IMODE(socket.parent.stat().st_mode) == 0o700
         assert [path for path in (data, *data.glob("node1*")) if path.stat().st_mode & 0o77] == []
-        with kvorum.Clerk(node.client, timeout=0.3) as other, pytest.raises(kvorum.Unavailable):
-            other.admin.members(node.client)
         anonymous = db.target._replace(credentials=None)
         with kvorum.Clerk(anonymous) as other, pytest.raises(kvorum.PermissionDenied):
             other.get("k")
@@ -144,7 +150,11 @@ def test_a_single_node_is_private_and_survives_crashes(data, tmp_path, monkeypat
 
         assert run(data, "clerk", "get", "k") == "v"
         run(data, "kvorum", "backup", "create", "backup")
-        assert "stop the application" in run(data, "kvorum", "down", code=2)
+        assert "leader" in run(data, "kvorum", "doctor")
+        assert "has no address" in run(data, "kvorum", "member", "add", "node2", code=2)
+        for step in (["introduce"], ["switch"], ["retire", "--yes"]):
+            run(data, "kvorum", "key", *step)
+            assert db.get("k") == "v"
 
         os.kill(db.admin.status("node1", timeout=60).pid, signal.SIGKILL)
         assert assert_type(db.get("k"), str) == "v"
@@ -153,12 +163,10 @@ def test_a_single_node_is_private_and_survives_crashes(data, tmp_path, monkeypat
             os.waitpid(supervisor_pid(data), os.WNOHANG)
         with startup.startup_lock(data):
             os.kill(supervisor_pid(data), signal.SIGKILL)
-            until(lambda: is_free(node.client_port))
-            squatter = socket.create_server((node.host, node.client_port))
-        with squatter:
-            assert db.get("k") == "v"
+            until(lambda: not has_running_node(data, "node1"))
+            assert socket.exists()
+        assert db.get("k") == "v"
     assert not is_attached(data)
-    until(lambda: resolve(node.client) == node.client, what="the old port is reachable again")
 
     async def reopen():
         async with kvorum.open_async(data) as db:
@@ -172,6 +180,35 @@ def test_a_single_node_is_private_and_survives_crashes(data, tmp_path, monkeypat
     del derived
     gc.collect()
     assert not is_attached(data)
+
+
+@pytest.mark.slow
+def test_a_clerk_stays_with_its_directory_at_any_path_length(tmp_path):
+    data, copy = tmp_path / (200 * "d"), tmp_path / (200 * "c")
+    with kvorum.open(data, timeout=60) as db:
+        db.put("k", "original")
+        shutil.copytree(data, copy, ignore=shutil.ignore_patterns("*.ipc"))
+        with kvorum.open(copy, timeout=60) as other:
+            other.put("k", "copy")
+        shut_down(startup.load(copy))
+        assert db.get("k") == b"original"
+
+        shutil.rmtree(data)
+        copy.rename(data)  # it has the same key, and would accept the old clerk's login
+        with kvorum.open(data, timeout=60) as successor:
+            until(lambda: not db.target.encryption.local)
+            assert successor.get("k") == b"copy"
+            until(lambda: is_unavailable(db))
+        shut_down(startup.load(data))
+
+
+def is_unavailable(db) -> bool:
+    try:
+        value = db.get("k", timeout=0.5)
+    except kvorum.Unavailable:
+        return True
+    assert value == b"original"  # its node has yet to stop
+    return False
 
 
 @pytest.mark.slow
@@ -255,6 +292,9 @@ def test_a_node_grows_into_a_cluster_that_restarts_one_host_at_a_time(data, tmp_
 
         list(pool.map(start, [1, 2, 1, 2]))
         until(lambda: kinds(old_worker) == 3 * ["voter"])
+        local = {"localhost:0", addresses[0]}
+        until(lambda: set(old_worker.target.encryption.local or ()) == local)
+        assert list(map(old_worker.target.encryption.covers, addresses)) == [False, True, True]
         assert [len(startup.load(path).reports()) for path in paths] == [1, 1, 1]
     for path in paths:
         shut_down(startup.load(path))

@@ -1,7 +1,6 @@
 """What `kvorum.open` checks before it starts a node. No process is started here."""
 
 import os
-import shutil
 from pathlib import Path
 from unittest.mock import Mock
 
@@ -10,7 +9,7 @@ import pytest
 import kvorum
 from kvorum.actors.host.first_start import end_first_start, mark_first_start
 from kvorum.actors.net.keys import export_key, make_key, read_key
-from kvorum.cluster.data_directory import is_same_file, write_record
+from kvorum.cluster.data_directory import is_same_file
 from kvorum.cluster.embedded import directory, joining, startup
 from kvorum.cluster.rotation import advance_unchecked
 from tests.ports import reserve_base_port
@@ -31,7 +30,6 @@ def data(tmp_path):
     directory.create(data)
     directory.set_address(data, directory.node_at(f"127.0.0.1:{reserve_base_port() + 1}"))
     end_first_start(data)
-    write_record(data, startup.load(data).record(0, ""))
     return data
 
 
@@ -45,13 +43,6 @@ def test_a_key_that_another_user_has_planted_is_refused(tmp_path, monkeypatch):
     monkeypatch.setattr(os, "geteuid", lambda: os.getuid() + 1)
     with pytest.raises(kvorum.DirectoryUnwritable, match="belongs to user"):
         kvorum.open(tmp_path)
-
-
-def test_a_copy_does_not_answer_at_the_address_of_its_original(data, tmp_path):
-    before, copy = address(data), shutil.copytree(data, tmp_path / "copy")
-    kvorum.open(copy).close()
-    kvorum.open(data).close()
-    assert address(copy) != address(data) == before
 
 
 @pytest.mark.parametrize("host", ["127.0.0.1", "localhost"], ids=["same address", "new address"])
@@ -80,13 +71,6 @@ def test_the_old_key_opens_a_directory_until_it_is_retired(data):
     kvorum.open(data, key=introduced).close()
     with pytest.raises(kvorum.WrongKey, match="rotation"):
         kvorum.open(data, key=old)
-
-
-def test_a_failed_start_at_a_fixed_address_is_not_repeated(data, start):
-    start.return_value = "timed out"
-    with pytest.raises(kvorum.OpenError, match="timed out"):
-        kvorum.open(data, address=address(data))
-    start.assert_called_once()
 
 
 def test_a_worker_that_dropped_its_privileges_sees_the_lock_as_gone(data):

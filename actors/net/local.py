@@ -1,0 +1,70 @@
+"""The Unix socket on which a node serves its owner's processes, unencrypted (decision 0078)."""
+
+import os
+import socket
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from pathlib import Path
+
+from ...config import EMBEDDED_CONFIG, SOCKETS, Config, NodeAddress
+from ...platforms import SOCKET_PATH_MAX, short_path
+from .sockets import BACKLOG, PortUnavailable
+
+
+def socket_path(config: Config, node: NodeAddress) -> Path:
+    return config.data_directory.absolute() / SOCKETS / f"{node.name}.ipc"
+
+
+def local_sockets(config: Config) -> dict[str, Path]:
+    """Return the sockets that the directory's owner uses in place of these client addresses."""
+    data = config.data_directory
+    is_embedded = os.path.lexists(data / EMBEDDED_CONFIG)
+    return {
+        node.client: socket_path(config, node)
+        for node in config.nodes
+        if not node.client_port or (is_embedded and os.path.lexists(data / node.name))
+    }
+
+
+def served_socket(config: Config, node: NodeAddress) -> Path | None:
+    """Return where a node listens besides its ports, or None if no client would connect there."""
+    is_used = config.etcd_port(node) or node.client in local_sockets(config)
+    return socket_path(config, node) if is_used else None
+
+
+@contextmanager
+def short_name(path: Path) -> Iterator[str]:
+    """Yield a name for a node's socket that fits a socket address, even if it does not exist."""
+    with short_path(path.parent.parent) as data:
+        yield f"{data}/{SOCKETS}/{path.name}"
+
+
+@contextmanager
+def listen_locally(path: Path) -> Iterator[socket.socket]:
+    """Listen on a node's socket, or raise `PortUnavailable`. The node's data must be locked."""
+    with socket.socket(socket.AF_UNIX) as listener:
+        try:
+            make_private_directory(path.parent)
+            path.unlink(missing_ok=True)  # left behind by a killed node
+            with short_name(path) as name:
+                listener.bind(str(path) if len(bytes(path)) <= SOCKET_PATH_MAX else name)
+            listener.listen(BACKLOG)
+            created = path.stat()
+        except OSError as error:
+            raise PortUnavailable(f"cannot listen at {path}: {error}") from error
+        listener.settimeout(0)
+        try:
+            yield listener
+        finally:
+            with suppress(OSError):
+                if os.path.samestat(path.stat(), created):  # the directory may have been replaced
+                    path.unlink()
+
+
+def make_private_directory(path: Path) -> None:
+    """Ensure that `path` is a directory that only this user can enter, or raise `OSError`."""
+    with suppress(FileNotFoundError):
+        if path.is_symlink() or path.stat().st_uid != os.geteuid():
+            path.rmdir()
+    path.mkdir(0o700, exist_ok=True)
+    path.chmod(0o700)
