@@ -8,6 +8,7 @@ import ctypes
 import errno
 import mmap
 import os
+import re
 import shutil
 import signal
 import socket
@@ -48,6 +49,8 @@ SOCKET_PATH_MAX = 103
 
 _UNSUPPORTED = {errno.EINVAL, errno.ENOSYS, errno.ENOTSUP, errno.ENOTTY, errno.EOPNOTSUPP}
 _NOT_WRITABLE = {errno.EROFS, errno.EPERM, *_UNSUPPORTED}
+
+_DAEMON_NAME = "kvorum-embedded"
 
 _PR_SET_PDEATHSIG, _PR_GET_PDEATHSIG = 1, 2
 _M_TRIM_THRESHOLD, _M_MMAP_THRESHOLD = -1, -3
@@ -313,6 +316,30 @@ def pid_namespace() -> str:
     with suppress(OSError):
         return str((PROC / "self/ns/pid").readlink())
     return ""
+
+
+def mark_as_daemon() -> None:
+    """Let `reap_daemons` recognize this process after it has exited, when only its name is left."""
+    with suppress(OSError):
+        (PROC / "self/comm").write_text(_DAEMON_NAME)
+
+
+def reap_daemons() -> None:
+    """If this is a container's first process, reap the daemons that it has inherited as orphans.
+
+    The application's own children are left for it to wait for.
+    """
+    if os.getpid() != 1:
+        return
+    with suppress(OSError):
+        if not os.waitid(os.P_ALL, 0, os.WEXITED | os.WNOHANG | os.WNOWAIT):
+            return
+        own = (PROC / "self").readlink()  # /proc may show the IDs of an outer namespace
+        zombie = rf"(?s)Name:\t{_DAEMON_NAME}\n.*State:\tZ.*PPid:\t{own}\n.*NSpid:[^\n]*\t(\d+)\n"
+        for file in PROC.glob("[0-9]*/status"):
+            with suppress(OSError):
+                if match := re.match(zombie, file.read_text(errors="replace")):
+                    os.waitpid(int(match[1]), os.WNOHANG)
 
 
 def command_line(pid: int) -> list[str]:

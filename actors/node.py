@@ -108,7 +108,8 @@ def run(
             with closing(member), crash_reports(process.path, log.event, check):
                 code = _serve_or_repair(process, member)
     except OutOfSpace as error:
-        log.event("disk_full", "error", reason=error)
+        reason = f"{error}; free some disk space, or lower storage.disk_reserve_bytes"
+        log.event("disk_full", "error", reason=reason)
         return FAILED  # the supervisor restarts the node, and there may be space by then
     except (StorageUnusable, ConfigError) as error:
         log.event("refused", "error", reason=error)

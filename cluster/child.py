@@ -72,6 +72,7 @@ class Child:
         self._state = ChildState.STOPPED
         self.since_ms = 0  # the Unix time of the last change of state
         self.reason = ""  # why the process last exited unexpectedly
+        self.error = ""  # what it logged last, if it exited with an error code
         self.starts = 0
         self._command = command
         self._log = log
@@ -202,6 +203,7 @@ class Child:
             self.state = ChildState.REFUSED
             self.reason = last_reason(self._log) or "no reason was logged"
             return f"{self.name} refused to start: {self.reason}"
+        self.error = last_reason(self._log) if code > 0 else ""
         if now - self._started_at >= self._policy.healthy_s:
             self._delay_s = self._policy.delay_s_min
         return self._schedule_restart(_describe_exit(code), now)

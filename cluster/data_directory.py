@@ -26,6 +26,12 @@ SOCKET = "launcher.ipc"
 ATTACH_LOCK = "embedded.lock"
 """Each process that has opened an embedded node holds a shared lock on this file."""
 
+DOWN_MARKER = "embedded.down"
+"""Keeps attached processes from starting a node again after `kvorum down`."""
+
+UNINSTALLED_MARKER = "embedded.uninstalled"
+"""Asks attached processes to replace a supervisor whose installation has been deleted."""
+
 RECOVERY_MARKER = "recovery.incomplete"
 """Exists from the start of `kvorum recover` until the new cluster's data is complete."""
 
@@ -52,6 +58,7 @@ class LauncherRecord(NamedTuple):
     etcd_port: int | None
     client_endpoints: Sequence[str] = ()  # where a `Clerk()` without arguments connects
     variables: Mapping[str, str] | None = None  # the KVORUM_* variables that overrode settings
+    is_daemon: bool = False  # started by `kvorum.open`, and not by `kvorum up`
 
 
 def acquire_supervisor_lock(data: Path) -> bool:
@@ -200,6 +207,7 @@ def cluster_files(data: Path, names: Iterable[str]) -> list[Path]:
         data / name
         for name in (first_start.FILE, key_generation.FILE, EMBEDDED_CONFIG, ATTACH_LOCK, SOCKETS)
     ]
+    files += [data / DOWN_MARKER, data / UNINSTALLED_MARKER]
     if (data / GITIGNORE).is_file() and (data / GITIGNORE).read_bytes() == GITIGNORE_TEXT.encode():
         files.append(data / GITIGNORE)
     return [path for path in files if path.exists() and not _is_foreign(path)]

@@ -5,7 +5,9 @@ import signal
 import subprocess
 from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
+from typing import Any
 
+from ..platforms import mark_as_daemon
 from .child import REFUSED_CODE
 from .logs import last_reason
 
@@ -41,10 +43,18 @@ def start_detached(command: Sequence[str], log: Path) -> tuple[int, str]:
     return code or 1, line.strip() or refusal or fallback
 
 
-def start_daemon(command: Sequence[str], log: Path, environment: Mapping[str, str]) -> str:
-    """Start a supervisor that calls `daemonize`. Return "", or why its cluster did not start."""
+def start_daemon(
+    command: Sequence[str], log: Path, environment: Mapping[str, str], owner: os.stat_result
+) -> str:
+    """Start a supervisor that calls `daemonize`. Return "", or why its cluster did not start.
+
+    It runs as the owner of the file that `owner` describes, who could not open another's files.
+    """
+    user: dict[str, Any] = {"user": owner.st_uid, "group": owner.st_gid, "extra_groups": ()}
     log.touch(mode=0o600)
-    process, read_fd = _spawn(command, log, environment)
+    process, read_fd = _spawn(
+        command, log, environment, {} if owner.st_uid == os.geteuid() else user
+    )
     with process, os.fdopen(read_fd) as result:
         line = result.readline()
     return line.strip() if line else f"{last_reason(log).removeprefix('kvorum: ')} (see {log})"
@@ -54,6 +64,7 @@ def daemonize() -> None:
     """Continue in a process that the parent need not reap, and drop the state it inherited."""
     if os.fork():
         os._exit(0)
+    mark_as_daemon()
     os.chdir("/")
     os.umask(0o077)
     signal.signal(signal.SIGCHLD, signal.SIG_DFL)
@@ -61,7 +72,10 @@ def daemonize() -> None:
 
 
 def _spawn(
-    command: Sequence[str], log: Path, environment: Mapping[str, str] | None = None
+    command: Sequence[str],
+    log: Path,
+    environment: Mapping[str, str] | None = None,
+    options: Mapping[str, Any] | None = None,
 ) -> tuple[subprocess.Popen[bytes], int]:
     read_fd, write_fd = os.pipe()
     try:
@@ -74,6 +88,7 @@ def _spawn(
                 env=environment,
                 pass_fds=[write_fd],
                 start_new_session=True,
+                **(options or {}),
             )
     except OSError:
         os.close(read_fd)

@@ -1,7 +1,10 @@
 """Locates a cluster from its config file and data directory, and talks to its supervisor."""
 
 import os
+import signal
+import time
 from collections.abc import Mapping
+from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple, Self
 
@@ -29,6 +32,10 @@ from .data_directory import (
 )
 
 SUPERVISOR_TIMEOUT_S = 5.0
+POLL_INTERVAL_S = 0.05
+
+SUPERVISOR_EXIT_S = 5.0
+"""How long the supervisor may take to exit, in addition to the stop timeout of its nodes."""
 
 
 class OperationError(Exception):
@@ -202,6 +209,28 @@ class ClusterHandle(NamedTuple):
             return self.request("report")
         except NoSupervisorError:
             return {}
+
+    def stop_supervisor(self) -> None:
+        """Stop the supervisor and its nodes, and wait. Raise `OperationError` if that times out."""
+        self._signal_supervisor(signal.SIGCONT)  # it may have been suspended with Ctrl-Z
+        with suppress(NoSupervisorError):
+            self.request("down")
+        timeout_s = self.config.supervisor.stop_timeout_ms / 1000 + SUPERVISOR_EXIT_S
+        deadline = time.monotonic() + timeout_s
+        while has_supervisor(self.data):
+            if time.monotonic() >= deadline:
+                was_killed = self._signal_supervisor(signal.SIGKILL)  # its nodes exit with it
+                outcome = " and was killed" if was_killed else ": stop the container that runs it"
+                raise OperationError(f"the supervisor of {self.data} did not stop in time{outcome}")
+            time.sleep(POLL_INTERVAL_S)
+
+    def _signal_supervisor(self, number: signal.Signals) -> bool:
+        record = read_record(self.data)
+        if record is None or record.namespace != pid_namespace():
+            return False  # here, its ID is that of another process
+        with suppress(ProcessLookupError):
+            os.kill(record.pid, number)
+        return True
 
     def ensure_key(self) -> None:
         """Validate the cluster's secret key file, cluster.key, creating it first if necessary.

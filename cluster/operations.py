@@ -1,11 +1,9 @@
 """Operations on the processes and files of a cluster on this machine."""
 
-import os
 import shlex
-import signal
 import time
 from collections.abc import Callable, Iterator
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from functools import partial
 from pathlib import Path
 
@@ -19,16 +17,14 @@ from ..platforms import command_line
 from . import data_directory, safety
 from .child import ChildState
 from .control import Report
-from .handle import ClusterHandle, NoSupervisorError, OperationError
+from .embedded import startup
+from .handle import ClusterHandle, OperationError
 from .members import CatchUpProgress, MembersPoller, MembersSnapshot
 from .regions import RegionMap, RegionProgress, RegionReader, poll_regions, wait_for_regions
 from .view import STATUS_TIMEOUT_S, query_nodes, query_running_nodes
 
 ACTION_TIMEOUT_S = 30.0
 POLL_INTERVAL_S = 0.05
-
-SUPERVISOR_EXIT_S = 5.0
-"""How long the supervisor may take to exit, in addition to the stop timeout of its nodes."""
 
 _IS_COMPLETE: dict[str, Callable[[Report, Report], bool]] = {
     "start": lambda report, _: report["responds"],
@@ -47,18 +43,25 @@ The function is given the supervisor's current report of the node, and the repor
 """
 
 
-def apply_action(cluster: ClusterHandle, action: str, name: str) -> ChildState:
+def apply_action(
+    cluster: ClusterHandle, action: str, name: str, *, is_locked: bool = False
+) -> ChildState:
     """Ask the supervisor to stop, start or disrupt a node, wait, and return the node's new state.
 
     Args:
         cluster: A cluster that was started with `kvorum up`.
         action: start, stop, restart, kill, crash, pause, resume, partition or heal.
         name: The node's name.
+        is_locked: The caller holds `stop_lock`.
 
     Raises:
         ConfigError: The action is not possible in the node's current state.
         OperationError: There is no supervisor, the node failed to start, or the wait timed out.
     """
+    if _needs_new_supervisor(cluster, action, name):
+        with nullcontext() if is_locked else startup.startup_lock(cluster.data):  # the same lock
+            startup.restart(cluster)
+        return ChildState.RUNNING
     before = cluster.request("report").get(name, {})
     cluster.request(action, name)
     deadline = time.monotonic() + ACTION_TIMEOUT_S
@@ -72,6 +75,17 @@ def apply_action(cluster: ClusterHandle, action: str, name: str) -> ChildState:
             )
         time.sleep(POLL_INTERVAL_S)
     return ChildState(report["state"])
+
+
+def _needs_new_supervisor(cluster: ClusterHandle, action: str, name: str) -> bool:
+    """Return whether to start an embedded node's supervisor anew, with this process's version."""
+    if name != cluster.embedded_node or action not in {"start", "restart"}:
+        return False
+    if not data_directory.has_supervisor(cluster.data):
+        return data_directory.is_attached(cluster.data)
+    record = data_directory.read_record(cluster.data)
+    is_daemon = record is None or record.is_daemon
+    return action == "restart" and is_daemon and len(cluster.local_nodes) == 1
 
 
 def describe_failure(name: str, report: Report) -> str:
@@ -93,7 +107,7 @@ def apply_checked_action(cluster: ClusterHandle, action: str, name: str) -> Chil
     # Without the lock, two commands could each count on the node that the other is about to stop.
     with data_directory.stop_lock(cluster.data):
         _check_regions_can_spare(cluster, name)
-        return apply_action(cluster, action, name)
+        return apply_action(cluster, action, name, is_locked=True)
 
 
 def _check_regions_can_spare(cluster: ClusterHandle, name: str) -> None:
@@ -149,8 +163,7 @@ def shut_down(cluster: ClusterHandle) -> bool:
         OperationError: The supervisor did not exit in time and was killed, or nodes are running
             that it does not manage.
     """
-    record = data_directory.read_record(cluster.data)
-    if record is None or not data_directory.has_supervisor(cluster.data):
+    if not data_directory.has_supervisor(cluster.data):
         if running := _responding_nodes(cluster):
             raise OperationError(
                 f"found {', '.join(running)} still running, but no `kvorum up` in {cluster.data}:"
@@ -158,19 +171,16 @@ def shut_down(cluster: ClusterHandle) -> bool:
                 " example with `systemctl stop kvorum`"
             )
         return False
-    with suppress(NoSupervisorError, ProcessLookupError):
-        os.kill(record.pid, signal.SIGCONT)  # it may have been suspended with Ctrl-Z
-        cluster.request("down")
-    timeout_s = cluster.config.supervisor.stop_timeout_ms / 1000 + SUPERVISOR_EXIT_S
-    deadline = time.monotonic() + timeout_s
-    while data_directory.has_supervisor(cluster.data):
-        if time.monotonic() >= deadline:
-            os.kill(record.pid, signal.SIGKILL)  # its nodes exit with it
-            raise OperationError(
-                f"the supervisor (pid {record.pid}) did not stop in time and was killed"
-            )
-        time.sleep(POLL_INTERVAL_S)
+    cluster.stop_supervisor()
     return True
+
+
+def keep_down(cluster: ClusterHandle) -> bool:
+    """Like `shut_down`, but also keep attached processes from starting an embedded node again."""
+    with startup.startup_lock(cluster.data) if cluster.embedded_node else nullcontext():
+        if data_directory.is_attached(cluster.data):
+            (cluster.data / data_directory.DOWN_MARKER).touch()
+        return shut_down(cluster)
 
 
 def check_directory(cluster: ClusterHandle) -> None:
@@ -238,6 +248,8 @@ def _restart_order(cluster: ClusterHandle, *, force: bool) -> tuple[list[str], s
     Returns the node names with the leader last, and the names of those that are subject to the
     quorum checks. `force` exempts all nodes.
     """
+    if cluster.embedded_node and not data_directory.has_supervisor(cluster.data):
+        return [cluster.embedded_node], set()
     names = list(cluster.request("report"))
     with MembersPoller(cluster) as poller:
         snapshot = poller.poll_all()

@@ -70,10 +70,12 @@ class StartupWaiter(NamedTuple):
     Attributes:
         deadline: The `time.monotonic()` at which the supervisor gives up and stops the nodes.
         notify: Called once, with "" when the cluster is serving or with the reason it failed.
+        fails_fast: Give up at a node's first error, even if a later start might succeed.
     """
 
     deadline: float
     notify: Callable[[str], None]
+    fails_fast: bool = False
 
 
 class Supervisor:
@@ -333,6 +335,8 @@ class Supervisor:
                 self._waiter.notify("")
         elif reason := self._fatal_startup_error():
             self._give_up(REFUSED_CODE, reason)
+        elif self._waiter and self._waiter.fails_fast and (errors := self._errors()):
+            self._give_up(1, errors)
         elif self._waiter and now >= self._waiter.deadline:
             states = ", ".join(
                 f"{child.name} {child.state.value}" + (f" ({child.reason})" if child.reason else "")
@@ -340,6 +344,10 @@ class Supervisor:
             )
             details = "; ".join(sorted(self._waiting_reasons)) or states
             self._give_up(1, f"timed out waiting for a leader: {details}")
+
+    def _errors(self) -> str:
+        children = self._children.values()
+        return "; ".join(f"{child.name} failed: {child.error}" for child in children if child.error)
 
     def _stragglers_settled(self, now: float) -> bool:
         """Return whether to stop waiting for slow nodes and report the result of startup.

@@ -44,6 +44,17 @@ def test_a_failed_allocation_returns_its_space(file, monkeypatch):
     assert os.pread(file, 10, 0) == b"data"
 
 
+@pytest.mark.parametrize("has_proc", [True, False])
+def test_a_socket_is_reachable_at_any_path_length(tmp_path, monkeypatch, has_proc):
+    if not has_proc:
+        monkeypatch.setattr(platforms, "PROC", tmp_path / "missing")
+    directory = tmp_path / (200 * "d")
+    directory.mkdir()
+    with platforms.short_path(directory) as name, socket.socket(socket.AF_UNIX) as server:
+        server.bind(str(name / "socket"))
+    assert (directory / "socket").is_socket() and not name.exists()
+
+
 def test_fsync_replaces_a_full_sync_only_if_that_is_unsupported(file, monkeypatch):
     results = [0, OSError(errno.EIO, "failed"), OSError(errno.ENOTSUP, "unsupported")]
     monkeypatch.setattr(fcntl, "F_FULLFSYNC", 51, raising=False)

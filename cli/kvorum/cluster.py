@@ -21,7 +21,7 @@ from ...cluster.members import MembersPoller
 from ...cluster.regions import RegionReader
 from ...cluster.supervisor import Observer, StartupWaiter, Supervisor
 from ...cluster.view import StatusReader
-from ...config import ConfigError, is_loopback, seconds
+from ...config import LAUNCHER_RECORD, ConfigError, is_loopback, seconds
 from ...platforms import make_directory
 from ..commands import Command
 from ..options import ConnectionOptions, connection_options
@@ -78,7 +78,8 @@ def up(
         detach.daemonize()
     cluster = _prepare(selector)
     if result_fd:
-        waiter = StartupWaiter(time.monotonic() + timeout, detach.result_writer(result_fd))
+        notify = detach.result_writer(result_fd)
+        waiter = StartupWaiter(time.monotonic() + timeout, notify, fails_fast=embedded)
         _supervise(
             cluster, screen.EventPrinter(cluster.config.logging.format), waiter, embedded=embedded
         )
@@ -110,15 +111,19 @@ def up(
 )
 @cluster_options
 def down(selector: Selector) -> None:
-    """Stop a cluster and keep its data."""
+    """Stop a cluster and keep its data.
+
+    An embedded node stops even while an application has it open. It stays down until a process
+    calls `kvorum.open`, or you run `kvorum node restart`.
+    """
     cluster = select_local(selector)
-    if data_directory.is_attached(cluster.data):
-        raise ConfigError(
-            f"an application has {cluster.data} open, and would start its node again: stop the"
-            f" application, or use `kvorum node stop {cluster.embedded_node}`"
-        )
     with spinner("Stopping the nodes"):
-        was_running = operations.shut_down(cluster)
+        was_running = operations.keep_down(cluster)
+    if data_directory.is_attached(cluster.data):
+        warn(
+            f"an application has {cluster.data} open: its requests fail until a process opens the"
+            " directory again, or you run `kvorum node restart`"
+        )
     report("stopped" if was_running else f"no cluster is running in {cluster.data}")
 
 
@@ -310,6 +315,8 @@ def _supervise(
 ) -> None:
     if not data_directory.acquire_supervisor_lock(cluster.data):
         raise ConfigError(f"a cluster is already running in {cluster.data}: see `kvorum status`")
+    for marker in (data_directory.DOWN_MARKER, data_directory.UNINSTALLED_MARKER):
+        (cluster.data / marker).unlink(missing_ok=True)
     pid = os.getpid()
 
     def node_command(name: str) -> list[str]:
@@ -327,7 +334,12 @@ def _supervise(
     supervisor = Supervisor(cluster, node_command, observer, waiter)
     for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
         signal.signal(number, stop)
-    data_directory.write_record(cluster.data, cluster.record())
+    try:
+        data_directory.write_record(cluster.data, cluster.record()._replace(is_daemon=embedded))
+    except OSError:
+        if not embedded:
+            raise
+        (cluster.data / LAUNCHER_RECORD).unlink(missing_ok=True)  # a full disk must stay usable
     raise click.exceptions.Exit(supervisor.run())
 
 

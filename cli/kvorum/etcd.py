@@ -15,7 +15,7 @@ from ...cluster.handle import ClusterHandle, Selector
 from ...config import ALL_INTERFACES, Config, ConfigError, split_endpoint
 from ...gateways.connections import DropReporter
 from ...kv.commands.validate import LIST_LENGTH_MAX
-from ...platforms import raise_descriptor_limit, retain_heap
+from ...platforms import mark_as_daemon, raise_descriptor_limit, retain_heap
 from ..commands import Group
 from ..options import ConnectionOptions, connection_options
 from ..output import ExitCode, report
@@ -117,7 +117,10 @@ def sidecar(selector: Selector, name: str, listener_fd: int, stop_fd: int) -> No
     prepare_gateway_process()
     from ...gateways.etcd.gateway import Listener, ServedCluster, serve  # noqa: PLC0415 - the extra
 
-    config = ClusterHandle.select(selector, use_record=False).config
+    handle = ClusterHandle.select(selector, use_record=False)
+    if handle.embedded_node:
+        mark_as_daemon()
+    config = handle.config
     node = config.node(name)
     cluster = ServedCluster(
         config.nodes,

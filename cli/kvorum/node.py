@@ -17,7 +17,7 @@ from ...cluster.handle import Selector
 from ...cluster.parent import listen_to_parent
 from ...gateways.etcd import sidecar
 from ...gateways.web.settings import PageSettings
-from ...platforms import exit_with_parent
+from ...platforms import exit_with_parent, mark_as_daemon
 from ..commands import Group
 from ..output import ExitCode
 from .selection import (
@@ -59,6 +59,8 @@ def run(selector: Selector, name: str, supervisor_pid: int | None) -> None:
         exit_with_parent(supervisor_pid)
         notifier = Notifier()  # systemd's service is the parent, not this node
     cluster = select_to_start(selector)
+    if cluster.embedded_node and supervisor_pid:
+        mark_as_daemon()
     config = cluster.config
     address = config.node(name)
     connect_locally(config, address)
@@ -120,7 +122,8 @@ def restart(selector: Selector, name: str | None, *, force: bool) -> None:
     """Restart one node, or all nodes one at a time.
 
     Without NODE, each node on this machine is restarted once the previous one has caught up, so the
-    cluster stays available. The leader goes last.
+    cluster stays available. The leader goes last. An embedded node and its supervisor restart with
+    the version of Kvorum that runs this command.
     """
     from .actions import restart_all, run_action  # noqa: PLC0415
 

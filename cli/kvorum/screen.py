@@ -5,6 +5,7 @@ import sys
 import time
 from collections import deque
 from collections.abc import Iterator, Sequence
+from contextlib import suppress
 from datetime import UTC, datetime
 from typing import Self
 
@@ -80,7 +81,8 @@ class EventPrinter:
             line = json.dumps(
                 {"time": stamp(), "level": "info", "node": "launcher", "event": event}
             )
-        print(line, flush=True)
+        with suppress(OSError):  # a full disk must not stop the nodes
+            print(line, flush=True)
 
     def on_view(self, view: ClusterView) -> None:
         """Ignore updates of the cluster's status, since this printer shows only events."""

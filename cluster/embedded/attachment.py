@@ -12,13 +12,15 @@ from ...actors.net.local import local_sockets
 from ...client import Target
 from ...client.target import operator_target
 from ...config import EMBEDDED_CONFIG, ConfigError
-from ..data_directory import ATTACH_LOCK, has_supervisor, is_same_file
+from ...platforms import reap_daemons
+from ..data_directory import ATTACH_LOCK, DOWN_MARKER, has_supervisor, is_same_file
+from ..handle import OperationError
 from . import startup
 from .errors import OpenError
 
 logger = logging.getLogger("kvorum")
 
-CHECK_INTERVAL_S = 0.5
+CHECK_INTERVAL_S = 0.25
 RETRY_S = 5.0
 
 
@@ -58,16 +60,17 @@ class Attachment:
         self._lock.close()  # unlocking would also detach the processes that share it
 
     def watch(self) -> None:
-        """Start the thread that replaces the supervisor if it dies."""
+        """Start the thread that replaces the supervisor if it dies or loses its installation."""
         threading.Thread(target=self._watch, name="kvorum-embedded", daemon=True).start()
 
     def _watch(self) -> None:
         time.sleep(CHECK_INTERVAL_S)
         while not self._lock.closed and is_same_file(self._data / ATTACH_LOCK, self._lock_stat):
             try:
-                self._restart_if_dead()
+                reap_daemons()
+                self._restart_if_needed()
                 self._update_sockets()
-            except (OpenError, ConfigError, OSError) as error:
+            except (OpenError, OperationError, ConfigError, OSError) as error:
                 logger.warning("cannot restart the node in %s: %s", self._data, error)
                 time.sleep(RETRY_S)
             time.sleep(CHECK_INTERVAL_S)
@@ -75,10 +78,16 @@ class Attachment:
         if not is_same_file(self._data / ATTACH_LOCK, self._lock_stat):
             self._local.clear()  # whatever is at that path now is not this node
 
-    def _restart_if_dead(self) -> None:
-        if not has_supervisor(self._data):
+    def _restart_if_needed(self) -> None:
+        if self._needs_supervisor():
             with startup.startup_lock(self._data):
-                startup.ensure_running(self._data)
+                if self._needs_supervisor():  # `kvorum down` may have held the lock
+                    startup.ensure_running(self._data)
+
+    def _needs_supervisor(self) -> bool:
+        if (self._data / DOWN_MARKER).exists():
+            return False
+        return not has_supervisor(self._data) or startup.should_take_over(self._data)
 
     def _update_sockets(self) -> None:
         """Keep using the node's socket when the cluster starts to name it by another address."""

@@ -8,10 +8,14 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
+import zmq
+
 from ...actors.host.outdated import describe_outdated, is_outdated
 from ...actors.net.addresses import is_local
-from ...config import PREFIX, NodeAddress
-from ..data_directory import has_running_node, has_supervisor, try_lock
+from ...config import EMBEDDED_CONFIG, PREFIX, NodeAddress
+from ...platforms import reap_daemons
+from ..child import ChildState
+from ..data_directory import UNINSTALLED_MARKER, has_running_node, has_supervisor, try_lock
 from ..detach import LAUNCHER, start_daemon
 from ..handle import ClusterHandle, NoSupervisorError, Selector
 from ..logs import log_path
@@ -69,9 +73,28 @@ def check_can_listen(node: NodeAddress) -> None:
 
 def ensure_running(data: Path) -> None:
     """Start the directory's node if necessary. The caller must hold `startup_lock`."""
+    reap_daemons()
     cluster = load(data)
-    if _is_supervised(cluster):
-        return
+    if not _is_supervised(cluster) or (should_take_over(data) and cluster.local_nodes):
+        restart(cluster)
+
+
+def is_installed() -> bool:
+    """Return whether this process could still start a node: a release may delete its files."""
+    return all(map(os.path.exists, (_interpreter(), LAUNCHER, zmq.__file__)))
+
+
+def should_take_over(data: Path) -> bool:
+    return (data / UNINSTALLED_MARKER).exists() and is_installed()
+
+
+def restart(cluster: ClusterHandle) -> None:
+    """Replace any supervisor with this process's version. The caller must hold `startup_lock`."""
+    data = cluster.data
+    if not is_installed():
+        raise OpenError("this process's installation of Kvorum has been deleted: restart it")
+    if has_supervisor(data):
+        cluster.stop_supervisor()
     _check_can_start(cluster)
     if (node := cluster.local_nodes[0]).client_port:
         check_can_listen(node)
@@ -84,15 +107,17 @@ def _is_supervised(cluster: ClusterHandle) -> bool:
     deadline = time.monotonic() + RELEASE_S
     while has_supervisor(cluster.data):
         try:
-            cluster.request("report")
+            report = cluster.request("report").get(cluster.embedded_node)
         except NoSupervisorError:  # it may be just starting or exiting
             if time.monotonic() >= deadline and has_supervisor(cluster.data):
                 raise DirectoryLocked(
                     f"{cluster.data} is locked by a supervisor that does not respond: resume or"
-                    " kill the process whose ID is in launcher.json"
+                    " kill it, or run `kvorum down`"
                 ) from None
             time.sleep(POLL_INTERVAL_S)
         else:
+            if report and report["state"] == ChildState.REFUSED.value:
+                raise OpenError(f"the node in {cluster.data} did not start: {report['reason']}")
             return True
     return False
 
@@ -121,9 +146,13 @@ def _start(data: Path) -> str:
     }
     # The application may have found Kvorum's dependencies through a path that it added itself.
     environment["PYTHONPATH"] = os.pathsep.join(str(Path(entry).absolute()) for entry in sys.path)
-    python = Path(sys.executable)
-    if not python.name.lower().startswith("python"):  # uWSGI reports its own executable
-        python = Path(sys.exec_prefix, "bin", "python3")
     options = ["--embedded", f"--data={data}", f"--timeout={START_TIMEOUT_S}"]
-    command = [str(python), str(LAUNCHER), "up", *options]
-    return start_daemon(command, log_path(data, "launcher"), environment)
+    command = [str(_interpreter()), str(LAUNCHER), "up", *options]
+    owner = (data / EMBEDDED_CONFIG).stat()
+    return start_daemon(command, log_path(data, "launcher"), environment, owner)
+
+
+def _interpreter() -> Path:
+    python = Path(sys.executable)
+    is_python = python.name.lower().startswith("python")  # uWSGI reports its own executable
+    return python if is_python else Path(sys.exec_prefix, "bin", "python3")

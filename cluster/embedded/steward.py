@@ -4,6 +4,7 @@ import fcntl
 import os
 import time
 from collections.abc import Callable
+from contextlib import suppress
 
 from ...client import Clerk, KvorumError
 from ...client.status import latest_members
@@ -11,11 +12,12 @@ from ...client.target import operator_target
 from ...config import LAG_MAX
 from ...messages.client import ListedMember
 from ..child import ChildState
-from ..data_directory import ATTACH_LOCK, is_same_file, try_lock
+from ..data_directory import ATTACH_LOCK, UNINSTALLED_MARKER, is_same_file, try_lock
 from ..handle import ClusterHandle
 from ..supervisor import Observer
 from ..view import ClusterView
 from .joining import VOTERS_MIN
+from .startup import is_installed
 
 LINGER_S = 5.0
 """How long a node outlives its last process, so that a worker's successor can still attach."""
@@ -55,6 +57,7 @@ class Steward:
             os._exit(1)
         if self._is_stopping:
             return
+        self._check_installation()
         if reason := self._reason_to_stop(view):
             self._is_stopping = True
             self.on_event(reason)
@@ -62,6 +65,16 @@ class Steward:
         elif time.monotonic() >= self._promote_at and (learner := self._ready_learner(view)):
             self._promote(learner, view)
             self._promote_at = time.monotonic() + PROMOTION_INTERVAL_S
+
+    def _check_installation(self) -> None:
+        """Ask to be replaced, but keep serving: the attached processes may have the same files."""
+        marker = self._cluster.data / UNINSTALLED_MARKER
+        with suppress(OSError):
+            if is_installed():
+                marker.unlink(missing_ok=True)
+            elif not marker.exists():
+                marker.touch()
+                self.on_event("this installation was deleted: waiting for a process with another")
 
     def _reason_to_stop(self, view: ClusterView) -> str:
         if {node.state for node in view.nodes if node.state} == {ChildState.REFUSED}:

@@ -3,8 +3,8 @@
 import socket
 import time
 from contextlib import ExitStack, closing, suppress
-from pathlib import Path
 from itertools import count
+from pathlib import Path
 
 import pytest
 import zmq
