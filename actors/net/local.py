@@ -7,7 +7,7 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 
 from ...config import EMBEDDED_CONFIG, SOCKETS, Config, NodeAddress
-from ...platforms import SOCKET_PATH_MAX, short_path
+from ...platforms import SOCKET_PATH_MAX, make_directory, short_path
 from .sockets import BACKLOG, PortUnavailable
 
 
@@ -66,5 +66,5 @@ def make_private_directory(path: Path) -> None:
     with suppress(FileNotFoundError):
         if path.is_symlink() or path.stat().st_uid != os.geteuid():
             path.rmdir()
-    path.mkdir(0o700, exist_ok=True)
+    make_directory(path)
     path.chmod(0o700)

@@ -21,7 +21,7 @@ from .errors import OpenError
 logger = logging.getLogger("kvorum")
 
 CHECK_INTERVAL_S = 0.25
-RETRY_S = 5.0
+RETRY_S_MAX = 5.0
 
 
 class Attachment:
@@ -64,16 +64,17 @@ class Attachment:
         threading.Thread(target=self._watch, name="kvorum-embedded", daemon=True).start()
 
     def _watch(self) -> None:
-        time.sleep(CHECK_INTERVAL_S)
+        time.sleep(delay_s := CHECK_INTERVAL_S)
         while not self._lock.closed and is_same_file(self._data / ATTACH_LOCK, self._lock_stat):
             try:
                 reap_daemons()
                 self._restart_if_needed()
                 self._update_sockets()
+                delay_s = CHECK_INTERVAL_S
             except (OpenError, OperationError, ConfigError, OSError) as error:
                 logger.warning("cannot restart the node in %s: %s", self._data, error)
-                time.sleep(RETRY_S)
-            time.sleep(CHECK_INTERVAL_S)
+                delay_s = min(2 * delay_s, RETRY_S_MAX)
+            time.sleep(delay_s)
         _attachments.discard(self)
         if not is_same_file(self._data / ATTACH_LOCK, self._lock_stat):
             self._local.clear()  # whatever is at that path now is not this node

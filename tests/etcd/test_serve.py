@@ -11,14 +11,13 @@ from pathlib import Path
 
 import pytest
 
-from kvorum import Clerk, KvorumError
-from kvorum.actors.net.addresses import is_free
+from kvorum import Clerk
 from kvorum.cli.kvorum import etcd_serve
 from kvorum.cli.kvorum.etcd_flags import TLS, read_flags
 from kvorum.cli.kvorum.main import main
 from kvorum.cluster.data_directory import has_running_node
-from kvorum.config import load
 from tests.cluster.harness.cluster import until
+from tests.cluster.test_embedded import tcp_sockets
 from tests.gateways.etcd.test_gateway import COMMAND, call, free_port
 from tests.gateways.etcd.transport.test_tls import certificate
 
@@ -132,7 +131,9 @@ def test_both_processes_exit_together_and_the_data_survives(capsys):
     ):
         assert call(ports[0], "/v3/kv/range", key="YQ==")["count"] == "1"
         with Clerk(CONFIG) as clerk:
-            os.kill(clerk.admin.status(clerk.target.endpoints[0], timeout=30).pid, signal.SIGKILL)
+            node = clerk.admin.status(clerk.target.endpoints[0], timeout=30).pid
+        assert not tcp_sockets(node), "a port would be a way around client certificates"
+        os.kill(node, signal.SIGKILL)
         assert process.wait(60) == 1
 
 
@@ -159,10 +160,6 @@ def test_no_port_is_a_way_around_client_certificates(tmp_path):
         assert not succeeds(f"--endpoints=127.0.0.1:{metrics} get a")
         with pytest.raises(json.JSONDecodeError):  # "Not Found"
             call(metrics, "/v3/kv/range", key="YQ==")
-        (node,) = load(CONFIG).nodes
-        assert is_free(node.client_port + 200), "the web page would show every key"
-        with Clerk(node.client, timeout=1) as clerk, pytest.raises(KvorumError):
-            clerk.get("a")
         for command in ("user add root:secret", "auth enable", "get a"):
             assert succeeds(f"{root} {command}")
         process.terminate()

@@ -97,6 +97,13 @@ def test_a_sidecar_starts_and_stops_with_its_node(cluster: Cluster):
     assert response["count"] == "1"
 
 
+def test_a_sidecar_reaches_its_node_through_a_unix_socket(cluster: Cluster):
+    until(lambda: "header" in call(PORT, "/v3/kv/range", key="YQ=="))
+    (path,) = cluster.directory.glob("*/node1.ipc")
+    # A connection that was accepted has the name of the listening socket.
+    assert Path("/proc/net/unix").read_text().count(f" {path}\n") >= 2
+
+
 def test_a_sidecar_serves_health_checks_and_its_nodes_metrics(cluster: Cluster):  # noqa: ARG001
     def get(path: str) -> str:
         with closing(HTTPConnection("127.0.0.1", PORT, timeout=TIMEOUT_S)) as connection:
