@@ -81,7 +81,7 @@ def ensure_running(data: Path) -> None:
 
 def is_installed() -> bool:
     """Return whether this process could still start a node: a release may delete its files."""
-    return all(map(os.path.exists, (_interpreter(), LAUNCHER, zmq.__file__)))
+    return all(map(os.path.exists, (_interpreter(), LAUNCHER, Path(zmq.__file__))))
 
 
 def should_take_over(data: Path) -> bool:

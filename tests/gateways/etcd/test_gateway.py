@@ -16,6 +16,8 @@ import ngh2
 import pytest
 
 from kvorum import Cluster
+from kvorum.actors.net.local import listen_locally
+from kvorum.config import SOCKETS
 from kvorum.gateways.etcd.protobuf.etcdserverpb_pb2 import WatchCreateRequest, WatchRequest
 from kvorum.gateways.etcd.transport.grpc import framed
 from kvorum.platforms import raise_descriptor_limit
@@ -169,12 +171,11 @@ def test_a_sidecar_stops_cleanly_before_it_has_registered(
 ):
     """The node never responds, so the gateway's registration never completes."""
     with ExitStack() as stack:
-        node = stack.enter_context(socket.create_server(("127.0.0.1", 0)))
+        node = stack.enter_context(listen_locally(tmp_path / SOCKETS / "node1.ipc"))
         listener = stack.enter_context(socket.create_server(("127.0.0.1", 0)))
         stopping, parent = map(stack.enter_context, socket.socketpair())
         config = tmp_path / "config.yaml"
-        address = {"name": "node1", "id": 1, "host": "127.0.0.1", "peer_port": free_port()}
-        config.write_text(json.dumps({"nodes": [address | {"client_port": node.getsockname()[1]}]}))
+        config.write_text("data_directory: .\nnodes: [{name: node1, id: 1}]")
         inherited = (listener.fileno(), stopping.fileno())
         options = ["sidecar", "--config", str(config), "node1", *map(str, inherited)]
         process = stack.enter_context(
