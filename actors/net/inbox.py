@@ -22,7 +22,7 @@ from ...platforms import (
 )
 from ..loop import DRAIN_BYTES_MAX, MESSAGE_BYTES
 from .listener import Listener
-from .sockets import get_option, receive_frame
+from .sockets import get_option, receive_frame, skip_message
 
 TURN_S = 0.001
 """The time budget for receiving requests in one event loop iteration.
@@ -58,12 +58,8 @@ A client is disconnected if it has this backlog and completes no request while t
 this much, and by this multiple of all clients' backlogs.
 """
 
-DISCARDED_PARTS_MAX = 500_000
-"""The most frames of one multipart message to discard. Beyond that, all clients are disconnected.
-
-libzmq delivers no other client's requests until the message ends. For a message this long,
-reconnecting costs those clients less time than waiting.
-"""
+DISCARDED_PARTS_MAX = 2_000
+"""The most frames of one multipart message to discard one by one. libzmq skips the rest."""
 
 HOLD_S = 3.0
 """An abusive connection stays open but unread for this long, to delay its client's reconnect."""
@@ -113,6 +109,7 @@ class Inbox:
         self._inspected_bytes = allocated_bytes()
         self._stalls: dict[tuple[int, int], int] = {}  # the heap's size, by descriptor and frames
         self._turn = 0
+        self._next_client = b""  # whose routing ID has been received, but not yet its frame
 
     def receive(self) -> Iterator[list[bytes]]:
         """Yield the waiting requests as [routing ID, frame], without blocking.
@@ -124,7 +121,10 @@ class Inbox:
         turn = self._turn = self._turn + 1
         try:
             while size < DRAIN_BYTES_MAX:
-                client = receive_frame(router, _NOBLOCK)
+                client, self._next_client = (
+                    self._next_client or receive_frame(router, _NOBLOCK),
+                    b"",
+                )
                 frame = receive_frame(router, _NOBLOCK, copy=False)
                 connection = self._connections.get(client) or self._add(client, frame)
                 length = len(frame)
@@ -199,6 +199,7 @@ class Inbox:
         self._latest.clear()
         self._closed.clear()
         self._stalls.clear()
+        self._next_client = b""
 
     def close(self) -> None:
         """Close the remaining sockets of clients that were cut off for abusing the server.
@@ -209,7 +210,10 @@ class Inbox:
             self._held.popleft()[1].close()
 
     def _add(self, client: bytes, frame: zmq.Frame) -> _Connection:
-        descriptor = int(frame.get(zmq.SRCFD))
+        try:
+            descriptor = int(frame.get(zmq.SRCFD))
+        except zmq.ZMQError:  # the message that `skip_message` adds
+            return _Connection(-1, "", is_expelled=True)
         if descriptor in self._latest:
             self._closed.append(self._latest[descriptor])
             if len(self._closed) > CLOSED_MAX:
@@ -239,7 +243,10 @@ class Inbox:
                 self.on_malformed(client, len(part))
             if not part.more:
                 return
-        self._listener.disconnect_all()
+        try:
+            self._next_client = skip_message(self._listener.router)
+        except zmq.ZMQError:  # no descriptors are left
+            self._listener.disconnect_all()
 
     def _expel_backlogged(self, heap_bytes: int) -> None:
         """Stop reading from each client that has sent far more bytes than the node has handled.

@@ -7,7 +7,7 @@ import errno
 import os
 import socket as tcp
 from collections.abc import Callable
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from typing import cast
 
 import zmq
@@ -200,6 +200,35 @@ def connect(dealer: Socket, address: str) -> None:
     """Connect a socket to a result of `resolver.resolve`, or to the absolute path of a socket."""
     dealer.setsockopt(zmq.IPV6, int(address.startswith("[")))  # it would turn localhost into ::1
     dealer.connect(f"ipc://{address}" if address.startswith("/") else f"tcp://{address}")
+
+
+def skip_message(router: Socket) -> bytes:
+    """Drop the rest of a multipart message, then receive and return the next routing ID.
+
+    A ROUTER delivers nothing else meanwhile, and libzmq's proxy is ten times as fast as a loop in
+    Python. It forwards to sockets that are already dropping a message, and fails at the next one.
+    An empty in-process message ensures that there is a next one.
+    """
+    name, kinds = f"inproc://{os.urandom(8).hex()}", (zmq.ROUTER, zmq.XPUB, zmq.SUB, zmq.DEALER)
+    with ExitStack() as stack:
+        sink, capture, captured, last = [
+            stack.enter_context(router.context.socket(kind)) for kind in kinds
+        ]
+        capture.bind(name)
+        captured.connect(name)
+        captured.subscribe(b"\0")  # the start of every routing ID
+        capture.recv()
+        last.bind(name + "/last")
+        router.connect(name + "/last")
+        last.send(b"")
+        sink.connect(name + "/last")  # the proxy waits until it has a peer
+        for socket in sink, capture:
+            socket.send(b"nobody", zmq.SNDMORE)
+        sink.setsockopt(zmq.ROUTER_MANDATORY, 1)
+        with suppress(zmq.ZMQError):
+            zmq.proxy(router, sink, capture)
+        capture.send(b"")
+        return captured.recv(zmq.NOBLOCK)
 
 
 def _ignore_requested_ids(router: Socket) -> None:

@@ -191,14 +191,21 @@ def test_clients_and_peers_have_separate_threads_in_libzmq():
         assert (clients.router.affinity, peers.router.affinity) == (SECOND_THREAD, FIRST_THREAD)
 
 
-@pytest.mark.parametrize(("parts", "expelled", "floods"), [(2, 0, 0), (1_500, 1, 0), (2_500, 1, 1)])
-def test_a_multipart_message_is_discarded(port, monkeypatch, parts, expelled, floods):
-    monkeypatch.setattr(inbox, "DISCARDED_PARTS_MAX", 2_000)
+@pytest.mark.parametrize(("parts", "expelled"), [(2, 0), (1_500, 1), (600_000, 1)])
+@pytest.mark.parametrize("waiting", [0, 3])
+def test_a_multipart_message_harms_only_its_sender(port, parts, expelled, waiting):
+    abuser, *others = [port.connect() for _ in range(5)]
+    ids = [port.deliver(other, b"hello %d" % n) for n, other in enumerate(others)]
+    abuser.sendall(b"\x01\x00" * parts + b"\x00\x00")
+    assert port.listener.router.poll(DEADLINE_S * 1_000)
 
-    port.connect().sendall(b"\x01\x00" * parts + b"\x00\x00")
+    for number in range(waiting):
+        others[number].sendall(encode_frame(b"%d" % number, is_last=True))
+    port.until(lambda: port.inbox.multipart_messages and len(port.senders) == len(ids) + waiting)
 
-    port.until(lambda: port.inbox.multipart_messages)
-    assert (port.senders, port.inbox.expelled, port.listener.floods) == ({}, expelled, floods)
+    assert [port.senders[b"%d" % number] for number in range(waiting)] == ids[:waiting]
+    assert port.deliver(others[-1], b"served") == ids[-1]
+    assert (port.inbox.expelled, port.listener.floods, b"" in port.senders) == (expelled, 0, False)
 
 
 def test_a_flooding_connection_cannot_prolong_a_turn(port, monkeypatch):
