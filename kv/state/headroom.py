@@ -25,6 +25,9 @@ OVERHEAD_BYTES = 256
 BRIEF_TTL_MS = 60_000
 """Leases with a longer TTL get only half of the headroom, unless the write also deletes a key."""
 
+CLAIM_BYTES_MAX = 1_024
+"""So do leases that borrow more than a lock or a claim needs."""
+
 
 class Loan(NamedTuple):
     """The headroom that one lease, or one key of a lease, has taken."""
@@ -71,9 +74,10 @@ class Headroom:
         """Return whether a write may end the loans of the rows `ended`, and take `new` ones."""
         added = _costs(new.values())
         added.subtract(_costs(self.loans[row] for row in ended if row in self.loans))
-        left = HEADROOM_BYTES // (1 if is_brief else 2) - self._owed["all"] - added["all"]
         for loan in new.values():
             _, lease, session, user = loan.accounts
+            is_claim = is_brief and self._owed[lease] + added[lease] <= CLAIM_BYTES_MAX
+            left = HEADROOM_BYTES // (1 if is_claim else 2) - self._owed["all"] - added["all"]
             limits = {lease: LEASE_BYTES_MAX, session: left // SESSION_SHARE}
             if loan.user not in (None, OPERATOR):
                 limits[user] = left

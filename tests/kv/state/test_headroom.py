@@ -106,3 +106,19 @@ def test_hoarders_leave_headroom_for_others(sessions, user, is_brief):
                 pass
     assert sum(loan.size for loan in headroom.loans.values()) < HEADROOM_BYTES
     assert all(borrows(100, sessions, b"bob", is_brief=True) for _ in range(20))
+
+
+def test_a_producer_with_a_new_session_for_each_leased_put_leaves_headroom_for_claims():
+    headroom = Headroom()
+
+    def borrows(number, row, size):
+        new = {b"%b %d" % (row, number): Loan(size, number, number, None)}
+        if is_allowed := headroom.allows((), new, is_brief=True):
+            headroom.update((), new)
+        return is_allowed
+
+    for number in range(2_000):  # the lease remains if the put is refused
+        if borrows(number, b"lease", 20):
+            borrows(number, b"key", 2_000)
+
+    assert all(borrows(n, b"lease", 20) and borrows(n, b"key", 80) for n in range(2_000, 2_200))
