@@ -72,6 +72,11 @@ class Guard:
         """Return whether the user has any permission in a space."""
         return space in self._spaces or None in self._spaces
 
+    @property
+    def may_write(self) -> bool:
+        """Whether the user may write any key."""
+        return any(permission.actions & WRITE for permission in self._permissions)
+
     def allows_key(self, action: int, space: bytes, key: bytes) -> bool:
         """Return whether `action` is allowed on one key."""
         return self.allows(action, space, key, key + b"\0")

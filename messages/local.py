@@ -5,7 +5,7 @@ Every message that concerns one region has the region's ID as its first field.
     KVServer -> Raft         Propose, ReadIndexRequest, LogStatusRequest, Applied, StateSaved,
                              TransferLeadership, DesiredMembers, StartPeer, StopPeer, DesiredPeers
     Raft -> KVServer         Proposed, ProposalRefused, Committed, ReadIndexResponse, RoleChanged,
-                             LogStatus, DiskSpace, PeerStopped
+                             LogStatus, DiskSpace, Slowness, PeerStopped
     Raft -> LogWriter        WriteLog
     LogWriter -> Raft        LogWritten, DiskSpace
     KVServer -> StateWriter  FlushState, ReadChunk, StageChunk, InstallState, StateRequest,
@@ -254,6 +254,12 @@ class DiskSpace(NamedTuple):
     is_tight: bool = False  # there is space, but none to keep old entries for lagging followers
 
 
+class Slowness(NamedTuple):
+    """How long slow disks, links or processors make a commit take on this node, or 0."""
+
+    commit_ms: int
+
+
 class FlushState(NamedTuple):
     """Write the frozen memtable to disk. The response is `StateFlushed` or `FlushFailed`."""
 
@@ -468,6 +474,7 @@ ToServer = (
     | RoleChanged
     | LogStatus
     | DiskSpace
+    | Slowness
     | ReadChunk
     | StageChunk
     | InstallState

@@ -23,6 +23,7 @@ from ..messages.local import (
     PeerStopped,
     Propose,
     RoleChanged,
+    Slowness,
     StartPeer,
     StopPeer,
     ToRaft,
@@ -320,6 +321,9 @@ class Store:
         peers, pace = self.peers.values(), self._pace
         for peer, delays in zip(peers, pace.update(list(map(_RAFT, peers))), strict=True):
             peer.set_pace(delays, pace.slower_nodes(delays) | pace.fitness.less_fit(peer.raft))
+        trip, *writes = self.system.raft.delays
+        ticks = min(trip + max(writes), self._config.delay_ticks_max)
+        self._to_server.append(Slowness(ticks * self._tick_ms))
 
     def _after_ticks(self) -> None:
         self._pace.on_pause(self._turn_ticks - 1 - self._sleep_ticks)

@@ -145,6 +145,8 @@ class TwoPhaseCommit:
         if (settled := self._count(plan, votes)) is not None:
             return settled
 
+        if self._has_writes and any(Vote(*vote.value).result for vote in votes.values()):
+            epoch = INTEGER_MAX  # a revocable lock protects no write, so the decider must refuse
         rejections = (Vote(*vote.value).rejection for vote in votes.values())
         part, rejection = plan.parts[decider], next(filter(None, rejections), None)
         if rejection:  # it counts only if the decider's compares confirm the branch
@@ -229,7 +231,7 @@ class TwoPhaseCommit:
         results = {}
         try:
             for region, outcome in zip(participants, outcomes, strict=True):
-                if plan.parts[region].then:
+                if plan.parts[region].then or not self._has_writes:  # its lock may be revoked
                     applied[region] = yield from self._result_of_finish(region, outcome)
             for region, (result, _) in applied.items():
                 _, results[region] = yield from self._read_rest(region, plan.parts[region], result)

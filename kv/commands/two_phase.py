@@ -16,13 +16,19 @@ if TYPE_CHECKING:
 RegionIds = NewType("RegionIds", tuple[int, ...])
 """A list that may be longer than others, because a backup involves all regions."""
 
+REVOCABLE = 0
+"""The epoch of a `Prepare` whose lock may end without its decider. No region has this epoch.
+
+The leader sets it for a user who can write nothing, and whose transaction can simply start again.
+"""
+
 
 class Vote(NamedTuple):
     """A region's response to its part."""
 
     failing: tuple[int, ...]  # the compares that are false; nothing happened unless as expected
     rejection: tuple[int, int] | None = None  # of Prepare: the error with which the part would fail
-    result: Any = None  # of Decide: the part's result
+    result: Any = None  # of Decide: the part's result; of Prepare: True if the lock is revocable
 
 
 class Prepare(NamedTuple):

@@ -14,12 +14,18 @@ from ...messages.notices import Addressed, Notice, NoticeKind, encode_notices
 from ...messages.peer import SYSTEM_REGION, RegionNotices
 from ...messages.regions import RegionState
 from ..commands import encode
-from ..commands.two_phase import HandleNotice
+from ..commands.two_phase import REVOCABLE, HandleNotice
 from ..region.host import Host
 from ..region.region import Region
 
 PATIENCE_REPORTS = 2
 """For how many report intervals a transaction is left to its clerk."""
+
+PATIENCE_COMMITS = 20
+"""In a slow cluster, the clerk also gets the time for this many commits."""
+
+OVERDUE_ROUNDS = 10
+"""After this many rounds, and those commits, a revocable lock that is overdue is revoked."""
 
 STUCK_REPORTS = 5
 """After this many more without any reply from it, the other region is presumed to be down."""
@@ -42,10 +48,12 @@ class Courier:
 
     Attributes:
         stuck: The regions that have been waiting for another region for too long.
+        commit_ms: How long a commit takes while the cluster is slow, or else 0.
     """
 
     def __init__(self, regions: Mapping[int, Region], host: Host, report_ms: int) -> None:
         self.stuck: set[int] = set()
+        self.commit_ms = 0
         self._regions = regions
         self._host = host
         self._report_ms = report_ms
@@ -123,10 +131,17 @@ class Courier:
         for notice in _unanswered(region):
             now_ms, is_leader = self._host.timers.now_ms, region.replica.is_leader
             since_ms[notice] = earlier.get(notice, now_ms)
-            reports = (now_ms - since_ms[notice]) // self._report_ms
+            late_ms = now_ms - since_ms[notice] - PATIENCE_COMMITS * self.commit_ms
+            reports, transactions = late_ms // self._report_ms, region.machine.transactions
             is_stuck |= self._is_stuck(region, notice, reports)
             is_due = reports >= PATIENCE_REPORTS or (is_leader and self._is_urgent(region))
-            if is_due and self._carries(region, notice):
+            if notice.kind is NoticeKind.RESOLVE and notice.epoch == REVOCABLE:
+                is_late = late_ms >= OVERDUE_ROUNDS * self._round_ms
+                if is_leader and (
+                    is_due or (is_late and transactions.is_overdue(notice.transaction))
+                ):
+                    self.receive(region.id, notice._replace(kind=NoticeKind.ABORT))
+            elif is_due and self._carries(region, notice):
                 self._send(region.id, notice)
             if is_leader and record and record.is_recovering:
                 # The recovery of one lost region must not wait forever for another lost region.

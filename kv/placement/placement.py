@@ -11,7 +11,7 @@ from ...messages.client import CounterList
 from ...messages.codec import CodecError
 from ...messages.errors import ErrorCode
 from ...messages.hello import node_of
-from ...messages.local import ReadIndexRequest, ReadIndexResponse
+from ...messages.local import ReadIndexRequest, ReadIndexResponse, Slowness
 from ...messages.notices import decode_notices
 from ...messages.payload import PeerFlags
 from ...messages.peer import SYSTEM_REGION, RegionNotices, StoreReport
@@ -161,8 +161,11 @@ class Placement:
             jitter_ms = crc32(b"%d" % self._now_ms) % (2 * delay_ms + 1)
             self._confirm_at_ms = self._now_ms + delay_ms + jitter_ms
 
-    def on_report(self, message: StoreReport | RegionNotices) -> None:
-        """Pass another store's report to the controller, or its notices to the courier."""
+    def on_report(self, message: StoreReport | RegionNotices | Slowness) -> None:
+        """Pass another store's report to the controller, and anything else to the courier."""
+        if isinstance(message, Slowness):
+            self._courier.commit_ms = message.commit_ms
+            return
         try:
             if isinstance(message, StoreReport):
                 self._on_status(message.source, decode_status(message.status))

@@ -2,7 +2,7 @@
 
 from collections import Counter
 from collections.abc import Mapping
-from typing import Any
+from typing import Any, cast
 
 from ...messages.access import OPERATOR, PASSWORD_BYTES, SALT_DIGITS, digest_of, matches_any
 from ...messages.client import (
@@ -24,10 +24,10 @@ from ...messages.payload import SessionOpen, SessionWrite
 from ...messages.peer import SYSTEM_REGION
 from ...messages.regions import RegionState
 from ..audit.auditor import Auditor
-from ..commands import COMMANDS, OPCODE, OPCODES, PART_OPCODES, decode, specs_in
+from ..commands import COMMANDS, OPCODE, OPCODES, PART_OPCODES, decode, encode, specs_in
 from ..commands.leases import Renew, Revoke
 from ..commands.spans import region_error
-from ..commands.two_phase import Prepare
+from ..commands.two_phase import REVOCABLE, Prepare
 from ..commands.validate import SizeLimits, UnknownOperation, Validator
 from ..commands.watch import Changes
 from ..commands.when_full import may_run_when_full
@@ -57,6 +57,7 @@ that time, so it cannot evict other clients' sessions.
 OPERATION_OVERHEAD_BYTES = 128
 """The memory that an operation needs in addition to its encoded bytes."""
 
+_PREPARE = OPCODES[Prepare]
 _ACTIONS = {ReadRequest: "read", OpenWatch: "watch", OpenSession: "write"}
 
 
@@ -146,6 +147,8 @@ class Admission:
                 self._audit.on_unauthenticated(client, "write")
             replica.refuse(client, session, first_sequence + index, code)
             return False
+        if user and operations and operations[0][OPCODE] == _PREPARE:
+            operations = (self._limit_lock(user, operations[0]), *operations[1:])
         size += len(user or b"")  # the log entry includes the user's name
         cost = size + OPERATION_COST * len(operations)
         size += OPERATION_OVERHEAD_BYTES * len(operations)
@@ -352,6 +355,13 @@ class Admission:
                 is_current = replica.id == SYSTEM_REGION or self._may_serve(replica, user)
                 return ErrorCode.PERMISSION_DENIED if is_current else ErrorCode.OVERLOADED
         return None
+
+    def _limit_lock(self, user: bytes, prepare: Operation) -> Operation:
+        """Make the lock of a user who can write nothing revocable."""
+        guard, command = self.system.machine.auth.guard(user), cast("Prepare", decode(prepare))
+        return (
+            encode(command._replace(epoch=REVOCABLE)) if guard and not guard.may_write else prepare
+        )
 
     def _may_serve(self, replica: Replica, user: bytes | None) -> bool:
         """Return whether a region of a sharded space may accept a user's requests right now.

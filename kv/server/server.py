@@ -39,6 +39,7 @@ from ...messages.local import (
     ReadChunk,
     ReadIndexResponse,
     RoleChanged,
+    Slowness,
     StageChunk,
     StateCreated,
     StateDamaged,
@@ -266,7 +267,7 @@ class Server:
             self._on_disk_space(message)
         elif isinstance(message, (LogStatus, RaftView)):
             self._admin.on_raft(message)
-        elif isinstance(message, (StoreReport, RegionNotices)):
+        elif isinstance(message, (StoreReport, RegionNotices, Slowness)):
             self.placement.on_report(message)
         elif isinstance(message, (PeerStopped, StoreRemoved)):
             self.placement.peers.on_message(message)

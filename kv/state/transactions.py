@@ -16,7 +16,7 @@ from ..commands.backups import BARRIER_GAP_MS
 from ..commands.command import Rejected, Sliced, approximate_size, execute
 from ..commands.footprint import Footprint, footprint_of, footprint_of_part
 from ..commands.transaction import Transaction
-from ..commands.two_phase import Decide, Finish, HandleNotice, Prepare, Vote
+from ..commands.two_phase import REVOCABLE, Decide, Finish, HandleNotice, Prepare, Vote
 from ..shares import Shares
 from .system import Revisions
 from .txn import WriteTxn
@@ -55,6 +55,9 @@ BAN_FACTOR, ABANDONED_BAN_FACTOR = 2, 4
 
 The first is lower, because an election in the decider's region also makes locks overdue.
 """
+
+REVOCABLE_BAN_FACTOR, REVOCABLE_BAN_MS_MAX = 16, 5_000
+"""A user who can write nothing is barred from all keys, and for longer."""
 
 BARRIER_MS_MAX = 10_000
 """After this, a barrier ends without its decider. Its backup gets no result, and starts again."""
@@ -174,6 +177,11 @@ class Transactions:
         """Return whether a read or a write conflicts with a prepared part."""
         return any(footprint.conflicts_with(lock.footprint) for lock in self.locks.values())
 
+    def is_overdue(self, transaction: int) -> bool:
+        """Return whether a transaction locks keys for an account that has delayed others."""
+        lock = self.locks.get(transaction)
+        return lock is not None and lock.account in self._bans and not lock.footprint.is_barrier
+
     def delays_writes(
         self, session: int, account: bytes, operations: Sequence[Operation], now_ms: int
     ) -> bool:
@@ -218,7 +226,7 @@ class Transactions:
         self.locks[transaction] = Lock(
             footprint, account, size, txn.now_ms, decider, epoch, operation
         )
-        return Vote(failing, rejection)
+        return Vote(failing, rejection, epoch == REVOCABLE or None)
 
     def decide(self, command: Decide, txn: WriteTxn) -> Sliced[Vote]:
         """Commit a transaction, if its compares here have the expected results."""
@@ -298,6 +306,9 @@ class Transactions:
         self._expire_waiters(now_ms)
         locks = [each for each in self.locks.values() if footprint.conflicts_with(each.footprint)]
         if any(now_ms - lock.since_ms >= STUCK_MS for lock in locks):
+            for lock in locks:
+                if lock.epoch == REVOCABLE:  # in a slow cluster, no place lasts long enough
+                    self._ban(lock, account, footprint, now_ms)
             self.waiters.pop(owner, None)
             return WAITERS_MAX
         refusals = self.waiters[owner].refusals + 1 if owner in self.waiters else 1
@@ -327,7 +338,11 @@ class Transactions:
         """Make an overdue lock's account leave the keys to others, for longer than it held them."""
         if lock.account == victim:
             return
-        until_ms = now_ms + BAN_FACTOR * (now_ms - lock.since_ms)
+        age_ms = now_ms - lock.since_ms
+        until_ms = now_ms + BAN_FACTOR * age_ms
+        if lock.epoch == REVOCABLE:
+            until_ms = now_ms + min(REVOCABLE_BAN_FACTOR * age_ms, REVOCABLE_BAN_MS_MAX)
+            footprint = _ALL_KEYS
         if ban := self._bans.get(lock.account):
             until_ms = max(until_ms, ban.until_ms)
         if (ban and ban.footprint != footprint) or approximate_size(

@@ -57,6 +57,7 @@ MESSAGES = [
     local.WriteLog(SYSTEM_REGION, 2, HardState(1, 2, 3), SNAPSHOT, None, 4, ()),
     local.LogWritten(SYSTEM_REGION, 1, 250_000),
     local.DiskSpace(has_space=False),
+    local.Slowness(1_000),
     local.ChunkStaged(SYSTEM_REGION, 1, 7, 13),
     local.FlushState(SYSTEM_REGION),
     local.StateFlushed(SYSTEM_REGION),

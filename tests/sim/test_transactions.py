@@ -248,3 +248,14 @@ def test_a_transaction_ends_although_the_two_leaders_cannot_reach_each_other(sce
     scenario.cluster.network.partition([(one, other), (other, one)])
 
     scenario.healing.wait("the end", scenario.healing._is_drained)
+
+
+def test_contended_transactions_commit_although_each_step_outlasts_the_usual_patience(monkeypatch):
+    scenario = Scenario(monkeypatch, timeouts_s=(60.0,), slice_steps=5_000)
+    for key in b"b/", b"c/":
+        scenario.split(key)
+    for disk in scenario.cluster.disks.values():
+        disk.slow_down(10 * TICK)
+    request = op.txn(then=[op.increment(key) for key in ("a/n", "b/n", "c/n")])
+
+    scenario.succeed(scenario.user.write(request), scenario.other.write(request))

@@ -7,15 +7,32 @@ from typing import Any
 import pytest
 
 from kvorum.kv.auth import Guard
+from kvorum.kv.clerk import op
 from kvorum.kv.clerk.outcomes import Failed, Ok
 from kvorum.kv.clerk.routes import ALL_KEYS, Route
 from kvorum.kv.clerk.two_phase import TwoPhaseCommit, find_sharded
+from kvorum.kv.commands import encode
 from kvorum.kv.commands.backups import Cut
 from kvorum.kv.commands.command import Bound
+from kvorum.kv.commands.spans import spans_of
 from kvorum.kv.commands.transaction import Transaction
-from kvorum.kv.commands.two_phase import Decide, Finish, GetEpoch, Prepare, Vote
+from kvorum.kv.commands.two_phase import Decide, Finish, GetEpoch, GetFinished, Prepare, Vote
 from kvorum.messages.access import WRITE, Permission
 from kvorum.messages.errors import ErrorCode
+
+
+def run(commit, context, respond):
+    steps = commit.run()
+    step = next(steps)
+    try:
+        while True:
+            if isinstance(step, list):
+                step = steps.send([respond(*send) for send in step])
+            else:
+                context.now += step
+                step = next(steps)
+    except StopIteration as end:
+        return end.value
 
 
 def test_a_backups_retries_do_not_keep_busy_regions_refusing_it_in_turns():
@@ -32,17 +49,28 @@ def test_a_backups_retries_do_not_keep_busy_regions_refusing_it_in_turns():
             refuses_until[region] = context.now + 0.5  # the barrier has turned a writer away
         return Ok(replies[type(command)], 1)
 
-    steps: Any = TwoPhaseCommit(context, cut, {(b"", ALL_KEYS): routes}, deadline=3).run()
-    step = next(steps)
-    with pytest.raises(StopIteration) as end:  # noqa: PT012
-        while True:
-            if isinstance(step, list):
-                step = steps.send([respond(*send) for send in step])
-            else:
-                context.now += step
-                step = next(steps)
+    commit = TwoPhaseCommit(context, cut, {(b"", ALL_KEYS): routes}, deadline=3)
 
-    assert isinstance(end.value.value, Ok)
+    assert isinstance(run(commit, context, respond), Ok)
+
+
+@pytest.mark.parametrize("step", [op.get("a"), op.put("a", "")], ids=["read", "write"])
+def test_a_transaction_does_not_rely_on_a_compare_whose_lock_may_be_revoked(step):
+    context = SimpleNamespace(now=0.0, random=Random(0), contacts={})
+    transaction: Any = op.txn([op.exists("z")], [step]).command
+    spans = spans_of(encode(transaction))
+    routes: Any = {(s.space, s.keys): [Route(s.keys[0][0], s.keys)] for s in spans}
+    decided = Ok(Vote((), None, (True, (None,))), 1)
+    replies = {GetEpoch: 1, Prepare: Vote((), None, True), Finish: False, GetFinished: None}
+
+    def respond(_region, command, _deadline):
+        if type(command) is Decide:
+            return decided if command.epoch == 1 else Failed(ErrorCode.CONFLICT)
+        return Ok(replies[type(command)], 1)
+
+    commit = TwoPhaseCommit(context, transaction, routes, deadline=3)
+
+    assert run(commit, context, respond) == Failed(ErrorCode.CONFLICT)
 
 
 def test_finding_the_sharded_spaces_needs_no_permission_for_other_keys():

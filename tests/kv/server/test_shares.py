@@ -2,6 +2,7 @@
 
 from collections import Counter
 from itertools import count
+from random import Random
 from typing import Any
 
 import pytest
@@ -46,6 +47,7 @@ from kvorum.messages.local import (
     ReadIndexRequest,
     ReadIndexResponse,
     RoleChanged,
+    Slowness,
 )
 from kvorum.messages.notices import decode_notices
 from kvorum.messages.peer import COMMAND, Entry, Membership, RegionNotices, Snapshot
@@ -218,8 +220,53 @@ def test_a_reader_that_sits_on_its_locks_leaves_most_of_the_time_to_writers(has_
     assert puts.count(OK) > 0.6 * len(puts)
 
 
+@pytest.mark.parametrize(
+    ("kind", "hold_ms", "share"),
+    [
+        ("other keys", 10**6, 0.85),
+        ("all keys", 10**6, 0.85),
+        ("all keys", 200, 0.85),
+        ("barrier", 10**6, 0.7),
+    ],
+)
+def test_a_user_who_cannot_write_takes_little_time_even_if_its_decider_is_down(
+    kind, hold_ms, share
+):
+    node, held, codes, keys = Sharded(), {}, [], Random(0)
+    barrier = Transaction((), (Cut(Bound(b"a"), Bound(b"b"), space=SPACE),), ())
+    while node.now_ms < 12_000:
+        read = op.get(f"k{keys.randrange(9)}") if kind == "other keys" else op.count("k")
+        prepare = Prepare(
+            next(node.ids), OTHERS[0], 1, (), barrier if kind == "barrier" else part(read)
+        )
+        if node.write(b"reader", prepare) == OK:
+            held[prepare.transaction] = node.now_ms
+        for number in [n for n, since_ms in held.items() if node.now_ms - since_ms >= hold_ms]:
+            del held[number]
+            node.write(b"reader", Finish(number, 1))
+        for _ in range(3):
+            if not codes or codes[-1] == OK:
+                key = f"k{keys.randrange(9)}"
+            write = Decide(next(node.ids), RegionIds(()), 0, (), part(op.put(key, "")))
+            codes.append(node.write(b"writer", write) if kind == "barrier" else node.put(key))
+            node.run(15)
+
+    assert codes.count(OK) > share * len(codes)
+
+
+def test_a_user_who_cannot_write_does_not_starve_the_writers_of_a_slow_cluster():
+    node, codes = Sharded(), []
+    node.server.on_raft(Slowness(300))
+    while node.now_ms < 15_000:
+        node.prepare(b"reader", op.get("k"))
+        codes.append(node.put())
+        node.run(600)
+
+    assert OK in codes
+
+
 def test_an_overdue_lock_bars_its_user_only_from_the_disputed_keys_and_only_for_a_while():
-    node = Sharded()
+    node = Sharded(has_auth=False)
     node.prepare(b"reader", op.get("k"))
     while node.put() != OK:
         node.run(100)
