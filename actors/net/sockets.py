@@ -228,7 +228,7 @@ def skip_message(router: Socket) -> bytes:
         with suppress(zmq.ZMQError):
             zmq.proxy(router, sink, capture)
         capture.send(b"")
-        return captured.recv(zmq.NOBLOCK)
+        return bytes(captured.recv(zmq.NOBLOCK))
 
 
 def _ignore_requested_ids(router: Socket) -> None:

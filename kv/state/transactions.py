@@ -56,8 +56,11 @@ BAN_FACTOR, ABANDONED_BAN_FACTOR = 2, 4
 The first is lower, because an election in the decider's region also makes locks overdue.
 """
 
-REVOCABLE_BAN_FACTOR, REVOCABLE_BAN_MS_MAX = 16, 5_000
-"""A user who can write nothing is barred from all keys, and for longer."""
+REVOCABLE_STEP_MS, REVOCABLE_BAN_MS_MAX = 20, 5_000
+"""A revocable lock bars its user from all keys, by a factor that grows with each step of its age.
+
+An honest reader on a busy node thus loses little.
+"""
 
 BARRIER_MS_MAX = 10_000
 """After this, a barrier ends without its decider. Its backup gets no result, and starts again."""
@@ -341,7 +344,7 @@ class Transactions:
         age_ms = now_ms - lock.since_ms
         until_ms = now_ms + BAN_FACTOR * age_ms
         if lock.epoch == REVOCABLE:
-            until_ms = now_ms + min(REVOCABLE_BAN_FACTOR * age_ms, REVOCABLE_BAN_MS_MAX)
+            until_ms = now_ms + min(age_ms**2 // REVOCABLE_STEP_MS, REVOCABLE_BAN_MS_MAX)
             footprint = _ALL_KEYS
         if ban := self._bans.get(lock.account):
             until_ms = max(until_ms, ban.until_ms)
