@@ -232,7 +232,8 @@ def test_a_reader_that_sits_on_its_locks_leaves_most_of_the_time_to_writers(has_
 def test_a_user_who_cannot_write_takes_little_time_even_if_its_decider_is_down(
     kind, hold_ms, share
 ):
-    node, held, codes, keys = Sharded(), {}, [], Random(0)
+    node, held, keys, key = Sharded(), {}, Random(0), "k0"
+    codes: list[int] = []
     barrier = Transaction((), (Cut(Bound(b"a"), Bound(b"b"), space=SPACE),), ())
     while node.now_ms < 12_000:
         read = op.get(f"k{keys.randrange(9)}") if kind == "other keys" else op.count("k")
@@ -245,7 +246,7 @@ def test_a_user_who_cannot_write_takes_little_time_even_if_its_decider_is_down(
             del held[number]
             node.write(b"reader", Finish(number, 1))
         for _ in range(3):
-            if not codes or codes[-1] == OK:
+            if codes[-1:] == [OK]:
                 key = f"k{keys.randrange(9)}"
             write = Decide(next(node.ids), RegionIds(()), 0, (), part(op.put(key, "")))
             codes.append(node.write(b"writer", write) if kind == "barrier" else node.put(key))
