@@ -2,7 +2,7 @@
 
     create    start, create
     input     step, tick, propose, propose_membership, read, transfer_leader, forget_leader,
-              campaign, suspend, force_single_voter
+              campaign, step_down, suspend, force_single_voter
     output    ready
     feedback  persisted, applied, state_saved, unreachable,
               snapshot_sent, snapshot_failed, snapshot_staged, snapshot_refused
@@ -49,7 +49,7 @@ from ..messages.peer import (
     TransferLeader,
 )
 from . import election, membership, reads, replication, snapshot, timeouts, transfer
-from .election import campaign, forget_leader
+from .election import campaign, forget_leader, step_down
 from .invariants import check
 from .membership import Action, Change, propose_membership
 from .reads import read
@@ -103,6 +103,7 @@ __all__ = [
     "start",
     "state_saved",
     "step",
+    "step_down",
     "suspend",
     "tick",
     "transfer_leader",

@@ -170,6 +170,13 @@ def forget_leader(raft: Raft) -> Refusal | None:
     return None
 
 
+def step_down(raft: Raft) -> None:
+    """Make a leader a follower, because the caller knows that only another server could commit."""
+    if raft.role is Role.LEADER:
+        raft.role_change_reason = RoleChangeReason(RoleChangeCause.CANNOT_COMMIT)
+        reset_to_follower(raft)
+
+
 def _tick_leader(raft: Raft) -> None:
     transfer.on_tick(raft)
     membership.leave_joint(raft)  # retry, in case a leadership transfer postponed it
@@ -194,18 +201,11 @@ def _tick_leader(raft: Raft) -> None:
 def _disk_delays_group(raft: Raft) -> bool:
     """Return whether this leader's disk has stalled, and another leader would do better.
 
-    That is certain if the followers have long since committed entries without this server.
-    If they have not, they may be just as slow, or too few. But they may also be cut off only from
-    this server, so after a very long stall it is enough that one of them has a working disk.
+    That is certain if the followers have long since committed entries without this server. If they
+    have not, they may be just as slow, or too few.
     """
     stall = timeouts.disk_stall(raft)
-    if raft.write_elapsed < stall:
-        return False
-    if raft.write_overtaken >= stall // 2:
-        return True
-    successor = raft.progress.get(transfer.best_successor(raft))
-    is_ahead = successor is not None and successor.match_index > raft.log.stable_index
-    return is_ahead and raft.write_elapsed >= raft.config.delay_ticks_max
+    return raft.write_elapsed >= stall and raft.write_overtaken >= stall // 2
 
 
 def _handle_disk_stall(raft: Raft) -> bool:

@@ -67,6 +67,17 @@ class Fitness:
                     due.append(TransferLeadership(raft.group, successor, self._reason(raft)))
         return due
 
+    def must_step_down(self, raft: Raft) -> bool:
+        """Return whether a leader cannot commit, and has failed to hand over to a voter that can.
+
+        That voter may lack entries which this node cannot send, because its disk has stalled.
+        """
+        if self._periods.get(raft.group, 0) < 2 * PATIENCE_PERIODS:
+            return False
+        successor = self._successor(raft)
+        can_commit, *_ = _rank(raft, successor, self._differing[successor])
+        return can_commit and not _rank(raft, self._node, self.own)[0]
+
     def _successor(self, raft: Raft) -> int:
         candidates = [
             (_rank(raft, node, self._differing[node]), raft.progress[voter].match_index, node)

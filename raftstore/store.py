@@ -316,6 +316,9 @@ class Store:
         )
         self._pings = pings or self._pings
         self.on_local(pace.fitness.transfers(map(_RAFT, self.peers.values())))
+        for peer in self._idle.awake.values():
+            if pace.fitness.must_step_down(peer.raft):
+                core.step_down(peer.raft)
 
     def _adapt_to_pace(self) -> None:
         peers, pace = self.peers.values(), self._pace

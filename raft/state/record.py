@@ -149,6 +149,7 @@ class RoleChangeCause(Enum):
     HIGHER_TERM = "node {node} has a higher term"
     QUORUM_LOST = "no response from a quorum for {ms} ms"
     DISK_STALLED = "disk write stalled for {ms} ms"
+    CANNOT_COMMIT = "another node reaches a quorum of working disks, and this one does not"
     REMOVED = "removed from the cluster"
 
 

@@ -101,9 +101,9 @@ GOLDEN: list[tuple[PeerMessage, str]] = [
     (StoreHeartbeat(0, 1, 2, b"a"), "9517000102 c40161"),
     (StoreRemoved(0, 1, 2), "9418000102"),
     (RegionNotices(0, 1, 2, b"a"), "9519000102 c40161"),
+    (Ping(0, 1, 2, True, 3, 4, 5, True, False, (1, 3)), "9b1a000102 c3 030405 c3c2 920103"),
     (CommitNotice(0, 1, 2, 3, 4, Membership((1,))), "971b0001020304 95910190909090"),
     (FullDisk(0, 1, 2), "941c000102"),
-    (Ping(0, 1, 2, True, 3, 4, 5, True, False, (1, 3)), "9b1a000102 c3 030405 c3c2 920103"),
 ]
 MESSAGES = [message for message, _ in GOLDEN]
 

@@ -158,16 +158,15 @@ def test_stalled_leader_stays_if_the_other_disks_are_known_to_be_as_slow():
     assert not leader.sent(TimeoutNow)
 
 
-def test_stalled_leader_gives_way_at_last_to_a_follower_that_may_reach_a_quorum():
-    """Server 3 may be cut off from the leader alone."""
-    leader = stalled_leader(2)
-    for _ in range(PAPER.delay_ticks_max - 1):
-        leader.confirmed_by(2).tick()
-    assert leader.raft.leader_id == 1 and not leader.sent(TimeoutNow)
+def test_only_a_leader_steps_down_on_request():
+    leader, follower = Server(1).lead(), Server(2)
+    follower.receive(Heartbeat, 1, term=1)
 
-    leader.confirmed_by(2).tick()
+    leader.call(core.step_down)
+    follower.call(core.step_down)
 
-    assert leader.raft.role is Role.FOLLOWER
+    assert (leader.raft.role, leader.raft.leader_id) == (Role.FOLLOWER, NOBODY)
+    assert follower.raft.leader_id == 1
 
 
 # TimeoutNow, forget_leader and leases.

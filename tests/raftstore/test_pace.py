@@ -19,6 +19,7 @@ from kvorum.messages.local import (
     ReadIndexRequest,
     ReadIndexResponse,
     StartPeer,
+    StateSaved,
 )
 from kvorum.messages.peer import SYSTEM_REGION, HardState, Membership, Ping, Snapshot
 from kvorum.messages.regions import peer_id
@@ -371,6 +372,25 @@ def test_a_leader_hands_over_if_its_quorum_depends_on_a_stalled_disk():
     cluster.serve(10 * SECOND)
 
     assert cluster.leader() not in {0, leader}
+
+
+def test_a_stalled_leader_steps_down_if_its_only_follower_cannot_catch_up():
+    """The follower needs a snapshot that the leader cannot read, but reaches the third node."""
+    cluster = Cluster(0)
+    cluster.serve(5 * SECOND)
+    leader = cluster.leader()
+    behind, third = set(cluster.nodes) - {leader}
+    cluster.cut = {behind}
+    cluster.serve(SECOND)
+    store = cluster.stores[leader]
+    core.set_log_trailing_bytes(store.system.raft, 0)
+    store.on_local([StateSaved(SYSTEM_REGION, store.system.raft.last_applied)])
+
+    cluster.cut, cluster.cut_links = set(), [{leader, third}]
+    cluster.write_ticks[leader] = 100 * SECOND
+    cluster.serve(12 * SECOND)
+
+    assert cluster.leader() == third
 
 
 def test_a_follower_waits_for_a_leader_whose_quorum_needs_a_slower_link_than_its_own():
