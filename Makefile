@@ -74,7 +74,7 @@ lint: env
 
 # A run of its own, because tracing doubles the run time of every test in the same process.
 coverage: env
-	@$(PYTEST) --quiet --cov --cov-report=term \
+	@$(PYTEST) --quiet --cov --cov-report=term -m 'not slow' \
 		tests/messages tests/paper tests/raft tests/raftstore tests/scenarios
 
 docs: env

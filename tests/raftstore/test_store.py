@@ -202,7 +202,8 @@ def test_a_full_disk_refuses_proposals_until_there_is_space(leader, region):
 def test_full_followers_matter_once_the_others_are_no_quorum(region):
     store, (first, second) = new_store(), (FullDisk(region, each, 1) for each in (2, 3))
     store.turn()
-    for report, is_passed_on in (first, False), (first, False), (second, True):
+    stranger = FullDisk(region, 9, 1)
+    for report, is_passed_on in (first, False), (first, False), (stranger, False), (second, True):
         store.on_remote([report])
         assert (report in store.turn().to_server) is is_passed_on
 
