@@ -231,10 +231,14 @@ class LeaseKeeper:
 
     def grant(self, ttl: op.Duration, time_limit: op.Duration | None) -> Lease:
         """Grant a lease for `ttl` (seconds or a timedelta), and start renewing it."""
+        terms = Terms.starting_now(ttl, time_limit)
+        return self.hold(self._transport.call(op.grant(terms.ttl)), terms)
+
+    def hold(self, lease_id: int, terms: Terms) -> Lease:
+        """Start renewing a lease that has been granted."""
         if self._process != os.getpid():
             self._reset()
-        terms = Terms.starting_now(ttl, time_limit)
-        lease = Lease(self, self._transport.call(op.grant(terms.ttl)), terms)
+        lease = Lease(self, lease_id, terms)
         with self._changed:
             self._schedule.add(lease, terms.requested_at)
             if not self._is_running:
@@ -361,7 +365,10 @@ class AsyncLeaseKeeper:
 
     async def _grant(self, ttl: op.Duration, time_limit: op.Duration | None) -> AsyncLease:
         terms = Terms.starting_now(ttl, time_limit)
-        lease_id = await self._transport.call(op.grant(terms.ttl))
+        return self.hold(await self._transport.call(op.grant(terms.ttl)), terms)
+
+    def hold(self, lease_id: int, terms: Terms) -> AsyncLease:
+        """Start renewing a lease that has been granted."""
         owner = os.getpid(), asyncio.get_running_loop()
         # Change a copy, because the event loops of other threads may be doing the same.
         renewers = {key: each for key, each in self._renewers.items() if each.is_running}

@@ -3,17 +3,20 @@
 Each client creates a key attached to its lease, and the oldest key holds the lock. The key's create
 revision is both the client's position in the queue and its fencing token. A waiter watches only the
 key before its own, so a release wakes one client instead of all of them.
+
+One write grants the lease and creates the key, and another revokes the lease. Waiters only read.
 """
 
+import secrets
 import threading
 import time
 from contextlib import suppress
 from typing import Any, Self
 
 from ...kv.clerk import op
-from ...kv.clerk.op import Text
-from ..errors import KvorumError, LeaseExpired, UsageError
-from ..lease import AsyncLease
+from ...kv.clerk.op import Item, Request, Text
+from ..errors import Compacted, KvorumError, LeaseExpired, NotApplied, UsageError
+from ..lease import AsyncLease, Terms
 from .async_base import (
     AsyncClerkLike,
     AsyncLeaseHolder,
@@ -22,8 +25,12 @@ from .async_base import (
     deadline_after,
     is_sharded,
     key_prefix,
+    read_together,
     wait_for_change,
 )
+
+RANDOM_LEASE_BITS = 62
+"""A lock chooses its lease ID at random, above those that the cluster allocates."""
 
 
 class AsyncLock(AsyncLeaseHolder):
@@ -77,19 +84,21 @@ class AsyncLock(AsyncLeaseHolder):
         if not self._in_use.acquire(blocking=False):
             raise UsageError(f"{self!r} is already in use; create one lock for each holder")
         timeout = self._timeout if timeout is None else timeout
-        deadline, lease, token = deadline_after(timeout if blocking else 0), None, 0
+        deadline, token = deadline_after(timeout if blocking else 0), 0
+        # The time keeps a semaphore's waiters in order, so that each watches a narrow range.
+        key = self._prefix + b"%016x%s" % (time.time_ns(), secrets.token_hex(8).encode())
+        leases: list[AsyncLease] = []
         try:
-            lease = await self._clerk.lease(self._ttl)
-            key = self._key_of(lease)
-            token = await self._wait_for_turn(key, lease, deadline)
+            revision, queue = await self._join(key, leases)
+            token = await self._wait_for_turn(key, leases[0], revision, queue, deadline)
         finally:
             if not token:
                 self._in_use.release()
-                if lease is not None:
+                if leases:
                     with suppress(KvorumError):  # the lease then expires
-                        await self._leave(lease)
+                        await self._leave(key, leases[0])
         if token:
-            self.token, self._key, self._lease, self._is_held = token, key, lease, True
+            self.token, self._key, self._lease, self._is_held = token, key, leases[0], True
         elif blocking:
             raise TimeoutError(f"could not acquire {self._name!r} before the timeout")
         return token
@@ -105,7 +114,7 @@ class AsyncLock(AsyncLeaseHolder):
             raise UsageError(f"cannot release {self!r}, because it is not held")
         key, lease, self._is_held = self._key, self.lease, False
         self._in_use.release()
-        if not await self._leave(lease):
+        if not await self._leave(key, lease):
             raise LeaseExpired("the lock was lost before it was released", key=key)
 
     async def locked(self) -> bool:
@@ -131,47 +140,78 @@ class AsyncLock(AsyncLeaseHolder):
             state = f"{'lost' if self.is_lost else 'held'} token={self.token}"
         return f"<{type(self).__name__} {self._name!r} {state}>"
 
-    def _key_of(self, lease: AsyncLease) -> bytes:
-        return self._prefix + b"%016x" % lease.id
-
-    async def _leave(self, lease: AsyncLease) -> bool:
+    async def _leave(self, key: bytes, lease: AsyncLease) -> bool:
         """Leave the queue of waiters, and return whether the lease was still alive."""
         was_alive = await lease.revoke()
         if was_alive and is_sharded(self._clerk):
             with suppress(KvorumError):  # its region deletes the key too, but only a little later
-                await self._clerk.call(op.delete(self._key_of(lease)))
+                await self._clerk.call(op.delete(key))
         return was_alive
 
-    async def _wait_for_turn(self, key: bytes, lease: AsyncLease, deadline: float) -> int:
-        """Join the queue of waiters, and wait until this client holds the lock.
+    async def _join(self, key: bytes, leases: list[AsyncLease]) -> tuple[int, list[Item]]:
+        """Join the queue of waiters with a new lease, and return the result of `_enqueue`.
 
-        Return the fencing token, or 0 if the deadline passes before the lock is acquired.
+        The lease is added to `leases` if it may have been granted, even if this call fails.
         """
-        token = 0  # until it is known, this client's key is the newest
-        while True:
-            # The put fails if the lease has expired, so an expired waiter never gets the lock.
-            join = op.put(key, self._value, lease=lease)
-            newest = op.sort(
-                self._prefix,
-                by="create_revision",
-                max_create_revision=token,
-                reverse=True,
-                limit=self._holders_max + 1,
-            )
-            revision, queue = (await self._clerk.txn(then=[join, newest])).results
-            if not queue or queue[0].key != key:  # it was deleted, and the put has recreated it
-                if time.monotonic() >= deadline:
-                    return 0
-                token = revision
-                continue
+        link, space = self._clerk._link, self._clerk.target.space  # noqa: SLF001
+        if space and not ((router := link.transport.router) and router.shards.has_used(space)):
+            await self._clerk.call(op.contains(key))  # reveals whether the space is sharded
+        if not is_sharded(self._clerk):
+            lease_id = 1 << RANDOM_LEASE_BITS | secrets.randbits(RANDOM_LEASE_BITS)
+            terms, may_exist = Terms.starting_now(self._ttl, None), True
+            try:
+                return await self._enqueue(key, lease_id, op.grant(terms.ttl, lease=lease_id))
+            except NotApplied:
+                may_exist = False
+                if not is_sharded(self._clerk):  # it may have been recreated as a sharded space
+                    raise
+            finally:
+                if may_exist:
+                    leases.append(link.lease_keeper.hold(lease_id, terms))
+        leases.append(await self._clerk.lease(self._ttl))  # leases are in another region
+        return await self._enqueue(key, leases[0].id)
+
+    async def _enqueue(
+        self, key: bytes, lease_id: int, *first: Request[Any]
+    ) -> tuple[int, list[Item]]:
+        """Run `first` and create this client's key. Return the revision and `_newest`."""
+        steps = [*first, op.put(key, self._value, lease=lease_id), self._newest()]
+        *_, revision, queue = (await self._clerk.txn(then=steps)).results
+        return revision, queue
+
+    def _newest(self, token: int = 0) -> Request[list[Item]]:
+        """Read the key with this token, or else the newest, and those that could keep it out."""
+        return op.sort(
+            self._prefix,
+            by="create_revision",
+            max_create_revision=token,
+            reverse=True,
+            limit=self._holders_max + 1,
+        )
+
+    async def _wait_for_turn(
+        self, key: bytes, lease: AsyncLease, revision: int, queue: list[Item], deadline: float
+    ) -> int:
+        """Return the fencing token once this client holds the lock, or 0 at the deadline."""
+        has_waited = False
+        while len(queue) > self._holders_max:
             own, *older = queue
-            token = int(own.create_revision)
-            if len(older) < self._holders_max:
-                return token
             keys = [item.key for item in older]  # one of them must go, whatever older ones do
             predecessors = min(keys), max(keys) + b"\0"
             if not await wait_for_change(self._clerk, predecessors, revision, deadline, puts=False):
                 return 0
+            with suppress(Compacted):  # a slow read has outlasted the history
+                newest = self._newest(own.create_revision)
+                revision, (queue,) = await read_together(self._clerk, newest)
+            has_waited = True
+            # A restore moves the key to another lease. The put fails if this lease has ended.
+            if not queue or (queue[0].key, queue[0].lease) != (key, lease.id):
+                revision, queue = await self._enqueue(key, lease.id, op.delete(key))
+        # A sharded key outlives its lease by a moment.
+        must_check = has_waited and is_sharded(self._clerk)
+        if must_check and not await self._clerk.call(op.time_to_live(lease, keys=False)):
+            raise LeaseExpired("the lease ended while this client waited for the lock", key=key)
+        return int(queue[0].create_revision)
 
 
 class AsyncSemaphore(AsyncLock):

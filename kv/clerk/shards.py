@@ -186,6 +186,10 @@ class ShardRouter:
         routes = self._spaces.get(space)
         return routes.sharding if routes else None
 
+    def has_used(self, space: bytes) -> bool:
+        """Return whether a call has been sent to a space."""
+        return space in self._spaces
+
     def is_cross_shard(self, reads: Iterable[tuple[bytes, KeyRange]]) -> bool:
         """Return whether these `(space, key range)` reads cover more than one shard.
 

@@ -7,8 +7,8 @@ import pytest
 
 from kvorum import LeaseExpired
 
-FAULT_POINTS = range(1, 5)
-"""The `lead` program makes four requests: grant, campaign, proclaim and resign."""
+FAULT_POINTS = range(1, 4)
+"""The `lead` program makes three requests: campaign, proclaim and resign."""
 
 
 @pytest.mark.slow

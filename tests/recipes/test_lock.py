@@ -12,12 +12,12 @@ from kvorum import AsyncClerk, AsyncLock, Clerk, LeaseExpired, Lock, UsageError,
 from kvorum.kv.commands.transaction import Transaction
 from tests.cluster.harness.cluster import until
 
-FAULT_POINTS = range(1, 7)
-"""The `report` program makes six requests."""
+FAULT_POINTS = range(1, 5)
+"""The `report` program makes four requests."""
 
 
 def test_fence_stops_the_write_of_a_paused_holder(clerk, run):
-    holder = run("report", "report", calls=2)  # the lease grant and the lock transaction
+    holder = run("report", "report", calls=1)  # the lock transaction
     holder.wait()
     with clerk.lock("report") as lock:
         clerk.txn(when=[lock.fence], then=[op.append("report/checked", "new")])

@@ -13,6 +13,7 @@ from typing import Any, NamedTuple
 from kvorum import AsyncClerk, Clerk, Compacted, NotApplied, OutcomeUnknown, Unavailable, op
 from kvorum.client import Request
 from kvorum.kv.commands.leases import Grant
+from kvorum.kv.commands.transaction import Transaction
 
 WAIT_S = 30
 
@@ -106,8 +107,7 @@ class Trial:
         self.before_request(request)
         is_hit = len(self.requests) in self._positions
         self.requests.append(request)
-        if isinstance(request.command, Grant):  # only `expire_leases` expires a lease
-            request = op.grant(3600)
+        request = _with_long_lease(request)
         if is_hit and self.fault.error is asyncio.CancelledError:
             is_hit = _caller() is self._application
             self._is_cancelled |= is_hit
@@ -164,6 +164,18 @@ class Trial:
         else:
             future.set_exception(error)
         return future
+
+
+def _with_long_lease(request: Request[Any]) -> Request[Any]:
+    """Only `expire_leases` expires a lease."""
+    command = request.command
+    if isinstance(command, Grant):
+        return op.grant(3600, lease=command.lease)
+    if isinstance(command, Transaction) and command.then and isinstance(command.then[0], Grant):
+        grant, *others = command.then
+        steps = grant._replace(ttl_ms=3_600_000), *others
+        return request._replace(command=command._replace(then=steps))
+    return request
 
 
 def _caller():

@@ -1,0 +1,102 @@
+"""The writes that locks, semaphores and elections send, and what their waiters only read."""
+
+import asyncio
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+
+from kvorum import Clerk, LeaseExpired, op
+from kvorum.kv.clerk.op import Request
+from kvorum.kv.clerk.router import Router
+from kvorum.kv.commands import decode
+from kvorum.kv.commands.backups import ReissueLeases
+from tests.cluster.harness.cluster import until
+
+TTL_S = 3_600
+
+RECIPES = {
+    "lock": lambda db: db.lock("cost", ttl=TTL_S),
+    "semaphore": lambda db: db.semaphore("cost", 1, ttl=TTL_S),
+    "election": lambda db: db.election("cost", "value", ttl=TTL_S),
+}
+
+
+@pytest.fixture(scope="module", autouse=True)
+def _spaces(cluster):
+    with cluster.clerk(30) as db:
+        db.create_space("named")
+        db.create_space("sharded", sharded=True)
+
+
+@pytest.fixture
+def writes(monkeypatch):
+    """The names of the commands that any clerk writes to any region, without retries."""
+    names, send = list[str](), Router.send_write
+
+    def record(router, token, operation, *others):
+        names.append(type(decode(operation)).__name__)
+        send(router, token, operation, *others)
+
+    monkeypatch.setattr(Router, "send_write", record)
+    return names
+
+
+def wait_in_line(executor: ThreadPoolExecutor, db: Clerk, waiter):
+    waiting = executor.submit(waiter.acquire, timeout=60)
+    until(lambda: db.count("cost//") == 2)
+    return waiting
+
+
+@pytest.mark.parametrize("recipe", RECIPES)
+@pytest.mark.parametrize("space", ["", "named", "sharded"])
+def test_waiting_adds_no_writes(cluster, clerk, writes, recipe, space):
+    join, leave = ["Transaction"], ["Revoke"]
+    if space == "sharded":
+        join, leave = ["Grant", "PinLease", "Transaction"], ["Revoke", "Delete"]
+    with cluster.clerk(30) as other, ThreadPoolExecutor(1) as executor:
+        db, waiter = clerk.space(space), RECIPES[recipe](other.space(space))
+        with RECIPES[recipe](db) as holder:
+            waiting = wait_in_line(executor, db, waiter)
+        assert waiting.result(60) > holder.token
+        waiter.release()
+
+    assert writes == join + join + leave + leave
+
+
+def test_lock_works_in_a_space_that_was_recreated_as_sharded(cluster, clerk):
+    clerk.create_space("again")
+    lock = clerk.space("again").lock("cost")
+    with lock, cluster.clerk(30) as other:
+        lock.release()
+        other.drop_space("again")
+        other.create_space("again", sharded=True)
+    with lock:
+        assert clerk.leases() == [lock.lease.id]
+
+
+@pytest.mark.parametrize("space", ["", "sharded"])
+def test_woken_waiter_whose_lease_was_reissued_does_not_get_the_lock(clerk, space):
+    db = clerk.space(space)
+    db.put("cost//lock/holder", "")
+    with ThreadPoolExecutor(1) as executor:
+        waiting = wait_in_line(executor, db, db.lock("cost", ttl=TTL_S))
+        clerk.call(Request(ReissueLeases()))
+        db.delete("cost//lock/holder")
+        with pytest.raises(LeaseExpired):
+            waiting.result(60)
+    clerk.batch(map(op.revoke, clerk.leases()))
+    until(lambda: not db.count("cost//"))
+
+
+def test_acquire_that_is_cancelled_during_its_write_leaves_nothing(cluster, writes):
+    async def main():
+        async with cluster.async_clerk(30) as db:
+            acquiring = asyncio.create_task(db.lock("cost", ttl=TTL_S).acquire())
+            while not writes:
+                await asyncio.sleep(0)
+            acquiring.cancel()
+            await asyncio.wait([acquiring])
+            assert acquiring.cancelled() and writes == ["Transaction", "Revoke"]
+            assert not await db.count("cost//") and not await db.leases()
+
+    asyncio.run(main())
