@@ -56,6 +56,10 @@ class Membership(NamedTuple):
     learners_next: tuple[int, ...] = ()
     removed: tuple[int, ...] = ()
 
+    def is_only(self, server: int) -> bool:
+        """Return whether `server` is the only voter, and there are no learners."""
+        return self.voters == (server,) and not (self.outgoing or self.learners)
+
     def servers(self) -> set[int]:
         """Return the IDs of all current voters and learners."""
         return {*self.voters, *self.outgoing, *self.learners, *self.learners_next}

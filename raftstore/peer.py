@@ -6,6 +6,7 @@ snapshot in the state machine before it resets the log.
 """
 
 from collections.abc import Callable, Container
+from itertools import pairwise
 from typing import Any, NamedTuple
 
 from ..messages.client import CounterList
@@ -46,6 +47,7 @@ from ..messages.peer import (
     AppendEntries,
     FullDisk,
     Heartbeat,
+    Message,
     PeerMessage,
     RegionNotices,
     ServerMessage,
@@ -352,12 +354,29 @@ class Peer:
             self._finish_health_check(self._health_check)
         self._on_ready(core.ready(self.raft))
         output, self._output = self._output, tuple.__new__(PeerTurn, ([], [], []))
+        if output.to_peers and self._server_may_be_alone:
+            output.to_peers[:] = [each for each in output.to_peers if not isinstance(each, Message)]
         if output.to_peers or self._has_ticked:
             output.to_peers[:] = self._delayed_sends.release(
                 self.raft, output.to_peers, has_ticked=self._has_ticked
             )
             self._has_ticked = False
         return output
+
+    @property
+    def _server_may_be_alone(self) -> bool:
+        """Whether the KVServer may still serve reads as the only member, although there is another.
+
+        The new learner must get no messages until then, or it could reveal later writes, or take
+        over. The only voter commits the change without it.
+        """
+        raft = self.raft
+        if raft.memberships[-1][0] <= raft.last_applied or raft.membership.outgoing:
+            return False
+        return raft.membership.voters == (raft.server_id,) and any(
+            old.is_only(raft.server_id) and changed_at > raft.last_applied
+            for (_, old), (changed_at, _) in pairwise(raft.memberships)
+        )
 
     @property
     def _may_change_members(self) -> bool:

@@ -197,6 +197,15 @@ class Replica:
         return self.is_leader and self.machine.applied.last_included_term == self.role.term
 
     @property
+    def is_alone(self) -> bool:
+        """Whether this node leads a region without other members, so that its state is current.
+
+        Raft may be ahead, even with a new member, but it tells no other node about that until this
+        state has the member too (decision 0098).
+        """
+        return self.machine.membership.is_only(self.server_id) and self.is_caught_up_leader
+
+    @property
     def is_joining(self) -> bool:
         """Whether this node has yet to apply the log entry that added it to the cluster.
 

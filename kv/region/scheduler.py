@@ -1,8 +1,8 @@
 """Decides when a region runs each read, lease renewal and watch.
 
 A job that must be linearizable first joins a batch, which shares one read index from Raft (thesis
-§6.4), and is ready once the state machine has applied that index. Ready jobs share each turn's
-budget through a fair queue.
+§6.4), and is ready once the state machine has applied that index. A region's only member needs no
+index. Ready jobs share each turn's budget through a fair queue.
 """
 
 from collections import deque
@@ -91,7 +91,10 @@ class Scheduler:
         self.size += 1
         self.sizes[job.lane] += 1
         self._budget.add((job.lane, job.account), job.size)
-        self._unbatched.setdefault(lease, []).append(job)
+        if self._replica.is_alone:
+            self._ready.add((job.lane, job.account), job)
+        else:
+            self._unbatched.setdefault(lease, []).append(job)
 
     def on_read_index(self, context: int, index: int, may_overtake: Callable[[Job], bool]) -> None:
         """Record a batch's read index.

@@ -94,6 +94,13 @@ class GroupInvariants:
             is_durable = term > message.term or voted_for == message.target
             assert is_durable, f"durability: vote sent before it was written: {message}"
 
+    def on_reading_alone(self, node: int, applied_index: int) -> None:
+        """Check that a node that serves linearizable reads without Raft has the latest state."""
+        self._stats["turns without a read index"] += 1
+        assert applied_index >= self.last_index, (
+            f"reading alone: S{node} is at index {applied_index}, but {self.last_index} was applied"
+        )
+
     def on_state_mismatch(self, node: int, reason: str) -> None:
         """Assert that a node's report of a state hash mismatch is not a false alarm.
 

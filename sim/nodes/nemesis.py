@@ -33,6 +33,8 @@ class NodeNemesis(Nemesis):
             "lose_disk": self._lose_disk,
             "restore_backup": self._restore_backup,
             "remove_node": self._remove_node,
+            "shrink": lambda: operator.shrink(cluster.pick().number),
+            "delay_commits": self._delay_commits,
             "transfer": self._transfer,
             "alarm": operator.raise_alarm,
             "partition_clerk": self._partition_clerk,
@@ -45,6 +47,10 @@ class NodeNemesis(Nemesis):
         victim = self._nodes.pick(leader=self._random.random() < 0.4)
         self._timeline.note(victim.number, "disk stalls")
         victim.disk.stall(until=self._timeline.now + self._fault_duration())
+
+    def _delay_commits(self) -> None:
+        """Let a KVServer fall behind its own Raft actor, while it keeps serving clients."""
+        self._nodes.pick(leader=True).delay_raft_output(self._fault_duration())
 
     def _disk_full(self) -> None:
         """Fill a node's disk for a while, sometimes including the space reserved for emergencies.

@@ -184,6 +184,11 @@ class SimulatedNode(Process):
 
         self._actor.server.put(quarantine, None)
 
+    def delay_raft_output(self, units: int) -> None:
+        """Hold back all messages from the Raft actor to the KVServer for a while."""
+        self.timeline.note(self.number, "KVServer falls behind Raft")
+        self._actor.server.send(self._on_raft, [], units)
+
     def abort_snapshots(self) -> None:
         """Discard all snapshots that are being sent or received."""
         self._state_writer.abort()
@@ -427,6 +432,11 @@ class SimulatedNode(Process):
     def _flush_server(self) -> None:
         now_ms = (self._clock_offset + self.timeline.now) // UNITS_PER_MS
         to_raft, to_state_writer, replies = self.server.turn(now_ms)
+        for region in self.server.regions.values():
+            if region.replica.is_alone:
+                group = self._env.invariants.group(region.id)
+                index = region.machine.applied_index + region.applier.is_mid_entry
+                group.on_reading_alone(self.number, index)
         if to_raft:
             self._send_local(self._actor.raft, self._on_local, list(to_raft))
         if to_state_writer:

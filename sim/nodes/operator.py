@@ -43,6 +43,7 @@ class Operator:
         self._system = cluster.env.invariants
         self._submit = submit
         self._attempts = Counter[tuple[type, int]]()
+        self._survivor = 0  # the node to which the cluster is shrinking
         self._timeline.after(self.reconcile_ticks * TICK, self._reconcile)
 
     def remove(self, number: int) -> None:
@@ -50,6 +51,14 @@ class Operator:
         if self._roster.may_lose(number):
             self._roster.set_leaving(number, is_leaving=True)
             self._timeline.note(number, "will be removed")
+
+    def shrink(self, survivor: int) -> None:
+        """Start removing all other nodes. They are re-added once the survivor has been alone."""
+        if self._roster.is_complete() and self._roster.may_lose(survivor):
+            self._survivor = survivor
+            for number in self._roster.disks:
+                self._roster.set_leaving(number, is_leaving=number != survivor)
+            self._timeline.note(survivor, "will be alone")
 
     def wipe(self, number: int) -> None:
         """Crash a node and erase its disk, unless that would endanger the quorum."""
@@ -67,10 +76,14 @@ class Operator:
 
     def stop(self) -> None:
         """Cancel all node removals in progress, so that every node ends up as a cluster member."""
+        self._survivor = 0
         for number in self._roster.disks:
             self._roster.set_leaving(number, is_leaving=False)
 
     def _reconcile(self, _: object) -> None:
+        if self._survivor and len(self._system.membership.servers()) == 1:
+            self._survivor = 0
+            self._timeline.stats["clusters shrunk to one node"] += 1
         for number in self._roster.disks:
             self._reconcile_node(number)
             self._release_outage(number)
@@ -92,7 +105,7 @@ class Operator:
             )
         elif is_leaving and self._has_left(number):  # it was wiped before it was removed
             self._roster.set_leaving(number, is_leaving=False)
-        elif not (is_desired or is_leaving):
+        elif not (is_desired or is_leaving or self._survivor):
             self._cluster.upgrade_now(number)  # the others may have upgraded without it
             command = SetLearner if self._timeline.random.random() < LEARNER_CHANCE else SetMember
             self._submit(command(*member_fields(number), force=self._force(command, number)))

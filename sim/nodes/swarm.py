@@ -22,6 +22,11 @@ NODE_FAULTS = {
 }
 """Maps each kind of node or client fault to its possible mean intervals in ticks."""
 
+RESIZE_FAULTS = {"shrink": 10, "delay_commits": 40}
+"""The additional faults of the runs in which the cluster shrinks to one node and grows again."""
+
+RESIZE_CHANCE, RESIZE_TICKS = 0.15, 500
+
 PARTITION_FAULTS = ("partition_link", "partition_one_way", "partition", "isolate_leader", "depose")
 
 SHORT_IDLE_MS = 3_000
@@ -98,6 +103,8 @@ def draw_nodes(random: Random) -> tuple[Swarm, NodePlan]:
     )
     # A generator of its own leaves the rest of each seed's run independent of the quotas.
     quotas = Random(repr(plan)).choice((NO_QUOTAS,) * 4 + QUOTAS)
+    if voters > 1 and Random(repr(swarm)).random() < RESIZE_CHANCE:
+        swarm = swarm._replace(faults=faults | RESIZE_FAULTS, fault_ticks=RESIZE_TICKS)
     return swarm, plan._replace(quotas=quotas)
 
 

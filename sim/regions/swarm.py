@@ -62,6 +62,8 @@ def draw_regions(random: Random) -> tuple[Swarm, NodePlan, RegionPlan]:
     swarm = _draw_swarm(random)
     if plan.has_auth:
         swarm = swarm._replace(faults=swarm.faults | {"revoke": 40})
+    if 1 in plan.replicas:  # such a region serves reads without Raft, except while it moves
+        swarm = swarm._replace(faults=swarm.faults | {"delay_commits": 40})
     return swarm, _draw_node_plan(random), plan
 
 

@@ -197,4 +197,31 @@ MUTANTS = (
         "tests/raftstore/test_idle.py"
         "::test_a_leader_that_waits_for_followers_does_not_sleep[begin_round]",
     ),
+    Mutant(
+        "learner-hears-before-the-server",
+        "reading alone",
+        "raftstore/peer.py",
+        "if output.to_peers and self._server_may_be_alone:",
+        "if output.to_peers and not self.raft:",
+        "A new member takes over while the KVServer still serves reads as the only one.",
+        "tests/sim/test_reading_alone.py::test_cluster_grows_while_the_server_lags_behind_raft",
+    ),
+    Mutant(
+        "alone-despite-learners",
+        "reading alone",
+        "messages/peer.py",
+        "and not (self.outgoing or self.learners)",
+        "and not self.outgoing",
+        "A learner serves a write that the leader's KVServer has not applied yet.",
+        "tests/sim/test_reading_alone.py::test_cluster_grows_while_the_server_lags_behind_raft",
+    ),
+    Mutant(
+        "alone-before-the-replay",
+        "reading alone",
+        "kv/region/replica.py",
+        ".is_only(self.server_id) and self.is_caught_up_leader",
+        ".is_only(self.server_id) and self.is_leader",
+        "After a restart, reads miss the acknowledged writes that are still being replayed.",
+        "tests/sim/test_reading_alone.py::test_only_member_restarts",
+    ),
 )

@@ -93,6 +93,10 @@ class Changes:
 
 @pytest.fixture(autouse=True)
 def _no_faults(monkeypatch):
+    disable_faults(monkeypatch)
+
+
+def disable_faults(monkeypatch):
     """Disable faults and the simulation's own random operator."""
 
     def quiet(random):

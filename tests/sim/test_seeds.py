@@ -12,6 +12,7 @@ RARE_EVENTS = (
     "nested transactions",
     "writes rejected by an alarm",
     "reads cancelled",
+    "turns without a read index",
     "corrupt states detected",
     "snapshots installed",
     "pauses inside a transaction",
