@@ -35,16 +35,17 @@ def events(kind, seeds):
     return {name for outcome in outcomes for name, count in outcome.stats.items() if count}
 
 
-def test_only_member_reads_while_raft_is_silent(monkeypatch):
+def test_only_member_requests_no_read_index(monkeypatch):
     changes = shrink_to_one(monkeypatch, 1)
     reads = changes.nodes.servers[5].server.system.reads
-    changes.until(lambda: not reads.waiting)
+    changes.simulation.timeline.run(10 * TICK)  # for the requests that were on their way
     served = reads.operations_served
-    monkeypatch.setattr("kvorum.raft.core.read", lambda *_, **__: pytest.fail("Raft was asked"))
+    rounds = changes.nodes.servers[5].server.system._scheduler._context
 
     changes.submit(*[Get(Key(b"key0"))] * 3)
 
     assert reads.operations_served > served
+    assert changes.nodes.servers[5].server.system._scheduler._context == rounds
 
 
 @pytest.mark.parametrize("seed", [1, 2])
