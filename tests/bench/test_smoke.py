@@ -110,3 +110,13 @@ def test_capacity_resyncs_every_key(run):
 
     assert errors == ""
     assert "the resynced node has 100 of 100 keys" in output
+
+
+def test_peers_prints_every_row_and_names_what_is_not_installed(run):
+    code, output, errors = run("kvorum.bench.peers", "--rounds=1", "--seconds=0.05")
+
+    header, _, *rows = [line.split(" | ") for line in output.splitlines() if line.startswith("|")]
+    assert code == 0, errors
+    assert len(rows) == 11 and all(row[1][0].isdigit() for row in rows)
+    for name in ("Redis", "SQLite", "Postgres"):
+        assert (name in "".join(header)) != (f"{name} is not installed: " in errors)

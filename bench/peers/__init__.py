@@ -1,0 +1,1 @@
+"""Compares an embedded node with Redis, SQLite and Postgres, as a store, a lock and a queue."""
