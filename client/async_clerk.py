@@ -79,6 +79,7 @@ class AsyncClerk(AsyncLinked, hints.ClerkHints, Generic[V]):
     The clerk connects on first use, finds the leader, and retries until a request's timeout. A
     retried write is applied at most once. Create one clerk and share it: it is safe to use from any
     number of tasks and event loops, and it reconnects by itself in a forked child.
+    It can also be pickled, with its login, for example to pass it to a `multiprocessing.Pool`.
 
     Keys are `bytes` or `str`, must not be empty, and come back as `bytes`. Values pass through the
     codec, and reading one that it cannot decode raises `DecodeError`. A `ttl` is a number of
@@ -1440,6 +1441,10 @@ class AsyncClerk(AsyncLinked, hints.ClerkHints, Generic[V]):
     # sync-only:     """Return whether a key exists, like `exists`."""
     # sync-only:     return self.exists(key)
 
+    def __getstate__(self) -> dict[str, Any]:
+        """Make copies share their process's connections, so that closing one does nothing."""
+        return vars(self) | {"_owns_transport": False}
+
     def __repr__(self) -> str:
         endpoints, credentials, _, space, *_ = self.target
         user = f"{credentials.user}@" if credentials and credentials.user else ""
@@ -1459,11 +1464,11 @@ class AsyncClerk(AsyncLinked, hints.ClerkHints, Generic[V]):
 
     def _derive(self, space: bytes | None, codec: Codec[Any]) -> Self:
         derived = copy(self)
-        derived._chosen_space, derived._codec, derived._owns_transport = space, codec, False  # noqa: SLF001
+        derived._chosen_space, derived._codec = space, codec  # noqa: SLF001
         return derived
 
 
-class AsyncPipeline(hints.AttributeHints):
+class AsyncPipeline(hints.AttributeHints, hints.ProcessLocal):
     """Sends requests without waiting for their results; see `AsyncClerk.pipeline`.
 
     Writes are applied in order. A failed request does not stop the others. Leaving the

@@ -1,13 +1,22 @@
 """A clerk's link to its cluster, which the pytest fixtures can redirect to a test cluster."""
 
+import secrets
+from collections import deque
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from weakref import WeakSet, finalize
+from typing import Any
+from weakref import WeakSet, WeakValueDictionary, finalize
 
 from ..actors.clerk.aio import AsyncTransport
 from ..actors.clerk.connections import Target
 from .errors import make_error
 from .lease import AsyncLeaseKeeper
+
+Opener = Callable[[], tuple[Target, Callable[[], None]]]
+"""Attaches to an embedded node. It returns the target, and a function that detaches."""
+
+UNPICKLED_LINKS_MAX = 16
+"""How many unpickled links stay connected after their last use, such as a task of a pool."""
 
 
 class AsyncLink:
@@ -20,17 +29,26 @@ class AsyncLink:
     transport: AsyncTransport
     lease_keeper: AsyncLeaseKeeper
     space: bytes
+    _id: bytes
 
     def __init__(self, target: Target, timeout: float, *, has_login: bool) -> None:
         self.generation = 0
         self._login = target.credentials if has_login else None  # not one from the environment
         self._on_close: Callable[[], object] | None = None
+        self._opener: Opener | None = None
         self._connect(target, timeout)
 
-    def call_on_close(self, callback: Callable[[], None]) -> None:
-        """Call `callback` once, when the link is closed or nothing uses its transport any more."""
-        self._on_close = finalizer = finalize(self.transport, callback)
+    def attach(self, opener: Opener) -> None:
+        """Switch to an embedded node, until the link is closed or nothing uses its transport."""
+        target, detach = opener()
+        self._opener = opener
+        self._connect(target, self.transport.timeout)
+        self._on_close = finalizer = finalize(self.transport, detach)
         finalizer.atexit = False  # the application's exit handlers may still send requests
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        _pickled[self._id] = self
+        return _unpickle, (self._id, self._opener or self.transport.target, self.transport.timeout)
 
     def close(self) -> None:
         self.transport.close()
@@ -44,14 +62,15 @@ class AsyncLink:
         Leases, watches and transactions keep the transport that they began on, so their IDs and
         revisions never reach the wrong cluster.
         """
-        original = self.transport, self.lease_keeper, self.space
+        original = self.transport, self.lease_keeper, self.space, self._id, self._opener
+        self._opener = None
         self._connect(target._replace(credentials=self._login), self.transport.timeout)
         self.generation += 1
         try:
             yield
         finally:
             temporary = self.transport
-            self.transport, self.lease_keeper, self.space = original
+            self.transport, self.lease_keeper, self.space, self._id, self._opener = original
             self.generation += 1
             if temporary.is_closed:  # the application has closed its clerk
                 self.transport.close()
@@ -61,10 +80,26 @@ class AsyncLink:
         self.transport = AsyncTransport(target, timeout, make_error)
         self.lease_keeper = AsyncLeaseKeeper(self.transport)
         self.space = target.space
+        self._id = secrets.token_bytes(16)  # names this cluster and login in pickles
 
 
 default_links = WeakSet[AsyncLink]()
-"""The links of the clerks that were given no endpoints."""
+"""The links of the clerks that were given no endpoints, including those of `kvorum.open`."""
+
+_pickled = WeakValueDictionary[bytes, AsyncLink]()
+_recent = deque[AsyncLink](maxlen=UNPICKLED_LINKS_MAX)
+
+
+def _unpickle(link_id: bytes, source: Target | Opener, timeout: float) -> AsyncLink:
+    link = _pickled.get(link_id)
+    if link is None or link.transport.is_closed:
+        target = source if isinstance(source, Target) else Target([])
+        link = AsyncLink(target, timeout, has_login=False)
+        if not isinstance(source, Target):
+            link.attach(source)
+        _pickled[link_id] = link
+        _recent.append(link)
+    return link
 
 
 class AsyncLinked:

@@ -18,11 +18,12 @@ from .errors import (
     Unavailable,
     make_error,
 )
+from .hints import ProcessLocal
 
 T = TypeVar("T")
 
 
-class AsyncTransaction(Generic[V]):
+class AsyncTransaction(ProcessLocal, Generic[V]):
     """An optimistic transaction; see `AsyncClerk.transact` and `AsyncClerk.transaction`.
 
     Reads see the transaction's own writes. Writes are buffered until the

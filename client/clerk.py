@@ -79,6 +79,7 @@ class Clerk(Linked, hints.ClerkHints, Generic[V]):
     The clerk connects on first use, finds the leader, and retries until a request's timeout. A
     retried write is applied at most once. Create one clerk and share it: it is safe to use from any
     number of threads, and it reconnects by itself in a forked child.
+    It can also be pickled, with its login, for example to pass it to a `multiprocessing.Pool`.
 
     Keys are `bytes` or `str`, must not be empty, and come back as `bytes`. Values pass through the
     codec, and reading one that it cannot decode raises `DecodeError`. A `ttl` is a number of
@@ -1421,6 +1422,10 @@ class Clerk(Linked, hints.ClerkHints, Generic[V]):
         """Return whether a key exists, like `exists`."""
         return self.exists(key)
 
+    def __getstate__(self) -> dict[str, Any]:
+        """Make copies share their process's connections, so that closing one does nothing."""
+        return vars(self) | {"_owns_transport": False}
+
     def __repr__(self) -> str:
         endpoints, credentials, _, space, *_ = self.target
         user = f"{credentials.user}@" if credentials and credentials.user else ""
@@ -1440,11 +1445,11 @@ class Clerk(Linked, hints.ClerkHints, Generic[V]):
 
     def _derive(self, space: bytes | None, codec: Codec[Any]) -> Self:
         derived = copy(self)
-        derived._chosen_space, derived._codec, derived._owns_transport = space, codec, False  # noqa: SLF001
+        derived._chosen_space, derived._codec = space, codec  # noqa: SLF001
         return derived
 
 
-class Pipeline(hints.AttributeHints):
+class Pipeline(hints.AttributeHints, hints.ProcessLocal):
     """Sends requests without waiting for their results; see `Clerk.pipeline`.
 
     Writes are applied in order. A failed request does not stop the others. Leaving the

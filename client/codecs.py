@@ -1,5 +1,6 @@
 """The built-in codecs (bytes, text, JSON and msgpack), which convert values to and from bytes."""
 
+import copyreg
 import json
 from functools import partial
 from typing import Any
@@ -45,3 +46,12 @@ def resolve_codec(codec: str | Codec[Any]) -> Codec[Any]:
         names = ", ".join(map(repr, _BY_NAME))
         raise ValueError(f"codec must be {names} or Codec(encode, decode), not {codec!r}")
     return _BY_NAME[codec]
+
+
+def _reduce(codec: Codec[Any]) -> tuple[Any, ...]:
+    """Pickle a built-in codec by name, because the client recognizes it by its identity."""
+    is_built_in = _BY_NAME.get(codec.name) is codec
+    return (resolve_codec, (codec.name,)) if is_built_in else (Codec, tuple(codec))
+
+
+copyreg.pickle(Codec, _reduce)

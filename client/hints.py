@@ -110,6 +110,16 @@ class AttributeHints(metaclass=_HintingType):
             _no_attribute(type(self), name, self)
 
 
+class ProcessLocal:
+    """A base class of objects that cannot be pickled, whose error says what to do instead."""
+
+    _instead: ClassVar[str] = "pass the clerk, and create this object in the other process"
+
+    def __reduce__(self) -> NoReturn:
+        name = type(self).__name__
+        raise TypeError(f"cannot pickle this {name}, which belongs to one process: {self._instead}")
+
+
 class ClerkHints(AttributeHints):
     """Explains what to call when a client is used like a dict, or like another library's client."""
 

@@ -12,9 +12,10 @@ from typing import Any, NamedTuple, Self
 
 from ..actors.clerk.aio import AsyncTransport
 from ..actors.clerk.threaded import Transport
+from ..actors.clerk.threads import Domain, current_domain, daemon
 from ..kv.clerk import op
 from .errors import KvorumError, LeaseExpired
-from .hints import LEASE_METHODS, AttributeHints
+from .hints import LEASE_METHODS, AttributeHints, ProcessLocal
 
 logger = logging.getLogger("kvorum")
 
@@ -41,7 +42,7 @@ class Terms(NamedTuple):
         return cls(seconds, now, now + (limit - seconds))
 
 
-class BaseLease(AttributeHints):
+class BaseLease(AttributeHints, ProcessLocal):
     """The state of a lease. Pass the lease itself wherever a lease ID is expected.
 
     Attributes:
@@ -50,6 +51,7 @@ class BaseLease(AttributeHints):
     """
 
     _hints = LEASE_METHODS
+    _instead = "pass its `id`, which works wherever a lease is expected"
 
     def __init__(self, lease_id: int, terms: Terms) -> None:
         self.id = lease_id
@@ -185,7 +187,7 @@ class RenewalSchedule:
 class Lease(BaseLease):
     """A lease that is renewed in the background. Leaving its `with` block revokes it."""
 
-    def __init__(self, keeper: "LeaseKeeper", lease_id: int, terms: Terms) -> None:
+    def __init__(self, keeper: "_ThreadRenewer", lease_id: int, terms: Terms) -> None:
         super().__init__(lease_id, terms)
         self._keeper = keeper
 
@@ -220,14 +222,11 @@ class Lease(BaseLease):
 
 
 class LeaseKeeper:
-    """Renews a Clerk's leases on a background thread. The thread exits when no leases remain."""
-
-    _process: int
-    _is_running: bool
+    """Renews a Clerk's leases, using one background thread per process that has leases."""
 
     def __init__(self, transport: Transport) -> None:
         self._transport = transport
-        self._reset()
+        self._renewers: dict[Domain, _ThreadRenewer] = {}
 
     def grant(self, ttl: op.Duration, time_limit: op.Duration | None) -> Lease:
         """Grant a lease for `ttl` (seconds or a timedelta), and start renewing it."""
@@ -236,16 +235,28 @@ class LeaseKeeper:
 
     def hold(self, lease_id: int, terms: Terms) -> Lease:
         """Start renewing a lease that has been granted."""
-        if self._process != os.getpid():
-            self._reset()
-        lease = Lease(self, lease_id, terms)
+        if (domain := current_domain()) not in self._renewers:
+            self._renewers.setdefault(domain, _ThreadRenewer(self._transport))
+        lease = Lease(self._renewers[domain], lease_id, terms)
+        self._renewers[domain].add(lease, terms.requested_at)
+        return lease
+
+
+class _ThreadRenewer:
+    def __init__(self, transport: Transport) -> None:
+        self._transport = transport
+        self._schedule = RenewalSchedule()
+        self._changed = threading.Condition()
+        self._is_running = False
+
+    def add(self, lease: Lease, requested_at: float) -> None:
+        """Start renewing a lease. The thread exits when no leases remain."""
         with self._changed:
-            self._schedule.add(lease, terms.requested_at)
+            self._schedule.add(lease, requested_at)
             if not self._is_running:
                 self._is_running = True
-                threading.Thread(target=self._run, name="kvorum-leases", daemon=True).start()
+                daemon(self._run, "kvorum-leases").start()
             self._changed.notify()
-        return lease
 
     def forget(self, lease: Lease) -> None:
         """Stop renewing a lease without revoking it."""
@@ -257,12 +268,6 @@ class LeaseKeeper:
         """Stop renewing a lease and revoke it. Return whether it still existed."""
         self.forget(lease)
         return self._transport.call(op.revoke(lease))
-
-    def _reset(self) -> None:
-        self._schedule = RenewalSchedule()
-        self._changed = threading.Condition()
-        self._is_running = False
-        self._process = os.getpid()
 
     def _run(self) -> None:
         while True:

@@ -19,11 +19,12 @@ from .errors import (
     Unavailable,
     make_error,
 )
+from .hints import ProcessLocal
 
 T = TypeVar("T")
 
 
-class Transaction(Generic[V]):
+class Transaction(ProcessLocal, Generic[V]):
     """An optimistic transaction; see `Clerk.transact` and `Clerk.transaction`.
 
     Reads see the transaction's own writes. Writes are buffered until the

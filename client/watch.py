@@ -17,16 +17,24 @@ from collections.abc import Callable, Generator
 from concurrent.futures import Future
 from contextlib import suppress
 from functools import partial
-from queue import Empty, SimpleQueue
+from queue import Empty
 from typing import Any, Generic, Self
 
 from ..actors.clerk.aio import AsyncTransport
 from ..actors.clerk.threaded import Transport
+from ..actors.clerk.threads import (
+    current_domain,
+    daemon,
+    new_wakeups,
+    park_if_forked,
+    start_quietly,
+)
 from ..kv.clerk import op
 from ..kv.clerk.op import BYTES, Codec, Event, V, WatchResponse
 from ..kv.clerk.stream import Stream
 from ..kv.clerk.watch import Position, WatchCall, WatchLoop
 from .errors import ClerkClosed, Compacted, CrossShard, DecodeError
+from .hints import ProcessLocal
 
 logger = logging.getLogger("kvorum")
 
@@ -136,7 +144,8 @@ class _Calls:
 class _ThreadCalls(_Calls):
     def __init__(self, transport: Transport, loop: WatchLoop, space: bytes) -> None:
         super().__init__(transport, loop, space)
-        self._wakeups: SimpleQueue[None] = SimpleQueue()  # safe to use in a signal handler
+        self.domain = current_domain()
+        self._wakeups = new_wakeups()  # safe to use in a signal handler
 
     def wake(self, has_news: bool = True) -> None:  # noqa: ARG002, FBT001, FBT002
         if self._wakeups.empty():
@@ -147,6 +156,7 @@ class _ThreadCalls(_Calls):
         wait_s = max(0, min(deadline, self._loop.progress_at) - time.monotonic())
         with suppress(Empty):
             self._wakeups.get(timeout=None if wait_s == math.inf else wait_s)
+        park_if_forked()
 
 
 class _TaskCalls(_Calls):
@@ -180,13 +190,14 @@ class _TaskCalls(_Calls):
                 self.event_loop.call_soon_threadsafe(self.close)
 
 
-class BaseWatch(Generic[V]):
+class BaseWatch(ProcessLocal, Generic[V]):
     """The base class of `Watch` and `AsyncWatch`.
 
     The server sends more events only as the caller consumes the buffered ones.
     """
 
     _calls: _Calls
+    _instead = "pass the clerk and the watch's `cursor`, and call `watch` in the other process"
 
     def __init__(self, loop: WatchLoop, space: bytes, codec: Codec[V], cursor: str | None) -> None:
         self._loop = loop
@@ -341,6 +352,7 @@ class Watch(BaseWatch[V]):
 
         def run(delay_s: float) -> None:
             time.sleep(delay_s)
+            park_if_forked()
             try:
                 with self, suppress(ClerkClosed):
                     while self._wait(math.inf):
@@ -356,7 +368,7 @@ class Watch(BaseWatch[V]):
                 _resume_in_child.pop(self, None)
 
         def start(delay_s: float) -> None:
-            threading.Thread(target=run, args=(delay_s,), name=THREAD_NAME, daemon=True).start()
+            start_quietly(daemon(partial(run, delay_s), THREAD_NAME))
 
         def resume() -> None:
             self._loop.rewind(self._checkpoint)
@@ -388,7 +400,8 @@ class Watch(BaseWatch[V]):
         deadline = time.monotonic() + timeout
         while not (self._events or self._is_closed):
             self._checkpoint = self._loop.positions
-            if self._calls.process != os.getpid():
+            if self._calls.domain != current_domain():
+                self._calls.close()
                 self._loop.rewind(self._checkpoint)
                 self._connect()
             self._calls.advance()

@@ -1,12 +1,14 @@
 """Starts a supervisor in the background and waits for it to report the result of startup."""
 
 import os
+import select
 import signal
 import subprocess
 from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
+from ..actors.clerk.threads import new_poll
 from ..platforms import mark_as_daemon
 from .child import REFUSED_CODE
 from .logs import last_reason
@@ -56,6 +58,8 @@ def start_daemon(
         command, log, environment, {} if owner.st_uid == os.geteuid() else user
     )
     with process, os.fdopen(read_fd) as result:
+        (poll := new_poll()).register(read_fd, select.POLLIN)
+        poll.poll()  # unlike the read, this lets other greenlets run
         line = result.readline()
     return line.strip() if line else f"{last_reason(log).removeprefix('kvorum: ')} (see {log})"
 

@@ -60,19 +60,21 @@ def kvorum_cluster(
 ) -> Iterator["Cluster"]:
     """A running local Kvorum cluster that contains no keys, named keyspaces or leases.
 
-    During the test, every clerk that was given no endpoints uses it, even one that was created
-    earlier, and `KVORUM_ENDPOINTS` points to it. Tests may kill and pause its nodes. It is reused
-    between tests where possible, so revisions do not start at 1.
+    During the test, every clerk that was given no endpoints or comes from `kvorum.open` uses it,
+    even one that was created earlier, and `KVORUM_ENDPOINTS` points to it. Tests may kill and pause
+    its nodes. It is reused between tests where possible, so revisions do not start at 1.
     """
     from ..platforms import check_platform  # noqa: PLC0415
 
     check_platform()
     from ..client import Target, async_link, link  # noqa: PLC0415
+    from .embedded.api import TEST_ENDPOINTS  # noqa: PLC0415
     from .testing import Cluster  # noqa: PLC0415
 
     idle = _kvorum_idle_clusters
     cluster = idle.pop() if idle else Cluster(int(pytestconfig.getini("kvorum_nodes")))
     monkeypatch.setenv("KVORUM_ENDPOINTS", ",".join(cluster.endpoints))
+    monkeypatch.setenv(TEST_ENDPOINTS, " ".join(cluster.endpoints))
     for name in ("KVORUM_USER", "KVORUM_PASSWORD", "KVORUM_PUBLIC_KEY"):  # of the real cluster
         monkeypatch.delenv(name, raising=False)
     links: list[link.Link | async_link.AsyncLink] = [*link.default_links, *async_link.default_links]

@@ -3,7 +3,8 @@
 One thread at a time runs the I/O loop. Only that thread uses the router and the sockets, and other
 threads queue their calls for it. If no thread is running the loop, a caller runs it until its own
 call completes, which saves two context switches. A background thread handles calls that no caller
-is blocked on. See docs/decisions/0006-clerk-io-thread.md.
+is blocked on, and under gevent all calls.
+See docs/decisions/0006-clerk-io-thread.md.
 """
 
 import math
@@ -17,7 +18,7 @@ from collections.abc import Callable, Iterable
 from concurrent.futures import Future, InvalidStateError
 from contextlib import suppress
 from functools import partial
-from queue import Empty, SimpleQueue
+from queue import Empty
 from typing import Any, Generic, Protocol, TypeVar
 
 from ...kv.clerk.admin import NodeRequest
@@ -33,6 +34,7 @@ from ...messages.client import WAIT
 from ...messages.errors import ErrorCode
 from ...messages.peer import SYSTEM_REGION
 from .connections import AnyRequest, Connections, ErrorFactory, Target, abandon, check_public_key
+from .threads import Domain, current_domain, daemon, new_poll, new_wakeups, park_if_forked
 
 CLOSE_S = 5.0
 """How long `close` waits for the background thread."""
@@ -42,7 +44,10 @@ NO_THREAD = 0
 T = TypeVar("T")
 
 _lock = threading.Lock()
-"""Held briefly while creating a Runner, or while creating the lock that a PendingCall waits on."""
+"""Held briefly while creating a Runner, or while creating the lock that a PendingCall waits on.
+
+Its holder must not switch greenlets, because it may be a native lock.
+"""
 
 
 def _after_fork() -> None:
@@ -140,7 +145,8 @@ class Transport:
         self.timeout = timeout
         self.is_closed = False
         self._make_error = make_error
-        self._runner: Runner | None = None
+        self._runner: Runner | None = None  # the one that was used last
+        self._runners: dict[Domain, Runner] = {}
 
     @property
     def router(self) -> Router | None:
@@ -167,7 +173,7 @@ class Transport:
     def wait(self, call: PendingCall[T]) -> T:
         """Wait for a request that was sent earlier, and return its result or raise its error."""
         assert self._runner is not None
-        return self._runner.wait(call)
+        return self._runner.wait(call) if len(self._runners) == 1 else call.result()
 
     def submit(self, request: Request[T]) -> Future[T]:
         """Send a request, and return a future for its result."""
@@ -190,8 +196,8 @@ class Transport:
         """Fail all pending calls, and close the connections."""
         with _lock:
             self.is_closed = True
-        if self._runner is not None:
-            self._runner.close()
+        for runner in list(self._runners.values()):
+            runner.close()
 
     def _submit(
         self, request: Request[T], stream: Stream | None
@@ -205,8 +211,8 @@ class Transport:
         return future, partial(runner.resume, future, read)
 
     def _current_runner(self, request: AnyRequest) -> "Runner":
-        runner = self._runner
-        if runner is not None and runner.process == os.getpid():
+        runner, domain = self._runner, current_domain()
+        if runner is not None and runner.domain == domain:
             return runner
         command = request.command if isinstance(request, Request) else None
         if not self.is_closed:
@@ -214,24 +220,34 @@ class Transport:
         with _lock:
             if self.is_closed:
                 raise self._make_error(Failed(ErrorCode.CLOSED), command, SizeLimits(), "")
-            if self._runner is runner:
-                if runner is not None:
-                    abandon(runner)
-                try:
-                    self._runner = Runner(self.target, self.timeout, self._make_error)
-                except OSError as error:
-                    outcome = Failed(ErrorCode.NO_DESCRIPTOR)
-                    raise self._make_error(outcome, command, SizeLimits(), "") from error
-                weakref.finalize(self, self._runner.close)
-            assert self._runner is not None
-            return self._runner
+            if runner := self._runners.get(domain):
+                self._runner = runner
+                return runner
+            if self._runner is not None and self._runner.process != os.getpid():
+                abandon(self._runners)
+                self._runners = {}
+            try:
+                runner = Runner(self.target, self.timeout, self._make_error)
+            except OSError as error:
+                outcome = Failed(ErrorCode.NO_DESCRIPTOR)
+                raise self._make_error(outcome, command, SizeLimits(), "") from error
+            weakref.finalize(self, runner.close)
+            self._runner = self._runners[domain] = runner
+        try:
+            runner.start()
+        except RuntimeError:  # out of threads, so the next call tries again
+            self._runner = None
+            del self._runners[domain]
+            raise
+        return runner
 
 
 class Runner:
     """Runs one client's I/O loop, on a waiting caller's thread or on a background thread."""
 
     def __init__(self, target: Target, timeout: float, make_error: ErrorFactory) -> None:
-        self.process = os.getpid()
+        self.domain = self.process, self._is_green = current_domain()
+        self._get_ident = threading.get_ident  # gevent may replace it later
         self._timeout = timeout
         self._make_error = make_error
         self._wakeup_reader, self._wakeup_writer = os.pipe()
@@ -239,7 +255,7 @@ class Runner:
         weakref.finalize(self, _close_pipe, self._wakeup_reader, self._wakeup_writer)
         os.set_blocking(self._wakeup_reader, False)
         os.set_blocking(self._wakeup_writer, False)
-        poll = self._poll = select.poll()
+        poll = self._poll = new_poll()
         poll.register(self._wakeup_reader, select.POLLIN)
         self._connections = Connections(
             target, lambda descriptor: poll.register(descriptor, select.POLLIN), poll.unregister
@@ -255,9 +271,12 @@ class Runner:
         self._is_asleep = False
         self._is_closing = False
         self._has_stopped = False
-        self._background_wakeups: SimpleQueue[None] = SimpleQueue()
+        self._background_wakeups = new_wakeups()
         self._has_timer = False  # the background thread must wake up periodically
-        self._thread = threading.Thread(target=self._run, name="kvorum-clerk", daemon=True)
+        self._thread = daemon(self._run, "kvorum-clerk")
+
+    def start(self) -> None:
+        """Start the background thread."""
         self._thread.start()
 
     def submit(self, call: _Call, stream: Stream | None = None) -> ReadCall | None:
@@ -301,6 +320,9 @@ class Runner:
 
     def wait(self, call: PendingCall[T]) -> T:
         """Wait for a call's result, running the I/O loop on this thread if no other thread is."""
+        if self._is_green:  # a `gevent.Timeout` in the middle of a turn would close the clerk
+            self.ensure_running()
+            return call.result()
         try:
             if not call.done() and self._running.acquire(blocking=False):
                 self._run_turns(call)
@@ -315,7 +337,7 @@ class Runner:
             self._background_wakeups.put(None)
 
     def check_may_block(self) -> None:
-        if threading.get_ident() == self._running_thread:
+        if self._get_ident() == self._running_thread:
             raise RuntimeError(
                 "a future's callback must not wait for the same clerk, which would deadlock;"
                 " use clerk.submit instead"
@@ -328,7 +350,8 @@ class Runner:
         self._is_closing = True
         self._background_wakeups.put(None)
         os.write(self._wakeup_writer, b"\0")
-        if threading.get_ident() not in (self._thread.ident, self._running_thread):
+        is_own_thread = self._get_ident() in (self._thread.ident, self._running_thread)
+        if self._thread.is_alive() and not is_own_thread and self.domain == current_domain():
             self._thread.join(CLOSE_S)
 
     def _enqueue(self, call: _Call, action: Callable[..., None], args: tuple[Any, ...]) -> None:
@@ -344,6 +367,7 @@ class Runner:
             while not self._is_closing:
                 with suppress(Empty):
                     self._background_wakeups.get(timeout=ACKNOWLEDGE_S if self._has_timer else None)
+                park_if_forked()
                 if self._running.acquire(blocking=False):
                     self._run_turns(None)
         finally:
@@ -359,7 +383,7 @@ class Runner:
 
         If `call` is None, run until no request is pending.
         """
-        self._running_thread = threading.get_ident()
+        self._running_thread = self._get_ident()
         try:
             self._turn()
             while not self._may_stop(call):
@@ -374,7 +398,7 @@ class Runner:
 
         This is idempotent, so it can be called again if Ctrl-C interrupts it.
         """
-        if self._running_thread == threading.get_ident():
+        if self._running_thread == self._get_ident():
             # An interrupted turn may have left the router in an inconsistent state.
             self._is_closing |= self._is_mid_turn
             self._running_thread = NO_THREAD
@@ -430,6 +454,8 @@ class Runner:
             events = self._poll.poll(wait_ms)
         finally:
             self._is_asleep = False
+            if self._is_green:
+                park_if_forked()
         if not events:
             return None
         readable = [descriptor for descriptor, _ in events]

@@ -15,6 +15,7 @@ from ...messages.regions import Sharding
 from ..async_admin import AsyncAdmin
 from ..async_link import AsyncLink, AsyncLinked
 from ..errors import Compacted, KvorumError, UsageError
+from ..hints import ProcessLocal
 from ..lease import AsyncLease, AsyncLeaseGrant
 from ..watch import AsyncWatch
 
@@ -58,13 +59,15 @@ class AsyncClerkLike(Protocol[V]):
     ) -> AsyncWatch[V]: ...
 
 
-class AsyncLeaseHolder:
+class AsyncLeaseHolder(ProcessLocal):
     """The base class of locks and claimed jobs.
 
     An instance owns one key, which is attached to a lease that is renewed in the background.
 
     Before a lock has been acquired, `lease`, `is_lost`, `check` and `fence` raise `UsageError`.
     """
+
+    _instead = "pass its `fence` to guard writes, or pass the clerk and acquire it there"
 
     def __init__(
         self, clerk: AsyncClerkLike[Any], key: bytes = b"", lease: AsyncLease | None = None

@@ -23,6 +23,7 @@ from ..errors import (
     Unavailable,
     UsageError,
 )
+from ..hints import ProcessLocal
 from ..watch import AsyncWatch
 from .async_base import AsyncClerkLike, check_clerk
 from .background import AsyncGroup
@@ -143,7 +144,7 @@ class _Mirror:
             self.snapshot = self.snapshot.with_events(positions, events)
 
 
-class AsyncCache(Mapping[Any, V]):
+class AsyncCache(ProcessLocal, Mapping[Any, V]):
     """A local, read-only mapping of the keys under a prefix, kept up to date by a watch.
 
     Keys include the prefix. Reading before `open` raises `UsageError`. Reading after the watch has

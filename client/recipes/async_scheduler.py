@@ -11,6 +11,7 @@ from typing import Any, Self, TypeVar
 from ...kv.clerk import op
 from ...kv.clerk.op import Text
 from ..errors import KeyNotFound, OutcomeUnknown, Overloaded, Unavailable, UsageError
+from ..hints import ProcessLocal
 from .async_base import AsyncClerkLike, check_clerk, check_limits, key_prefix
 from .async_job_runner import AsyncJobRunner
 from .async_job_store import AsyncJobStore
@@ -22,7 +23,7 @@ logger = logging.getLogger("kvorum")
 F = TypeVar("F", bound=Callable[..., object])
 
 
-class AsyncScheduler:
+class AsyncScheduler(ProcessLocal):
     """Runs functions on a schedule, each firing in one process; see `AsyncClerk.scheduler`.
 
     An `async with` block calls `start` and `stop`. Jobs may be defined before or after the start.

@@ -10,6 +10,8 @@ from concurrent.futures import Future
 from contextvars import copy_context
 from typing import Any
 
+from ...actors.clerk.threads import daemon
+
 _tasks: set[asyncio.Task[None]] = set()
 """Keeps tasks alive, because an event loop holds only weak references."""
 
@@ -74,7 +76,7 @@ class Group:
                         self._running.discard(thread)
                         self._changed.notify_all()
 
-        thread = threading.Thread(target=run, name=name, daemon=True)
+        thread = daemon(run, name)
         with self._changed:
             thread.start()
             self._running.add(thread)

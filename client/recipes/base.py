@@ -15,6 +15,7 @@ from ...kv.commands.transaction import Compare
 from ...messages.regions import Sharding
 from ..admin import Admin
 from ..errors import Compacted, KvorumError, UsageError
+from ..hints import ProcessLocal
 from ..lease import Lease
 from ..link import Link, Linked
 from ..watch import Watch
@@ -57,13 +58,15 @@ class ClerkLike(Protocol[V]):
     ) -> Watch[V]: ...
 
 
-class LeaseHolder:
+class LeaseHolder(ProcessLocal):
     """The base class of locks and claimed jobs.
 
     An instance owns one key, which is attached to a lease that is renewed in the background.
 
     Before a lock has been acquired, `lease`, `is_lost`, `check` and `fence` raise `UsageError`.
     """
+
+    _instead = "pass its `fence` to guard writes, or pass the clerk and acquire it there"
 
     def __init__(self, clerk: ClerkLike[Any], key: bytes = b"", lease: Lease | None = None) -> None:
         self._clerk = clerk

@@ -24,6 +24,7 @@ from ..errors import (
     Unavailable,
     UsageError,
 )
+from ..hints import ProcessLocal
 from ..watch import Watch
 from .background import Group
 from .base import ClerkLike, check_clerk
@@ -144,7 +145,7 @@ class _Mirror:
             self.snapshot = self.snapshot.with_events(positions, events)
 
 
-class Cache(Mapping[Any, V]):
+class Cache(ProcessLocal, Mapping[Any, V]):
     """A local, read-only mapping of the keys under a prefix, kept up to date by a watch.
 
     Keys include the prefix. Reading before `open` raises `UsageError`. Reading after the watch has

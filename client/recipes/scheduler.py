@@ -12,6 +12,7 @@ from typing import Any, Self, TypeVar
 from ...kv.clerk import op
 from ...kv.clerk.op import Text
 from ..errors import KeyNotFound, OutcomeUnknown, Overloaded, Unavailable, UsageError
+from ..hints import ProcessLocal
 from .base import ClerkLike, check_clerk, check_limits, key_prefix
 from .firings import Attempt, Definition, Options, ScheduledJob
 from .job_runner import JobRunner
@@ -23,7 +24,7 @@ logger = logging.getLogger("kvorum")
 F = TypeVar("F", bound=Callable[..., object])
 
 
-class Scheduler:
+class Scheduler(ProcessLocal):
     """Runs functions on a schedule, each firing in one process; see `Clerk.scheduler`.
 
     A `with` block calls `start` and `stop`. Jobs may be defined before or after the start.

@@ -3,14 +3,20 @@
 import asyncio
 import os
 from collections.abc import Callable, Coroutine, Generator, Iterable
+from functools import partial
 from pathlib import Path
 from typing import Any, Literal, TypeVar, overload
 
 from ...client import AsyncClerk, Clerk, Target
+from ...client.async_link import default_links as async_default_links
 from ...client.codecs import resolve_codec
+from ...client.link import default_links
 from ...client.target import TIMEOUT_S
 from ...kv.clerk.op import Codec, Duration, V
 from ...platforms import check_platform
+
+TEST_ENDPOINTS = "PYTEST_KVORUM_ENDPOINTS"
+"""The variable by which the pytest fixtures redirect `open`, also in subprocesses."""
 
 C = TypeVar("C", Clerk[Any], AsyncClerk[Any])
 
@@ -197,12 +203,22 @@ def _open(
     timeout: Duration | None,
 ) -> C:
     check_platform()
-    from .opening import attach  # noqa: PLC0415 - it needs POSIX
-
     if not os.fspath(path):
         raise ValueError("the path is empty: pass the node's data directory")
-    clerk_type(Target([]), timeout=timeout).close()  # rejects a bad timeout before anything starts
-    attachment = attach(Path(path).expanduser(), address, join, key)
-    clerk = clerk_type(attachment.target, codec=codec, timeout=timeout)
-    clerk._link.call_on_close(attachment.close)  # noqa: SLF001 - not for applications
+    test_cluster = os.environ.get(TEST_ENDPOINTS, "").split()
+    clerk = clerk_type(Target(test_cluster), codec=codec, timeout=timeout)
+    link: Any = clerk._link  # noqa: SLF001 - not for applications
+    if not test_cluster:
+        hosts = join if join is None or isinstance(join, str) else list(join)
+        link.attach(partial(_attach, Path(path).expanduser().absolute(), address, hosts, key))
+    (default_links if clerk_type is Clerk else async_default_links).add(link)
     return clerk
+
+
+def _attach(
+    data: Path, address: str | None, join: str | list[str] | None, key: str | None
+) -> tuple[Target, Callable[[], None]]:
+    from .opening import attach  # noqa: PLC0415 - it needs POSIX
+
+    attachment = attach(data, address, join, key)
+    return attachment.target, attachment.close

@@ -3,10 +3,10 @@
 import fcntl
 import logging
 import os
-import threading
 import time
 from pathlib import Path
 
+from ...actors.clerk.threads import daemon, start_quietly
 from ...actors.host import members_file
 from ...actors.net.local import local_sockets
 from ...client import Target
@@ -61,7 +61,7 @@ class Attachment:
 
     def watch(self) -> None:
         """Start the thread that replaces the supervisor if it dies or loses its installation."""
-        threading.Thread(target=self._watch, name="kvorum-embedded", daemon=True).start()
+        start_quietly(daemon(self._watch, "kvorum-embedded"))
 
     def _watch(self) -> None:
         time.sleep(delay_s := CHECK_INTERVAL_S)

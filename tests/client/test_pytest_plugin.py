@@ -3,6 +3,8 @@
 import subprocess
 import sys
 
+from kvorum.cluster.data_directory import ATTACH_LOCK
+
 APPLICATION_TESTS = """
 from kvorum import Clerk
 
@@ -84,6 +86,36 @@ def test_clerks_created_at_import_use_the_fixtures_cluster(tmp_path, monkeypatch
     check_passes(tmp_path, MODULE_LEVEL_TESTS)
 
     assert (clerk.count(), clerk.space("real").count()) == (0, 1)
+
+
+EMBEDDED_TESTS = """
+import asyncio, subprocess, sys
+import kvorum
+
+db, async_db = kvorum.open("data", codec="json"), asyncio.run(kvorum.open_async("data"))
+revision = db.put("home", "real")
+derived = db.with_codec("text")
+
+def test_redirected(kvorum_cluster, kvorum_clerk):
+    with kvorum.open("late") as late:
+        for clerk in (db, derived, late):
+            clerk.increment("hits")
+    asyncio.run(async_db.increment("hits"))
+    subprocess.run([sys.executable, "-c", "import kvorum; kvorum.open('late').increment('hits')"])
+    assert kvorum_clerk.get("hits") == b"5" and db.get("home") is None
+
+def test_real_directory_got_no_writes():
+    assert db.put("home", "still real") == revision + 1
+"""
+
+
+def test_embedded_clerks_use_the_fixtures_cluster(tmp_path):
+    try:
+        check_passes(tmp_path, EMBEDDED_TESTS)
+    finally:
+        (tmp_path / "data" / ATTACH_LOCK).unlink()  # its supervisor exits at once
+
+    assert not (tmp_path / "late").exists()
 
 
 def check_passes(directory, tests: str) -> None:

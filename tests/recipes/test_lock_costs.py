@@ -2,6 +2,7 @@
 
 import asyncio
 from concurrent.futures import ThreadPoolExecutor
+from typing import Any
 
 import pytest
 
@@ -33,7 +34,7 @@ def writes(monkeypatch):
     """The names of the commands that any clerk writes to any region, without retries."""
     names, send = list[str](), Router.send_write
 
-    def record(router, token, operation, *others):
+    def record(router, token, operation, *others: Any):  # noqa: ANN401
         names.append(type(decode(operation)).__name__)
         send(router, token, operation, *others)
 
@@ -92,7 +93,7 @@ def test_acquire_that_is_cancelled_during_its_write_leaves_nothing(cluster, writ
     async def main():
         async with cluster.async_clerk(30) as db:
             acquiring = asyncio.create_task(db.lock("cost", ttl=TTL_S).acquire())
-            while not writes:
+            while not writes:  # noqa: ASYNC110 - cancel in the very next iteration
                 await asyncio.sleep(0)
             acquiring.cancel()
             await asyncio.wait([acquiring])

@@ -172,8 +172,7 @@ def _with_long_lease(request: Request[Any]) -> Request[Any]:
     if isinstance(command, Grant):
         return op.grant(3600, lease=command.lease)
     if isinstance(command, Transaction) and command.then and isinstance(command.then[0], Grant):
-        grant, *others = command.then
-        steps = grant._replace(ttl_ms=3_600_000), *others
+        steps = command.then[0]._replace(ttl_ms=3_600_000), *command.then[1:]
         return request._replace(command=command._replace(then=steps))
     return request
 

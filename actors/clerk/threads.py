@@ -1,0 +1,119 @@
+"""The threads of the blocking client, which are greenlets once gevent has patched `threading`.
+
+The patch may come at any time, so nothing here is chosen at import. Locks and queues work only in
+the *domain* that created them: a process, or under gevent one of its native threads.
+"""
+
+import _thread
+import atexit
+import gc
+import os
+import queue
+import select
+import sys
+import threading
+from collections.abc import Callable
+from contextlib import suppress
+from contextvars import ContextVar
+from importlib import import_module
+from types import BuiltinFunctionType
+from typing import Any
+
+Domain = tuple[int, int]
+"""A process ID, and under gevent a native thread ID."""
+
+FREEZE_S = 1.0
+"""How long the exit waits for a thread from before a patch to stop."""
+
+_native_threads = set[int]()
+_started_in = ContextVar("kvorum_process", default=0)
+
+os.register_at_fork(after_in_child=_native_threads.clear)
+os.register_at_fork(after_in_child=lambda: _started_in.set(0))
+
+
+def is_green() -> bool:
+    """Return whether new threads are greenlets."""
+    return type(threading.get_ident) is not BuiltinFunctionType
+
+
+def current_domain() -> Domain:
+    """Return the caller's domain, after `park_if_forked`."""
+    if type(threading.get_ident) is BuiltinFunctionType:
+        return os.getpid(), 0
+    park_if_forked()
+    return os.getpid(), threading.get_native_id()
+
+
+def park_if_forked() -> None:
+    """Never return to a greenlet that has survived a fork, and would repeat its parent's work."""
+    if _started_in.get() not in (0, os.getpid()):
+        threading.Event().wait()
+
+
+def daemon(function: Callable[[], object], name: str) -> threading.Thread:
+    """Create a thread that does not continue in a forked child."""
+
+    def run() -> None:
+        _started_in.set(process)
+        ident = _native(_thread, "get_ident")()
+        if is_native:
+            _native_threads.add(ident)
+        try:
+            function()
+        finally:
+            if is_native and is_green():
+                _freeze()  # gevent cannot end a thread that it has not started
+            elif is_native:
+                _native_threads.discard(ident)
+
+    process, is_native = os.getpid(), not is_green()
+    return threading.Thread(target=run, name=name, daemon=True)
+
+
+def start_quietly(thread: threading.Thread) -> None:
+    """Start a thread without switching greenlets, which must not run between `fork` and `exec`."""
+    if is_green():
+        import_module("gevent").spawn(thread.start)
+    else:
+        thread.start()
+
+
+def new_poll() -> "select.poll":
+    """Return a poll object that blocks only the calling thread."""
+    poll: select.poll = (
+        import_module("gevent.select").poll if is_green() else _native(select, "poll")
+    )()
+    return poll
+
+
+def new_wakeups() -> "queue.SimpleQueue[None]":
+    """Return a queue that blocks only the calling thread, and that any thread may put into."""
+    name = "_PySimpleQueue" if is_green() else "SimpleQueue"  # the former uses the patched locks
+    wakeups: queue.SimpleQueue[None] = _native(queue, name)()
+    return wakeups
+
+
+@atexit.register
+def _freeze_native_threads() -> None:
+    """Stop the threads from before a patch: greenlet crashes if they wake up during shutdown."""
+    if _native_threads and is_green():
+        hub_type, frozen = import_module("gevent.hub").Hub, _native(queue, "SimpleQueue")()
+        others = _native_threads - {_native(_thread, "get_ident")()}
+        for hub in gc.get_objects():
+            if type(hub) is hub_type and hub.thread_ident in others:
+                hub.loop.run_callback_threadsafe(_freeze, frozen)
+                with suppress(queue.Empty):
+                    frozen.get(timeout=FREEZE_S)
+
+
+def _freeze(frozen: "queue.SimpleQueue[None] | None" = None) -> None:
+    _native_threads.discard(_native(_thread, "get_ident")())
+    if frozen is not None:
+        frozen.put(None)
+    _native(queue, "SimpleQueue")().get()
+
+
+def _native(module: Any, name: str) -> Any:  # noqa: ANN401 - any module and attribute
+    monkey = sys.modules.get("gevent.monkey")
+    return monkey.get_original(module.__name__, name) if monkey else getattr(module, name)

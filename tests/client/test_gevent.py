@@ -1,0 +1,84 @@
+"""The blocking clerk under gevent's monkey patching, alone and in gunicorn."""
+
+import shutil
+import socket
+import subprocess
+import sys
+from http.client import HTTPConnection
+from pathlib import Path
+
+import pytest
+
+import kvorum
+from kvorum.cluster.data_directory import ATTACH_LOCK
+from tests.cluster.harness.cluster import until
+
+pytest.importorskip("gevent")
+pytestmark = pytest.mark.slow
+
+APP = """
+import os, kvorum, green_app
+db = kvorum.open("data", timeout=60)
+scheduler = db.scheduler()
+
+@scheduler.every(0.2)
+def job(run):
+    db.increment("runs")
+
+def app(environ, start_response):
+    green_app.check(db)
+    start_response("200 OK", [])
+    return [b"checked"]
+"""
+
+HOOKS = """
+def post_fork(server, worker):  # gunicorn patches after this hook
+    from app import db, scheduler
+    db.get("runs")
+    scheduler.start()
+"""
+
+
+@pytest.fixture(scope="module")
+def db():
+    shutil.copy(Path(__file__).with_name("green_app.py"), ".")
+    with kvorum.open("data", timeout=60) as clerk:
+        yield clerk
+    Path("data", ATTACH_LOCK).unlink()  # its supervisor exits at once
+
+
+@pytest.mark.usefixtures("db")
+@pytest.mark.parametrize(
+    "steps",
+    [
+        "patch open crash",
+        "open fork patch",
+        "open use fork patch",
+        "open use patch crash",
+        "import patch open use fork",
+    ],
+)
+def test_calls_block_only_their_own_greenlet(steps):
+    command = [sys.executable, "-Wignore::DeprecationWarning", "green_app.py", *steps.split()]
+    done = subprocess.run(command, capture_output=True, text=True, timeout=120, check=False)
+
+    assert done.returncode == 0 and "Traceback" not in done.stderr, done.stderr
+
+
+def test_gunicorn_preloads_an_application_for_gevent_workers(db):
+    pytest.importorskip("gunicorn")
+    Path("app.py").write_text(APP)
+    Path("gunicorn.conf.py").write_text(HOOKS)
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        options = ["-k", "gevent", "--preload", f"--bind=fd://{listener.fileno()}", "--timeout=120"]
+        command = [sys.executable, "-m", "gunicorn", *options, "app:app"]
+        with subprocess.Popen(command, pass_fds=[listener.fileno()]) as server:
+            connection = HTTPConnection("127.0.0.1", listener.getsockname()[1], timeout=120)
+            try:
+                connection.request("GET", "/")
+                assert connection.getresponse().read() == b"checked"
+                runs = db.increment("runs")
+                until(lambda: int(db.get("runs")) >= runs + 2)
+            finally:
+                connection.close()
+                server.terminate()
