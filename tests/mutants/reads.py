@@ -213,7 +213,7 @@ MUTANTS = (
         "and not (self.outgoing or self.learners)",
         "and not self.outgoing",
         "A learner serves a write that the leader's KVServer has not applied yet.",
-        "tests/sim/test_reading_alone.py::test_cluster_grows_while_the_server_lags_behind_raft",
+        "tests/sim/test_reading_alone.py::test_learner_gets_ahead_of_the_only_voters_server",
     ),
     Mutant(
         "alone-before-the-replay",

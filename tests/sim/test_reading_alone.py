@@ -2,9 +2,10 @@
 
 import pytest
 
-from kvorum.kv.commands.command import Key
+from kvorum.kv.commands.command import Key, Value
 from kvorum.kv.commands.get import Get
-from kvorum.kv.commands.members import SetMember
+from kvorum.kv.commands.members import SetLearner, SetMember
+from kvorum.kv.commands.put import Put
 from kvorum.sim import runner
 from kvorum.sim.nodes.operator import member_fields
 from kvorum.sim.nodes.simulation import NodeSimulation
@@ -67,6 +68,25 @@ def test_cluster_grows_while_the_server_lags_behind_raft(monkeypatch, seed):
     for node in 3, 2, 1:
         changes.add(node)
     changes.end()
+
+
+def test_learner_gets_ahead_of_the_only_voters_server(monkeypatch):
+    changes = shrink_to_one(monkeypatch, 1)
+    nodes, first = changes.nodes, changes.nodes.servers[5]
+    nodes.keep_down(4)
+    nodes.roster.lose_disk(4)
+    nodes.upgrade(4)
+    nodes.keep_down(0)
+
+    def lead() -> int:
+        learner = nodes.servers.get(4)
+        return learner.machine().applied_index - first.machine().applied_index if learner else -1
+
+    changes.until(lambda: lead() == 0, SetLearner(*member_fields(4)))
+    first.delay_raft_output(LAG_TICKS * TICK)
+    changes.until(lambda: lead() > 0, Put(Key(b"key0"), Value(b"new")))
+
+    assert not first.server.system.replica.is_alone
 
 
 def test_only_member_restarts(monkeypatch):
