@@ -52,10 +52,9 @@ def doctor(
     before the first start, needs no login, and changes nothing. With --endpoints, it uses only what
     the nodes report.
     """
+    target = client_target(selector, connection) if effective(connection).endpoints else None
     with spinner("Checking"):
-        if effective(connection).endpoints:
-            anonymous = connection._replace(user=None, password=None, password_stdin=False)
-            target = client_target(selector, anonymous)
+        if target:
             survey = survey_remote(target)
         else:
             cluster = ClusterHandle.select(selector)

@@ -3,6 +3,7 @@
 import time
 from collections.abc import Iterator
 from contextlib import suppress
+from itertools import product
 
 from msgspec import DecodeError, json
 
@@ -16,6 +17,9 @@ from .checks import CLUSTER, FAILED, OK, SKIPPED, Finding
 SEARCH_S = 3.0
 """Jobs can be under any prefix, so all keys are listed, but for no longer than this."""
 
+RANGES = (b"scheduler//", b""), (b"", b"scheduler//")
+"""All keys, starting with the default scheduler's, so that a large store cannot hide them."""
+
 FIX = (
     "Correct the clocks of the nodes, and start a process that defines the job or takes from the"
     " queue. It then reschedules the job."
@@ -27,8 +31,8 @@ def check_jobs(target: Target) -> list[Finding]:
     deadline, findings = time.monotonic() + SEARCH_S, []
     try:
         with Clerk(target, timeout=SEARCH_S) as clerk:
-            for name in ("", *(space.name for space in clerk.spaces())):
-                for detail in _search(clerk.space(name), deadline):
+            for name, keys in product(("", *(space.name for space in clerk.spaces())), RANGES):
+                for detail in _search(clerk.space(name), keys, deadline):
                     where = f" in space {name}" if name else ""
                     findings.append(Finding("jobs", CLUSTER, FAILED, detail + where, FIX))
     except (KvorumError, TimeoutError) as error:
@@ -36,8 +40,7 @@ def check_jobs(target: Target) -> list[Finding]:
     return findings or [Finding("jobs", CLUSTER, OK, "none is scheduled impossibly far ahead")]
 
 
-def _search(clerk: Clerk, deadline: float) -> Iterator[str]:
-    rest: tuple[bytes, bytes] | None = b"", b""
+def _search(clerk: Clerk, rest: tuple[bytes, bytes] | None, deadline: float) -> Iterator[str]:
     while rest is not None:
         if time.monotonic() > deadline:
             raise TimeoutError("there are too many keys to search")
@@ -50,7 +53,7 @@ def _search(clerk: Clerk, deadline: float) -> Iterator[str]:
             yield from _check_queue(clerk, name)
             start, end = op.key_range(name + b"//queue/")
             if rest and start <= rest[0] < end:
-                rest = end, b""
+                rest = end, rest[1]
 
 
 def _check_job(clerk: Clerk, key: bytes) -> Iterator[str]:

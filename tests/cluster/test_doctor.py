@@ -151,3 +151,9 @@ def test_open_access_fails_on_the_network(make_cluster, doctor, monkeypatch):
     results = doctor("--endpoints", cluster.nodes[1].endpoint)
     assert not failures(results)
     assert {results[key] for key in exposed} == {"warning"}
+    assert results["jobs", "cluster"] == "skipped"
+
+    assert launcher.main(["role", "grant-permission", "all", "read", *local(cluster)]) == 0
+    assert launcher.main(["user", "add", "ops:secret", "--role", "all", *local(cluster)]) == 0
+    results = doctor("--endpoints", cluster.nodes[1].endpoint, "--user", "ops:secret")
+    assert results["jobs", "cluster"] == "ok"

@@ -1,12 +1,14 @@
 """Jobs that are scheduled or delayed while the leader's wall clock is wrong."""
 
 import threading
+from itertools import count
+from unittest.mock import Mock
 
 import pytest
 
 from kvorum import op
 from kvorum.client.recipes import base
-from kvorum.cluster.doctor.jobs import check_jobs
+from kvorum.cluster.doctor.jobs import SEARCH_S, check_jobs
 from tests.cluster.harness.cluster import until
 
 YEAR_MS = 365 * 86_400_000
@@ -45,6 +47,25 @@ def test_delays_that_began_in_the_future_start_again(clerk, set_error):
     assert queue.counts()[:2] == (0, 3)
     assert not problems(clerk)
     clerk.delete_prefix("ahead//")
+
+
+def test_the_default_scheduler_is_checked_first_in_a_large_store(clerk, set_error, monkeypatch):
+    scheduler = clerk.scheduler()
+    scheduler.every(3_600, name="job")(print)
+    set_error(YEAR_MS)
+    with scheduler:
+        until(scheduler.jobs)
+    set_error(0)
+    clerk.batch(op.put(f"large/{number}", "") for number in range(2_001))
+    # Time runs out after the first page.
+    clock = Mock(monotonic=count(step=SEARCH_S).__next__)
+    monkeypatch.setattr("kvorum.cluster.doctor.jobs.time", clock)
+
+    (problem,) = problems(clerk)
+
+    assert problem.startswith("job 'job' of 'scheduler' is scheduled impossibly far")
+    for prefix in "large/", "scheduler//":
+        clerk.delete_prefix(prefix)
 
 
 def test_a_clock_that_was_behind_does_not_shorten_a_delay(clerk, set_error):
