@@ -4,7 +4,7 @@ import os
 import signal
 import time
 from collections.abc import Callable, Iterator, Mapping
-from contextlib import AbstractContextManager, contextmanager, suppress
+from contextlib import AbstractContextManager, closing, contextmanager, nullcontext, suppress
 from functools import partial
 from pathlib import Path
 from threading import Thread
@@ -21,7 +21,9 @@ from ...backup.sharded import restore_region
 from ...client import Target
 from ...client.clerk import Clerk
 from ...client.errors import KvorumError
-from ...cluster.handle import OperationError, Selector
+from ...cluster.embedded.attachment import Attachment
+from ...cluster.embedded.startup import startup_lock
+from ...cluster.handle import ClusterHandle, OperationError, Selector
 from ...config import ConfigError
 from ...messages.codec import INTEGER_MAX
 from ..commands import Group, describe_error
@@ -37,7 +39,7 @@ from ..files import (
 from ..options import ConnectionOptions, connection_options
 from ..output import ExitCode, format_table, print_json, report, wants_json, warn
 from ..progress import KeyCounter
-from .connection import client_target
+from .connection import client_target, effective
 from .selection import cluster_options
 
 RETRY_S_MIN, RETRY_S_MAX = 5.0, 600.0
@@ -181,7 +183,7 @@ def restore(
     if region and force:
         raise ConfigError("--region never overwrites keys, so it cannot be combined with --force")
     started, target = time.monotonic(), client_target(selector, connection)
-    with _open_backup(file) as reader, Clerk(target) as clerk:
+    with _open_backup(file) as reader, _keep_running(selector, connection), Clerk(target) as clerk:
         for _ in reader.blocks():
             pass  # verify first, so that a corrupt backup changes nothing
         if region:
@@ -246,6 +248,17 @@ def verify(file: Path) -> None:
         for block in reader.blocks():
             bar.advance(len(block.items))
     _report("verified", reader.header, reader.summary, started)
+
+
+def _keep_running(
+    selector: Selector, connection: ConnectionOptions
+) -> AbstractContextManager[object]:
+    """Attach to an embedded node, which would otherwise need its application to run."""
+    cluster = None if effective(connection).endpoints else ClusterHandle.select(selector)
+    if not (cluster and cluster.embedded_node):
+        return nullcontext()
+    with startup_lock(cluster.data):
+        return closing(Attachment(cluster.data))
 
 
 def _write(job: Backup, output: AbstractContextManager[BinaryIO], path: Path) -> BackupSummary:

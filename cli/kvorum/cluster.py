@@ -262,7 +262,12 @@ def _prepare(selector: Selector) -> ClusterHandle:
     """
     cluster = select_to_start(selector)
     if data_directory.has_supervisor(cluster.data):
-        raise ConfigError(f"a cluster is already running in {cluster.data}: see `kvorum status`")
+        record = data_directory.read_record(cluster.data)
+        if not (record and record.is_daemon) or data_directory.is_attached(cluster.data):
+            raise ConfigError(
+                f"a cluster is already running in {cluster.data}: see `kvorum status`"
+            )
+        cluster.stop_supervisor()  # it only lingers for an application that has left
     make_directory(cluster.data)
     cluster.ensure_key()
     if not cluster.local_nodes:

@@ -208,3 +208,29 @@ def test_only_the_owner_reaches_the_node_even_after_root_restarts_it(stack):
             b"PermissionError" in subprocess.run(command, capture_output=True, check=False).stderr
         )
     run(data, "kvorum", "down")
+
+
+def test_a_restore_runs_the_node_of_a_new_directory(stack, tmp_path):
+    data, old, backup = tmp_path / "data", tmp_path / "old", str(tmp_path / "backup")
+    stack.callback(shutil.rmtree, old)
+    with kvorum.open(old, timeout=60) as db:
+        db.put("k", "v")
+        run(old, "kvorum", "backup", "create", backup)
+    run(data, "kvorum", "bootstrap", "--embedded")
+    shut_down(startup.load(data))  # as it does by itself after a few seconds
+
+    run(data, "kvorum", "backup", "restore", backup)
+
+    with kvorum.open(data, timeout=60) as db:
+        assert db.get("k") == b"v"
+
+
+def test_up_replaces_a_supervisor_only_once_the_application_has_left(stack, tmp_path):
+    data = tmp_path / "data"
+    with kvorum.open(data):
+        assert "already running" in run(data, "kvorum", "up", "--detach", code=2)
+
+    run(data, "kvorum", "up", "--detach")
+
+    stack.callback(shut_down, startup.load(data))
+    assert "already running" in run(data, "kvorum", "up", "--detach", code=2)
