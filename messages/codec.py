@@ -220,7 +220,9 @@ _ServerIds = Annotated[tuple[_ServerId, ...], Meta(max_length=REMOVED_MAX)]
 _Membership = tuple[_ServerIds, _ServerIds, _ServerIds, _ServerIds, _ServerIds]
 
 _BOUNDED_TYPES: dict[object, object] = {
-    "writers": Annotated[tuple[_ServerId, ...], Meta(max_length=MEMBERS_MAX)],
+    **dict.fromkeys(
+        ("with_space", "writers"), Annotated[tuple[_ServerId, ...], Meta(max_length=MEMBERS_MAX)]
+    ),
     "group": Annotated[int, Meta(ge=0, le=GROUP_MAX)],
     "source": _ServerId,
     "target": _ServerId,

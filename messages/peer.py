@@ -368,7 +368,7 @@ class Ping(NamedTuple):
     sent_at: int
     write_ticks: int  # how long a log write takes
     pause_ticks: int  # how late the node wakes up
-    has_space: bool = True
+    with_space: tuple[int, ...] = ()  # the nodes that it reaches whose disks are not full
     reaches_system: bool = True  # the system region's leader answers its pings
     writers: tuple[int, ...] = ()  # the nodes that it reaches whose disks work, including itself
 

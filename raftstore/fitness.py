@@ -17,11 +17,19 @@ from ..raft.state.record import LEADER, Raft
 PATIENCE_PERIODS = 6
 """For how many periods another voter must be fitter. It outlasts the interval between pings."""
 
+REASONS = (
+    "this node reaches too few working disks",
+    "this node's disk is full",
+    "this node reaches too few disks with free space",
+    "this node is cut off from the leader",
+)
+"""What a node lacks for each false element of its rank."""
+
 
 class Condition(NamedTuple):
     """What a node's pings say about it."""
 
-    has_space: bool
+    with_space: tuple[int, ...]  # the nodes that it reaches whose disks are not full
     reaches_system: bool
     writers: tuple[int, ...]  # the nodes that it reaches whose disks work, including itself
 
@@ -32,24 +40,31 @@ class Fitness:
     def __init__(self, system: Raft) -> None:
         self._system = system
         self._node = node_of(system.server_id)
-        self.own = Condition(has_space=True, reaches_system=True, writers=(self._node,))
+        self.own = Condition((self._node,), reaches_system=True, writers=(self._node,))
         self._heard: dict[int, Condition] = {}  # by node
-        self._differing: dict[int, Condition] = {}  # the responsive nodes that are not as this one
+        self._differing: dict[int, Condition] = {}  # the responsive nodes that may rank differently
         self._periods: dict[int, int] = {}  # by region: for how long another voter has been fitter
 
     def on_ping(self, ping: Ping) -> None:
         """Record a member's condition."""
-        condition = Condition(ping.has_space, ping.reaches_system, ping.writers)
+        condition = Condition(ping.with_space, ping.reaches_system, ping.writers)
         self._heard[node_of(ping.source)] = condition
 
     def update(self, responsive: Collection[int], *, has_space: bool, is_stalled: bool) -> bool:
         """Start a new period, and return whether the ranking of the nodes may have changed."""
         writers = [node for node in responsive if node in self._heard[node].writers]
         writers += [] if is_stalled else [self._node]
+        with_space = [node for node in responsive if node in self._heard[node].with_space]
+        with_space += [self._node] if has_space else []
         reaches_system = node_of(self._system.leader_id) in (self._node, *responsive)
-        self.own = own = Condition(has_space, reaches_system, tuple(sorted(writers)))
-        before = self._differing
-        self._differing = {n: self._heard[n] for n in responsive if self._heard[n] != own}
+        own = Condition(tuple(sorted(with_space)), reaches_system, tuple(sorted(writers)))
+        self.own = own
+        before, healthy = self._differing, {*with_space} & {*writers}
+        self._differing = {
+            node: self._heard[node]
+            for node in responsive
+            if self._heard[node] != own or not healthy >= {node, self._node}
+        }
         return bool(before or self._differing)
 
     def less_fit(self, raft: Raft) -> set[int]:
@@ -88,14 +103,17 @@ class Fitness:
         return max(candidates)[-1] if candidates and max(candidates)[0] > own else 0
 
     def _reason(self, raft: Raft) -> str:
-        can_commit, has_space, _ = _rank(raft, self._node, self.own)
-        if not can_commit:
-            return "this node reaches too few working disks"
-        return "this node is cut off from the leader" if has_space else "this node's disk is full"
+        return REASONS[_rank(raft, self._node, self.own).index(False)]
 
 
-def _rank(raft: Raft, node: int, condition: Condition) -> tuple[bool, bool, bool]:
+def _rank(raft: Raft, node: int, condition: Condition) -> tuple[bool, bool, bool, bool]:
+    with_space, reaches_system, writers = condition
+    can_commit = node in writers and _is_quorum(raft, writers)
+    can_grow = _is_quorum(raft, {*with_space} & {*writers})
+    return can_commit, node in with_space, can_grow, reaches_system
+
+
+def _is_quorum(raft: Raft, nodes: Collection[int]) -> bool:
     voters, outgoing, *_ = raft.membership
-    writes = {server: node_of(server) in condition.writers for server in (*voters, *outgoing)}
-    has_quorum = bool(voters) and joint_vote_result(voters, outgoing, writes) is VoteResult.WON
-    return has_quorum and node in condition.writers, condition.has_space, condition.reaches_system
+    votes = {server: node_of(server) in nodes for server in (*voters, *outgoing)}
+    return bool(voters) and joint_vote_result(voters, outgoing, votes) is VoteResult.WON

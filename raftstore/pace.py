@@ -24,7 +24,7 @@ LASTING_PERIODS = 3
 """A delay counts once it has occurred in this many periods. One outage is not slowness."""
 
 HEALTHY_PING_PERIODS = 4
-"""How rarely a node pings while it has a leader and has seen no delay."""
+"""How rarely a node pings while it has a leader, has seen no delay, and is as fit as the others."""
 
 FAILED_TERMS = 3
 """After this many terms without an entry, the fastest voters are presumed to withhold their votes.
@@ -94,11 +94,10 @@ class Pace:
         if not self._writes:
             self._last_write = 0
         self.is_outdated |= self._is_slow
-        self.is_outdated |= self.fitness.update(
-            self._links(), has_space=has_space, is_stalled=is_stalled
-        )
+        is_uneven = self.fitness.update(self._links(), has_space=has_space, is_stalled=is_stalled)
+        self.is_outdated |= is_uneven
         self._is_slow = any(windows) or any(each.write or each.pause for each in neighbors)
-        is_healthy = self._system.leader_id and not self._is_slow
+        is_healthy = self._system.leader_id and not (self._is_slow or is_uneven)
         if is_healthy and now % (HEALTHY_PING_PERIODS * PERIOD_TICKS):
             return []
         others = sorted(set(servers.values()) - {self._system.server_id})
@@ -194,11 +193,16 @@ class Pace:
         leader = links.get(node_of(raft.leader_id), (self._pauses.lasting, 0))
         needed = [(leader[0], 0)]
         for group in filter(None, (voters, outgoing)):
-            others = (links.get(node_of(server)) for server in group if server != raft.server_id)
+            # A node with a stalled disk answers pings at once, but not a new term's messages.
+            others = sorted(
+                (node not in self.fitness.own.writers, sum(links[node]), links[node])
+                for node in map(node_of, group)
+                if node in links
+            )
             count = majority(group) - (raft.server_id in group)
             if raft.current_term - raft.log.last_term >= FAILED_TERMS:
                 count = len(group)
-            needed += sorted(filter(None, others), key=sum)[:count]
+            needed += [link for *_, link in others[:count]]
         round_trip, quorum_write = map(max, zip(*needed, strict=True))
         delays = Delays(round_trip, self._write, quorum_write)
         return delays if any(delays) else NO_DELAYS

@@ -27,8 +27,11 @@ from .swarm import NodePlan
 
 SLOW_DISK_CHANCE, SLOW_LINK_CHANCE = 0.4, 0.3
 
-SYNC_TICKS = 20, 20, 35, 60, 100
-"""How long each sync of a slow disk takes: 200 ms to 1 s."""
+SYNC_TICKS = 20, 20, 35, 60, 115
+"""How long each sync of a slow disk takes, from 200 ms to over 1 s.
+
+At exactly `disk_stall_ticks_max`, a leader would rightly give way at some arbitrary later time.
+"""
 
 ROUND_TRIP_TICKS = 10, 20, 30, 30
 STALLED_TICKS = 10**9

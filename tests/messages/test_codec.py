@@ -101,7 +101,7 @@ GOLDEN: list[tuple[PeerMessage, str]] = [
     (StoreHeartbeat(0, 1, 2, b"a"), "9517000102 c40161"),
     (StoreRemoved(0, 1, 2), "9418000102"),
     (RegionNotices(0, 1, 2, b"a"), "9519000102 c40161"),
-    (Ping(0, 1, 2, True, 3, 4, 5, True, False, (1, 3)), "9b1a000102 c3 030405 c3c2 920103"),
+    (Ping(0, 1, 2, True, 3, 4, 5, (1,), False, (1, 3)), "9b1a000102 c3 030405 9101 c2 920103"),
     (CommitNotice(0, 1, 2, 3, 4, Membership((1,))), "971b0001020304 95910190909090"),
     (FullDisk(0, 1, 2), "941c000102"),
 ]
@@ -222,7 +222,7 @@ def test_field_of_the_wrong_type_is_rejected(message):
         legal = () if kind not in {int, bool, bytes} else (kind,)
         for bad_value in bad_values:
             is_legal = type(bad_value) in legal or (name == "entries" and bad_value == [])
-            is_legal = is_legal or (name == "writers" and bad_value in ([], [1]))
+            is_legal = is_legal or (kind == tuple[int, ...] and bad_value in ([], [1]))
             if not is_legal:
                 assert_rejected(frame_with(message, position, bad_value))
 
@@ -629,6 +629,7 @@ def messages(draw: st.DrawFn, message_type: Callable[..., PeerMessage]) -> PeerM
     strategies: dict[Any, st.SearchStrategy[Any]] = {
         **dict.fromkeys(("source", "target", "transferee"), ids),
         "group": st.integers(0, GROUP_MAX),
+        "with_space": st.lists(ids, max_size=3).map(tuple),
         "writers": st.lists(ids, max_size=3).map(tuple),
         int: numbers,
         bool: st.booleans(),

@@ -361,17 +361,27 @@ def test_a_leader_stays_if_no_node_is_better_off(trouble):
     assert (cluster.leader(), cluster.term()) == (leader, term)
 
 
-def test_a_leader_hands_over_if_its_quorum_depends_on_a_stalled_disk():
+@pytest.mark.parametrize("trouble", ["full", "stalled"])
+def test_a_leader_hands_over_if_its_quorum_depends_on_a_bad_disk(trouble):
     cluster = Cluster(0, size=5)
     cluster.serve(5 * SECOND)
     leader = cluster.leader()
-    stalled, _, *unreachable = set(cluster.nodes) - {leader}
+    bad, _, *unreachable = set(cluster.nodes) - {leader}
 
-    cluster.write_ticks[stalled] = 100 * SECOND
+    cluster.stores[bad].on_local([DiskSpace(has_space=trouble != "full")])
+    cluster.write_ticks[bad] = 100 * SECOND * (trouble == "stalled")
     cluster.cut_links += [{leader, node} for node in unreachable]
     cluster.serve(10 * SECOND)
 
     assert cluster.leader() not in {0, leader}
+
+
+def test_a_stalled_disk_does_not_count_toward_the_fastest_quorum():
+    cluster = Cluster(0)
+    cluster.write_ticks[2], cluster.far = 1_000 * SECOND, {3: 20}
+    cluster.serve(20 * SECOND)
+
+    assert cluster.stores[1].system.raft.delays.round_trip >= 40
 
 
 def test_a_stalled_leader_steps_down_if_its_only_follower_cannot_catch_up():
