@@ -15,7 +15,7 @@ from ..messages.hello import MemberStage, MemberState, parse_initial_members
 from ..platforms import sync
 from .errors import REBUILD_HINT, Damaged, StorageUnusable
 
-FORMAT = 8
+FORMAT = 9
 """The version of the on-disk format. A node refuses to open any other version."""
 
 MEMBER_FILE = "member"
