@@ -78,7 +78,7 @@ MUTANTS = [
         "transactions-ignore-locks",
         "atomicity",
         "kv/state/transactions.py",
-        "if ahead := self._queue(transaction, footprint, now_ms):",
+        "if ahead := self._queue(transaction, account, footprint, now_ms):",
         "if ahead := 0:",
         "A read of all accounts sees half of a transfer.",
         f"--sharded --workloads transfers {CALM}",
