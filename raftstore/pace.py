@@ -26,6 +26,9 @@ LASTING_PERIODS = 3
 HEALTHY_PING_PERIODS = 4
 """How rarely a node pings while it has a leader, has seen no delay, and is as fit as the others."""
 
+WRITE_PAUSES = 4
+"""A write passes between threads, so on a starved node it takes up to this many pauses anyway."""
+
 FAILED_TERMS = 3
 """After this many terms without an entry, the fastest voters are presumed to withhold their votes.
 
@@ -150,11 +153,12 @@ class Pace:
 
         A delay is reported as 0 unless it alone would endanger an election at configured timeouts.
         """
-        pause = self._pauses.lasting
+        pause, write = self._pauses.lasting, self._writes.lasting
+        disk = write if write > WRITE_PAUSES * pause else 0
         on_the_wire = (
             each.round_trips.lasting - each.pause - pause for each in self._neighbors.values()
         )
-        delays = {"disk": self._writes.lasting, "cpu": pause, "network": max([0, *on_the_wire])}
+        delays = {"disk": disk, "cpu": pause, "network": max([0, *on_the_wire])}
         least = self._system.config.election_ticks_min // MARGIN
         return tuple(
             (f"slow_{cause}_ms", ticks * tick_ms if ticks >= least else 0)

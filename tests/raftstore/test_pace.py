@@ -201,6 +201,15 @@ def test_slow_disks_do_not_delay_the_detection_of_a_failure():
     assert sorted(times)[2] < 3.5 * SECOND
 
 
+def test_a_starved_node_does_not_blame_its_disk():
+    cluster = Cluster(0)
+    slow_down(cluster, write=20, pause=15)
+
+    cluster.serve(5 * SECOND)
+
+    assert cluster.slowness(1).keys() & {"slow_cpu_ms", "slow_disk_ms"} == {"slow_cpu_ms"}
+
+
 def test_timeouts_return_to_the_configured_ones():
     cluster = Cluster(0)
     slow_down(cluster, write=100, link=15, pause=20)
