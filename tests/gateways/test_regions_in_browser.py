@@ -160,7 +160,7 @@ def test_a_split_and_a_move_can_be_watched(cluster, clerk, page):
     page.set_viewport_size({"width": 360, "height": 800})
     assert page.evaluate("document.documentElement.scrollWidth") == 360
     logs = "".join(log.read_text() for log in cluster.data.glob("node*.log"))
-    assert f"region change region={region.id} change=seal it because=its keys" in logs
+    assert f"region change region={region.id} change=seal it because=no transaction" in logs
 
 
 def test_regions_with_problems_are_counted_and_shown_without_a_quorum(cluster, clerk, page):
