@@ -64,7 +64,8 @@ class RegionLiveness:
         self._require_progress(is_brief=True)
         if len(self._working()) > 1 and not faults.is_core_full:
             survivor = self._lose_region() if self._random.random() < LOSS_CHANCE else None
-            self._change(survivor or self._random.choice(self._working()))
+            if survivor or self._working():  # the lost region may have shared its stores with all
+                self._change(survivor or self._random.choice(self._working()))
         self._require_progress(is_brief=False)
 
     def _require_progress(self, *, is_brief: bool) -> None:
