@@ -7,7 +7,6 @@ PYTHON ?= $(shell for python in /usr/bin/python3 python3.11 python3; do \
 WORKERS ?= auto
 SEEDS ?= 300
 FROM ?= 0
-TESTS ?= tests/cluster
 
 BIN := .venv/bin
 NODES := .venv/.nodes
@@ -19,7 +18,7 @@ PYTEST := $(BIN)/python -m pytest --numprocesses=$(WORKERS) --dist=worksteal
 NEEDED := Kvorum needs Python 3.11 or newer with its venv module: \
 	install python3.11 and python3.11-venv, or choose another one with make PYTHON=...
 
-.PHONY: help env up test sim lint coverage docs check wheel check-compiled clean
+.PHONY: help env up test sim lint coverage docs check wheel clean
 .PHONY: needs-go etcd-reference compat
 
 help:
@@ -31,8 +30,7 @@ help:
 	@echo 'make coverage  Check that the tests cover every branch of Raft and the messages'
 	@echo 'make docs      Build the documentation site into build/site'
 	@echo 'make check     Run test, lint, docs and coverage, then the slow tests (what CI runs)'
-	@echo 'make wheel     Build a compiled wheel into build/wheel; needs a C compiler'
-	@echo 'make check-compiled  Run the torture and the cluster tests on that wheel'
+	@echo 'make wheel     Build a wheel into build/wheel'
 	@echo 'make etcd-reference  Build etcd 3.7 and its tools into build/reference; needs Go'
 	@echo 'make compat    Run the tests of Kubernetes and tooz on etcd 3.7 and on Kvorum; needs Go'
 	@echo 'make clean     Remove .venv and the caches'
@@ -88,12 +86,7 @@ check: test lint docs coverage
 
 wheel: $(NODES)
 	@rm -rf build/wheel
-	COMPILE_KVORUM=1 $(BIN)/python -m pip wheel --quiet --no-deps --wheel-dir build/wheel .
-
-# With WHEEL=FILE, tests that wheel instead of building one.
-check-compiled: env $(if $(WHEEL),,wheel)
-	@$(BIN)/python -m tests.compiled $(or $(WHEEL),build/wheel/*.whl) \
-		--numprocesses=$(WORKERS) --dist=worksteal $(TESTS)
+	@$(BIN)/python -m pip wheel --quiet --no-deps --wheel-dir build/wheel .
 
 needs-go:
 	@command -v go >/dev/null \

@@ -16,7 +16,6 @@ from contextlib import ExitStack
 from functools import partial
 from pathlib import Path
 
-from ..cli.commands import BUILD
 from .machine import describe_machine
 from .measurements import LoadResult
 from .report import HEADLINES, Results, medians, relative_costs, results_table, summary_table
@@ -221,7 +220,7 @@ def _notes(size: Size, results: Results) -> list[str]:
         f"`{command}`",
         f"medians of {size.rounds} rounds; {sizes}; 256-byte values unless the row names a size",
         *describe_machine(),
-        ", ".join([f"kvorum {git_commit(CHECKOUT)} ({BUILD})", *versions]),
+        ", ".join([f"kvorum {git_commit(CHECKOUT)}", *versions]),
     ]
 
 

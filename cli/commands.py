@@ -6,22 +6,17 @@ import re
 import sys
 from collections.abc import Callable, Mapping, Sequence
 from importlib import import_module
-from importlib.util import find_spec
 from io import StringIO
 from itertools import pairwise, takewhile
 from typing import Any
 
 import click
 
-from .. import __version__
 from ..config import ConfigError
 from .completion import complete, completion_script, completion_variable
 from .global_options import global_options_end
 from .interrupt import exit_on_interrupt
 from .output import JSON_FLAG, ExitCode, print_json, report
-
-BUILD = "compiled" if find_spec("kvorum.compiled__mypyc") else "interpreted"  # see hatch_build.py
-VERSION = f"{__version__} ({BUILD})"
 
 EXIT_CODES = {
     ExitCode.OK: "Success.",

@@ -1,7 +1,5 @@
 # An image with the kvorum and clerk commands: docker build -f deploy/Dockerfile -t kvorum .
-# Unlike the slim image, the full one has a C compiler.
-FROM python:3.11 AS build
-ARG COMPILE_KVORUM=1
+FROM python:3.11-slim AS build
 COPY . /src
 # pyproject.toml bounds the versions of the dependencies.
 # hadolint ignore=DL3013

@@ -22,10 +22,10 @@ from ...config import NO_ADDRESS, split_endpoint
 from ...kv.clerk.admin import NodeRequest
 from ...kv.clerk.explain import cross_shard_advice, ranges_of, show_crossing
 from ...kv.clerk.login import Credentials, Forwarding
-from ...kv.clerk.observer import Observer
 from ...kv.clerk.op import Request, to_seconds
 from ...kv.clerk.outcomes import NEVER, Completion, Failed, Unknown
 from ...kv.clerk.router import Router
+from ...kv.clerk.session import Observer
 from ...kv.clerk.writer import CALLS_MAX
 from ...kv.commands.command import Command
 from ...kv.commands.validate import SizeLimits

@@ -11,7 +11,8 @@ from io import TextIOWrapper
 
 import click
 
-from ..commands import CONTEXT_SETTINGS, VERSION, Group, completion_command, run
+from ... import __version__
+from ..commands import CONTEXT_SETTINGS, Group, completion_command, run
 from . import admin, endpoint, leases, locks, reads, repl, schedule, transfer, txn, watch, writes
 
 interrupt.raise_on_interrupt()
@@ -45,7 +46,7 @@ interrupt.raise_on_interrupt()
     context_settings=CONTEXT_SETTINGS,
     epilog="Run `clerk COMMAND --help` for options, examples and exit codes.",
 )
-@click.version_option(VERSION, message="kvorum %(version)s")
+@click.version_option(__version__, message="kvorum %(version)s")
 def root() -> None:
     """Read and write the keys of a Kvorum cluster.
 

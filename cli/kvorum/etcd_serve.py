@@ -12,6 +12,7 @@ from urllib.parse import urlsplit
 
 import click
 
+from ... import __version__
 from ...actors.host.logging import EventLog
 from ...actors.host.systemd import Notifier
 from ...actors.net.addresses import bind
@@ -22,7 +23,7 @@ from ...gateways.etcd.version import SERVER_VERSION
 from ...kv.commands.validate import LIST_LENGTH_MAX
 from ...messages.client import VALUE_BYTES_LIMIT
 from ...platforms import exit_with_parent
-from ..commands import VERSION, Command
+from ..commands import Command
 from ..output import ExitCode, report, warn
 from .etcd import prepare_gateway_process
 from .etcd_flags import read_flags
@@ -116,7 +117,7 @@ def _url(text: str) -> Url:
 def _print_version(ctx: click.Context, _: click.Parameter, is_given: bool) -> None:  # noqa: FBT001
     if is_given and not ctx.resilient_parsing:
         require_etcd_extra()
-        click.echo(f"etcd Version: {SERVER_VERSION}\nKvorum Version: {VERSION}")
+        click.echo(f"etcd Version: {SERVER_VERSION}\nKvorum Version: {__version__}")
         ctx.exit()
 
 

@@ -5,8 +5,9 @@ from collections.abc import Sequence
 
 import click
 
+from ... import __version__
 from ...cluster.handle import OperationError
-from ..commands import CONTEXT_SETTINGS, VERSION, Group, completion_command, run
+from ..commands import CONTEXT_SETTINGS, Group, completion_command, run
 from ..interrupt import raise_on_interrupt
 
 raise_on_interrupt()
@@ -47,7 +48,7 @@ MODULES = {
     context_settings=CONTEXT_SETTINGS,
     epilog="Run `kvorum COMMAND --help` for options, examples and exit codes.",
 )
-@click.version_option(VERSION, message="kvorum %(version)s")
+@click.version_option(__version__, message="kvorum %(version)s")
 def root() -> None:
     """Start and operate a Kvorum cluster.
 

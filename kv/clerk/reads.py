@@ -14,7 +14,6 @@ from ...messages.peer import SYSTEM_REGION
 from ..commands import COMMANDS, OPCODE, OPCODES, SUBJECT, TRANSACTION, Cost, revision_of
 from ..commands.leases import Renew
 from ..commands.scan import Count, Scan
-from ..unique import Unique
 from .outcomes import NEVER, Completion, Failed, Outcome, Token, new_ok, rejected
 from .stream import Stream
 
@@ -35,7 +34,7 @@ _RANGE_OPCODES = OPCODES[Scan], OPCODES[Count]
 _SINGLE_KEY_OPCODES = {opcode for opcode, spec in COMMANDS.items() if spec.single_key}
 
 
-class ReadCall(Unique):
+class ReadCall(Struct, eq=False):
     """One pending read.
 
     `token` identifies the caller that waits for the result. The token becomes None when the caller

@@ -30,11 +30,10 @@ from .admin import NodeCalls, NodeRequest
 from .follow_up import PARTIAL_OPCODES, FollowedCall, follow_up, is_complete
 from .lineage import Lineage
 from .login import Authenticator, Credentials, Forwarding
-from .observer import Observer
 from .outcomes import NEVER, Completion, Failed, Ok, Outcome, Token, Unknown
 from .reads import ReadCall
 from .routes import RoutedCall
-from .session import Outgoing, RegionSession, SharedState
+from .session import Observer, Outgoing, RegionSession, SharedState
 from .shards import ROUTED_TOKENS, ShardRouter, named_space
 from .subscriptions import CHECK_INTERVAL_S
 from .two_phase import Send

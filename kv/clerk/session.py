@@ -8,7 +8,7 @@ sequence number.
 from collections.abc import Callable, Iterable
 from itertools import repeat
 from random import Random
-from typing import Any, NamedTuple
+from typing import Any, ClassVar, NamedTuple
 
 from ...messages.client import (
     VERSION,
@@ -31,7 +31,6 @@ from ...messages.client import (
 from ...messages.errors import ErrorCode
 from .flow_control import FlowControl
 from .login import Authenticator
-from .observer import Observer
 from .outcomes import NEVER, Completion
 from .reads import ReadQueue
 from .selector import AVOID_UNREACHABLE_S, CHECK_S, Action, ServerSelector
@@ -63,6 +62,16 @@ After a region recovery, its revision may be lower than one that the client has 
 
 Outgoing = tuple[str, ClientRequest]
 """A message and the host:port to send it to."""
+
+
+class Observer:
+    """Receives events that are worth logging. This base class ignores them."""
+
+    def on_retry(self, endpoint: str, cause: str) -> None:
+        """Log that the requests sent to `endpoint` are being retried, and why."""
+
+    def on_server_change(self, old: str, new: str) -> None:
+        """Log that results now come from a different server, usually a new leader."""
 
 
 class SharedState(NamedTuple):
@@ -151,7 +160,6 @@ class RegionSession:
         # A random start keeps responses meant for an earlier client from matching.
         self._request_id = id_base + random.getrandbits(40)
         self._first_id = self._request_id  # lower IDs were sent to the previous server
-        self._handlers = self._reply_handlers()
 
     @property
     def id(self) -> int:
@@ -195,8 +203,8 @@ class RegionSession:
         self._selector.on_message(endpoint, now)
         if self._handshake.is_unanswered and endpoint == self._selector.endpoint:
             self._handshake.on_message()
-        if handler := self._handlers.get(type(reply)):
-            handler(endpoint, reply)
+        if handler := self._HANDLERS.get(type(reply)):
+            handler(self, endpoint, reply)
         return self._take_completed()
 
     def forget_revision(self) -> None:
@@ -540,16 +548,15 @@ class RegionSession:
         self._writer.resend_all()
         self.reads.resend_all()
 
-    def _reply_handlers(self) -> dict[type, Callable[[str, Any], None]]:
-        return {
-            Welcome: self._on_welcome,
-            LoginResponse: self._on_login_response,
-            SessionOpened: self._on_session_opened,
-            WriteResponse: self._on_write_response,
-            ReadResponse: self._on_read_response,
-            WatchEvents: self._on_watch_events,
-            Sealed: self._on_sealed,
-            Busy: self._on_busy,
-            MemberList: self._on_members,
-            ErrorResponse: self._on_error,
-        }
+    _HANDLERS: ClassVar[dict[type, Callable[["RegionSession", str, Any], None]]] = {
+        Welcome: _on_welcome,
+        LoginResponse: _on_login_response,
+        SessionOpened: _on_session_opened,
+        WriteResponse: _on_write_response,
+        ReadResponse: _on_read_response,
+        WatchEvents: _on_watch_events,
+        Sealed: _on_sealed,
+        Busy: _on_busy,
+        MemberList: _on_members,
+        ErrorResponse: _on_error,
+    }

@@ -9,6 +9,7 @@ each chunk. The node can then do other work before it resumes the command (decis
 
 from collections.abc import Callable, Generator, Iterator, Mapping
 from contextlib import AbstractContextManager
+from types import GeneratorType
 from typing import TYPE_CHECKING, Any, NamedTuple, NewType, Protocol, TypeVar
 
 from ...messages.errors import ErrorCode
@@ -371,8 +372,7 @@ def execute(command: Command, context: View) -> Sliced[Any]:
     The generator yields whenever a long command pauses to let the node do other work.
     """
     result = command.apply(context)
-    # A compiled generator is not a `GeneratorType`.
-    return (yield from result) if hasattr(result, "__next__") else result
+    return (yield from result) if type(result) is GeneratorType else result
 
 
 def complete(computation: Sliced[T]) -> T:

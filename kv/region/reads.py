@@ -1,6 +1,7 @@
 """Serves reads at the requested consistency, without going through the log."""
 
 from collections.abc import Iterator
+from types import GeneratorType
 from typing import Any, NamedTuple
 
 from ...messages.access import USERS
@@ -117,7 +118,7 @@ class Reads:
                 if machine.shard and (code := machine.read_error(operation, is_stale=is_stale)):
                     raise Rejected(code)  # noqa: TRY301 - like the command's own errors
                 value = decode(operation).apply(view)
-                if hasattr(value, "__next__"):  # such a command is alone in its request
+                if type(value) is GeneratorType:  # such a command is alone in its request
                     if operation[OPCODE] == TRANSACTION:
                         value = _with_revision(view.revision, value)
                     read = LongRead(request.request_id, value, machine, operation)

@@ -5,12 +5,13 @@ from collections.abc import Sequence
 from contextlib import suppress
 from itertools import zip_longest
 
+from msgspec import Struct
+
 from ...messages.client import Change, WatchEvents, WatchUpdate
 from ...messages.history import rows_bytes
 from ..commands.command import STEP_BYTES, Bound, Rejected
 from ..commands.watch import PAGE_BYTES, Changes
 from ..state.txn import ReadView
-from ..unique import Unique
 
 CHANGE_OVERHEAD_BYTES = 64
 """The credit that a change uses in addition to its keys and values."""
@@ -18,7 +19,7 @@ CHANGE_OVERHEAD_BYTES = 64
 _UNBOUNDED = Bound(b"")
 
 
-class EventPage(Unique):
+class EventPage(Struct, eq=False):
     """The changes that follow a watch's position, and the position after them."""
 
     revision: int

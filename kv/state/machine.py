@@ -6,9 +6,10 @@ crashes in the middle of an entry applies it again from the start.
 """
 
 from collections.abc import Collection, Sequence
+from types import GeneratorType
 from typing import Any
 
-from msgspec import Struct
+from msgspec import Struct, field
 
 from ...messages.access import OPERATOR, USERS, WRITE
 from ...messages.client import (
@@ -669,7 +670,6 @@ class StateMachine:
         first_revision, user = self.revision + 1, request.user
         count = self._queue_puts(operations, user)
         results: list[Result] = []
-        value: object
         is_plain = True  # each write took the next revision, and returned nothing
         if count < len(operations):
             results = [Result(first_revision + each, _OK, None) for each in range(count)]
@@ -704,7 +704,7 @@ class StateMachine:
         txn = WriteTxn(self, guard, now_ms, user, request.session, operation)
         try:
             value = decode(operation).apply(txn)
-            if hasattr(value, "__next__"):
+            if type(value) is GeneratorType:
                 value = yield from value
             if settings.quotas.bytes_per_space or settings.full or self.catalog.alarms:
                 txn.check_growth()
@@ -817,7 +817,7 @@ class EntryBudget(Struct):
 
     total: int = 0
     _beyond_limit: int = 0
-    _by_session: dict[int, int] = {}  # msgspec copies it for each instance
+    _by_session: dict[int, int] = field(default_factory=dict)
 
     def spend(self, session_id: int, steps: int) -> None:
         if self.total >= ENTRY_STEPS_MAX:

@@ -587,11 +587,8 @@ class SpaceReader:
 class SpaceWriter(SpaceReader):
     """Reads and writes one keyspace's keys in a transaction, checking the user's permissions."""
 
-    __slots__ = ("_txn",)
-
-    def __init__(self, txn: WriteTxn, space: Space) -> None:
-        super().__init__(txn, space)
-        self._txn = txn
+    __slots__ = ()
+    _view: WriteTxn
 
     @property
     def offset(self) -> int:
@@ -599,14 +596,14 @@ class SpaceWriter(SpaceReader):
 
     @property
     def value_bytes_max(self) -> int:
-        if not self._txn.has_limits:
+        if not self._view.has_limits:
             return self._space.value_bytes_max
-        return min(self._space.value_bytes_max, self._txn.machine.settings.value_bytes_max)
+        return min(self._space.value_bytes_max, self._view.machine.settings.value_bytes_max)
 
     def record_to_replace(self, key: bytes) -> Record | None:
         self._check_writable(key)
         if record := self._keyspace.record(key):
-            self._txn.steps += len(record.value) // STEP_BYTES
+            self._view.steps += len(record.value) // STEP_BYTES
         return record
 
     def size(self, key: bytes) -> int:
@@ -614,7 +611,7 @@ class SpaceWriter(SpaceReader):
         return self._keyspace.size(key)
 
     def put(self, key: bytes, value: bytes, expiry: int = 0, pin: int = 0) -> None:
-        txn = self._txn
+        txn = self._view
         if self._guard is not None or txn.catalog.alarms or txn.machine.settings.full:
             self._check_may_add_data(key)
         if len(value) > self._space.value_bytes_max:
@@ -645,7 +642,7 @@ class SpaceWriter(SpaceReader):
     def append(self, key: bytes, value: bytes) -> None:
         self._check_may_add_data(key)
         self._keyspace.append(self.revision + 1, key, value)
-        self._txn.appended += ((self._keyspace, key),)
+        self._view.appended += ((self._keyspace, key),)
         self._on_written()
 
     def delete(self, key: bytes) -> bool:
@@ -673,14 +670,14 @@ class SpaceWriter(SpaceReader):
         return Chunk(rows, rest, work + 4 * len(expiring))
 
     def _on_written(self) -> None:
-        self._txn.written[self._keyspace] = _USERS if self._space.name == USERS else _KEYS
+        self._view.written[self._keyspace] = _USERS if self._space.name == USERS else _KEYS
 
     def _reindex(self, key: bytes, old_expiry: int, expiry: int, row: bytes = b"") -> None:
         """Update the internal index of leases and TTLs after a key's lease or TTL has changed.
 
         An expiry is a lease ID if positive, a negated deadline if negative, and 0 for neither.
         """
-        txn = self._txn
+        txn = self._view
         if old_expiry and old_expiry != expiry:
             txn.write_index(expiry_key(old_expiry, self._space.id, key), None)
         if expiry:
@@ -695,7 +692,7 @@ class SpaceWriter(SpaceReader):
     def _check_may_add_data(self, key: bytes) -> None:
         self._check_writable(key)
         if self._space.name != USERS:  # operators must be able to manage users during an alarm
-            self._txn.check_quota()
+            self._view.check_quota()
 
 
 class LeaseWriter:

@@ -1,10 +1,8 @@
 """Builds the wheel from this checkout and checks what it contains."""
 
-import ast
 import shutil
 import subprocess
 import sys
-import tomllib
 from pathlib import Path
 from zipfile import ZipFile
 
@@ -35,7 +33,6 @@ def test_the_wheel_contains_exactly_the_product(checkout):
     expected = {file.relative_to(ROOT) for file in files(*SHIPPED, "__init__", "launcher")}
     assert modules == {f"kvorum/{path}" for path in expected}
     assert {"kvorum/py.typed", "kvorum/gateways/web/page/index.html"} <= contents
-    assert not any(path.endswith(".so") for path in contents)
 
 
 def test_init_works_from_the_wheel(checkout, tmp_path):
@@ -53,12 +50,3 @@ def test_earlier_builds_do_not_end_up_in_the_wheel(checkout):
 
     assert (checkout / "build/editable/kvorum/launcher.py").exists()
     assert build_wheel(checkout) == first
-
-
-def test_compiled_modules_do_not_depend_on_class_options():
-    """Mypyc drops them silently. `frozen` only catches mistakes, as it does when interpreted."""
-    build = tomllib.loads((ROOT / "pyproject.toml").read_text())["tool"]["hatch"]["build"]
-    for module in build["targets"]["wheel"]["hooks"]["custom"]["compiled"]:
-        for node in ast.walk(ast.parse((ROOT / f"{module.replace('.', '/')}.py").read_text())):
-            if isinstance(node, ast.ClassDef):
-                assert {each.arg for each in node.keywords} <= {"frozen"}, f"{module}.{node.name}"

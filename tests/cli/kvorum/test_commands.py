@@ -529,7 +529,7 @@ def test_both_commands_print_the_installed_version(main, capsys):
     with pytest.raises(SystemExit) as raised:
         sys.exit(main(["--version"]))
     assert raised.value.code == 0
-    assert capsys.readouterr().out == f"kvorum {version('kvorum')} (interpreted)\n"
+    assert capsys.readouterr().out == f"kvorum {version('kvorum')}\n"
 
 
 def test_unusable_data_directory_is_rejected(sandbox, capsys):

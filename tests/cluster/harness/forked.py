@@ -17,8 +17,7 @@ from contextlib import suppress
 from pathlib import Path
 
 _CONTEXT = multiprocessing.get_context("forkserver")
-if "INTERPRETED_NODE" not in os.environ:  # in a mixed cluster, each node imports its own build
-    _CONTEXT.set_forkserver_preload(["kvorum.actors.node", "pkgutil", __name__])
+_CONTEXT.set_forkserver_preload(["kvorum.actors.node", "pkgutil", __name__])
 
 
 class ForkedProcess:

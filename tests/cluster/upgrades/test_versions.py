@@ -16,8 +16,6 @@ from tests.cluster.harness.clients import (
 from tests.cluster.harness.cluster import ONE_NODE, Cluster, until
 from tests.cluster.harness.newer_node import NEWER
 
-pytestmark = pytest.mark.interpreted
-
 NEWER_NODE = "tests.cluster.harness.newer_node"
 REFUSED_CODE = 2
 
