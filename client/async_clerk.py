@@ -931,7 +931,6 @@ class AsyncClerk(AsyncLinked, hints.ClerkHints, Generic[V]):
         puts: bool = True,
         deletes: bool = True,
         progress: float | None = None,
-        large_revisions: bool = True,
     ) -> AsyncWatch[V]:
         """Stream the changes to a range of keys, in order and without gaps or duplicates.
 
@@ -957,9 +956,6 @@ class AsyncClerk(AsyncLinked, hints.ClerkHints, Generic[V]):
             puts: Whether to report writes.
             deletes: Whether to report deletions and expirations.
             progress: Emit a progress notification after this many seconds without an event.
-            large_revisions: If False, the watch raises `op.LargeRevision` when the changes of one
-                revision do not fit in one response. The caller can then page through them with
-                `op.changes_page`.
 
         Raises:
             ValueError: More than one of a prefix, a key and a range was given, `progress` is not
@@ -975,7 +971,6 @@ class AsyncClerk(AsyncLinked, hints.ClerkHints, Generic[V]):
             puts=puts,
             deletes=deletes,
             progress=progress,
-            large_revisions=large_revisions,
         )
         return AsyncWatch(self._transport, loop, self._space, self._codec, cursor)
 

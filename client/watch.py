@@ -85,8 +85,6 @@ class _Calls:
             if self.error is None:
                 for call in loop.calls(self.wake):
                     self._send(call)
-        except op.LargeRevision:  # the loop is intact, and raises it again in the next call
-            raise
         except BaseException:  # such as Ctrl-C, which may have lost a batch or a call
             self._cancel_all()
             loop.rewind(loop.positions)

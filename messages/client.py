@@ -28,8 +28,8 @@ LINEARIZABLE, LEASE, STALE, WAIT, RENEW = 0, 1, 2, 3, 4
 """The consistency levels of a read request.
 
 A LINEARIZABLE read is confirmed by a quorum, and a LEASE read by the leader's lease. A STALE read
-uses the node's local state without confirmation. WAIT is never sent: a client turns such a read
-into `OpenWatch`.
+uses the node's local state without confirmation. WAIT is never sent: within a client, it marks the
+request that opens a watch.
 RENEW marks a request of lease renewals, which the leader serves like a linearizable read.
 """
 

@@ -67,8 +67,7 @@ class AsyncTransport:
     def submit(self, request: Request[T] | NodeRequest[T]) -> Future[T]:
         """Queue a request for sending, and return a future for its result.
 
-        Cancelling the future of a waiting read also cancels it on the server. Any other request
-        may still be executed.
+        The request may be executed even if the future is cancelled.
         """
         runner = self._runners.get(get_running_loop()) or self._attach(request)
         return runner.submit(request)
@@ -166,8 +165,6 @@ class AsyncRunner:
         else:
             read = ReadCall((future, request), encode(request.command), deadline, idle_timeout_s)
             self.router.read(request.consistency, read)
-            if request.consistency == WAIT:
-                future.add_done_callback(partial(self._cancel_if_cancelled, read))
         if self not in self._batcher.scheduled:
             self._batcher.schedule(self)
         return future

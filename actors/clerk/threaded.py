@@ -114,7 +114,7 @@ class _FutureCall(Future[T]):
         super().__init__()
         self.request = request
         if request.consistency != WAIT:
-            self.set_running_or_notify_cancel()  # only a waiting read can be cancelled
+            self.set_running_or_notify_cancel()  # only a watch can be cancelled
 
     def complete(self, outcome: Ok | Exception) -> None:
         with suppress(InvalidStateError):  # cancelled, or already completed
@@ -310,7 +310,7 @@ class Runner:
         self.ensure_running()
 
     def cancel_if_cancelled(self, future: _FutureCall[Any], read: ReadCall) -> None:
-        """Tell the server to abandon a waiting read if the caller has cancelled `future`."""
+        """Tell the server to close a watch if the caller has cancelled `future`."""
         if not future.cancelled():
             return
         future.set_running_or_notify_cancel()

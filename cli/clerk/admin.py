@@ -1,4 +1,4 @@
-"""The commands for spaces, cluster status, compaction and membership."""
+"""The commands for spaces, cluster status, compaction and leadership."""
 
 import os
 import sys
@@ -195,43 +195,6 @@ def compact(session: CliSession, revision: int) -> None:
         session.clerk.admin.compact(revision)  # explains why the space cannot be compacted
     else:
         write(session, op.compact(revision), {})
-
-
-@click.group(cls=Group, suggestions={name: f"kvorum member {name}" for name in ("list", "add")})
-def member() -> None:
-    """Add or remove members, without safety checks.
-
-    Prefer `kvorum member`, which also starts and stops the affected nodes.
-    """
-
-
-@member.command(
-    "set",
-    examples=["clerk member set 4 node4 10.0.0.4:7101 10.0.0.4:7201 --learner"],
-    exit_codes=WRITE_EXIT_CODES,
-)
-@click.argument("node", type=int, metavar="ID")
-@click.argument("name")
-@click.argument("client", metavar="CLIENT_ADDRESS")
-@click.argument("peer", metavar="PEER_ADDRESS")
-@click.option("--learner", is_flag=True, help="Make it a non-voting member.")
-@click.option("--force", is_flag=True, help="Proceed even if the cluster could lose its quorum.")
-@pass_session
-def set_member(
-    session: CliSession, node: int, name: str, client: str, peer: str, *, learner: bool, force: bool
-) -> None:
-    """Add a member, or update its addresses."""
-    build = op.set_learner if learner else op.set_member
-    write(session, build(node, name, client, peer, force=force), {"node": node})
-
-
-@member.command(examples=["clerk member remove 4"], exit_codes=WRITE_EXIT_CODES)
-@click.argument("node", type=int, metavar="ID")
-@click.option("--force", is_flag=True, help="Proceed even if the cluster could lose its quorum.")
-@pass_session
-def remove(session: CliSession, node: int, *, force: bool) -> None:
-    """Remove a member."""
-    write(session, op.remove_member(node, force=force), {"node": node})
 
 
 @click.command(cls=Command, examples=["clerk move-leader 2"], exit_codes=WRITE_EXIT_CODES)

@@ -28,7 +28,7 @@ interrupt.raise_on_interrupt()
         *(reads.ttl, writes.expire, writes.persist, leases.lease, leases.attach),
         *(locks.lock, locks.elect, schedule.schedule),
         *(transfer.export_keys, transfer.import_keys, repl.repl),
-        *(admin.space, admin.status, endpoint.endpoint, admin.compact, admin.member),
+        *(admin.space, admin.status, endpoint.endpoint, admin.compact),
         *(admin.move_leader, completion_command("clerk")),
     ],
     aliases={
@@ -41,7 +41,7 @@ interrupt.raise_on_interrupt()
         "set": "clerk put",
         "version": "clerk --version",
         "snapshot": "kvorum backup",
-        **{name: f"kvorum {name}" for name in ("user", "role", "auth")},
+        **{name: f"kvorum {name}" for name in ("member", "user", "role", "auth")},
     },
     context_settings=CONTEXT_SETTINGS,
     epilog="Run `clerk COMMAND --help` for options, examples and exit codes.",

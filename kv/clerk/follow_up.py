@@ -30,7 +30,7 @@ from ..commands.scan import (
     without_values,
 )
 from ..commands.transaction import Transaction
-from ..commands.watch import PAGED, Changes
+from ..commands.watch import Changes
 from .outcomes import Token
 from .reads import ReadCall
 
@@ -75,7 +75,7 @@ def is_complete(operation: Operation, result: Any) -> bool:  # noqa: ANN401 - an
         _, next_key, _, _ = result
         return not (next_key and command.options & SORT_BITS)
     *_, continues_at = result
-    return not continues_at or (isinstance(command, Changes) and bool(command.options & PAGED))
+    return not continues_at
 
 
 def follow_up(operation: Operation, result: Any) -> FollowUpReads:  # noqa: ANN401

@@ -399,7 +399,6 @@ class Router:
             operation = encode(reads.send(value))
         except StopIteration as stop:
             return Ok(stop.value, call.revision)
-        # Reusing the caller's handle lets `cancel` stop the follow-up reads too.
         read = call.read or ReadCall(None, operation, call.deadline, call.idle_timeout_s)
         read.token, read.operation = call, operation
         if read.idle_timeout_s:

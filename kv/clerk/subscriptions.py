@@ -15,20 +15,16 @@ from ...messages.client import (
     ContinueWatch,
     OpenWatch,
     WatchEvents,
-    WatchUpdate,
 )
 from ...messages.errors import ErrorCode
 from ..commands import decode, encode
-from ..commands.watch import ESTABLISHED, PREVIOUS, Changes
-from .outcomes import NEVER, Completion, Failed, Ok, Outcome, rejected
+from ..commands.watch import ESTABLISHED, Changes
+from .outcomes import NEVER, Completion, Failed, rejected
 from .reads import ReadCall
 from .stream import CREDIT_BYTES, Batch, Stream
 
 CHECK_INTERVAL_S = 5.0
 """How often a client keeps its watches alive, and learns which of them the server has lost."""
-
-WAIT_S_MAX = 60.0
-"""A waiting read returns after about this long even without events."""
 
 REOPEN_S = 45.0
 """For how long a watch that has been served retries SHARE_EXCEEDED.
@@ -47,17 +43,13 @@ class _Subscription:
     call: ReadCall
     command: Changes
     stream: Stream
-    started_at: float = NEVER
     served_at: float = -NEVER
     id: int = 0  # 0 unless it is open on the current server
     granted_bytes: int = 0  # the stream's `consumed_bytes` when it last got credit
 
 
 class Subscriptions:
-    """A session's watches.
-
-    A call with a `Stream` completes only when the stream fails. A call without one is a waiting
-    read, and completes with its first events.
+    """A session's watches. Each call has a `Stream`, and completes only when that fails.
 
     Attributes:
         pending: The number of calls.
@@ -85,9 +77,8 @@ class Subscriptions:
         if self.pending >= WATCHES_PER_CLIENT_MAX:
             return False
         command = decode(call.operation)
-        assert isinstance(command, Changes)
-        stream = call.stream or Stream(command.after, command.offset)
-        self._by_call[call] = self._unsent[call] = _Subscription(call, command, stream)
+        assert isinstance(command, Changes) and call.stream
+        self._by_call[call] = self._unsent[call] = _Subscription(call, command, call.stream)
         self.pending += 1
         self.due = min(self.due, call.deadline)
         return True
@@ -112,7 +103,6 @@ class Subscriptions:
             stream, consumed = each.stream, each.stream.consumed_bytes
             if not each.id:
                 each.id, each.granted_bytes = next_id(), consumed
-                each.started_at = min(each.started_at, now)
                 self._open[each.id] = each
                 self.check_at = min(self.check_at, now + self._check_interval_s)
                 credit = max(0, CREDIT_BYTES - (stream.received_bytes - consumed))
@@ -147,9 +137,8 @@ class Subscriptions:
                 subscription.stream.deliver(batch, update.revision, update.offset)
                 if not update.code:
                     subscription.served_at = now
-                may_end = update.code or call.stream is None
-                if may_end and (outcome := _outcome(subscription, update, batch, message, now)):
-                    completed.append((call.token, outcome))
+                elif _is_final(update.code, now - subscription.served_at):
+                    completed.append((call.token, rejected(update.code, update.limit)))
                     self.cancel(call)
         if message.request_id:
             unlisted = self._open.keys() - {update.watch for update in message.updates}
@@ -199,18 +188,5 @@ def _resumed(subscription: _Subscription) -> Changes:
     return command._replace(after=after, offset=offset, options=options)
 
 
-def _outcome(
-    subscription: _Subscription, update: WatchUpdate, batch: Batch, message: WatchEvents, now: float
-) -> Outcome | None:
-    """Return the outcome with which an update completes a call, if it does."""
-    is_failed, command = update.code and update.code not in RETRIED, subscription.command
-    if update.code == ErrorCode.SHARE_EXCEEDED and now - subscription.served_at < REOPEN_S:
-        is_failed = False
-    if subscription.call.stream is None:
-        has_advanced = update.revision > command.after
-        is_overdue = now - subscription.started_at >= WAIT_S_MAX and not is_failed
-        if batch.changes or is_overdue or (has_advanced and (is_failed or command.offset)):
-            rows = tuple([row for row, _ in batch.changes])
-            previous = [row for _, row in batch.changes if command.options & PREVIOUS]
-            return Ok((update.revision, rows, tuple(previous), update.offset), message.revision)
-    return rejected(update.code, update.limit) if is_failed else None
+def _is_final(code: int, unserved_s: float) -> bool:
+    return code not in RETRIED and (code != ErrorCode.SHARE_EXCEEDED or unserved_s >= REOPEN_S)

@@ -24,7 +24,6 @@ from ..commands.scan import PINNED
 from ..commands.watch import ESTABLISHED, NOW, Changes
 from .op import (
     Event,
-    LargeRevision,
     Request,
     ScopedWatchResponse,
     Text,
@@ -91,7 +90,6 @@ class WatchLoop:
         puts: bool = True,
         deletes: bool = True,
         progress: float | None = None,
-        large_revisions: bool = True,
     ) -> None:
         if key is not None:
             if prefix is not None or start or end:
@@ -105,7 +103,6 @@ class WatchLoop:
         self.is_divided = False
         self._is_pinned = False  # its revisions come from the regions that serve it
         self._template = changes(previous=previous, puts=puts, deletes=deletes)
-        self._allows_large_revisions = large_revisions
         self._progress_s = progress or math.inf
         self._segments = [Segment(*self.range, NOW if after is None else after)]
         self._requested: deque[int] = deque()  # by `request_progress`, which any thread may call
@@ -163,11 +160,7 @@ class WatchLoop:
         self._requested.append(revision or NOW)
 
     def receive(self, now: float) -> list[Stream]:
-        """Move what has arrived into `events`, and return the streams that must be resumed.
-
-        Raises:
-            LargeRevision: The next revision is large, and the watch does not allow that.
-        """
+        """Move what has arrived into `events`, and return the streams that must be resumed."""
         if not self._is_notifying and (self._requested or now >= self.progress_at):
             requested = [self._requested.popleft() for _ in range(len(self._requested))]
             self._is_notifying, self.progress_at = True, math.inf
@@ -247,10 +240,6 @@ class WatchLoop:
     def _take(self, segment: Segment) -> None:
         """Move the complete revisions of a segment's stream into `events`."""
         while segment.stream:
-            if segment.incomplete and not self._allows_large_revisions:
-                if self.events:
-                    return
-                raise LargeRevision(segment.after)
             batch, revision = segment.stream.take()
             if batch is not None:
                 batch.events = batch.events or make_events(batch.changes)

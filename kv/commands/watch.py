@@ -18,12 +18,6 @@ PAGE_STEPS = 5_000
 PREVIOUS, NO_PUTS, NO_DELETES = 1, 2, 4
 """The option bits: include each key's previous row, omit puts, omit deletes."""
 
-PAGED = 8
-"""An option bit that makes the client return a single page, even if it ends inside a revision.
-
-Servers ignore it.
-"""
-
 ESTABLISHED = 16
 """An option bit that marks a watch whose starting revision a server has already accepted.
 

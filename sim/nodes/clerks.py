@@ -47,7 +47,6 @@ from ...messages.client import (
     LINEARIZABLE,
     RENEW,
     STALE,
-    WAIT,
     ClientReply,
     CloseWatch,
     OpenSession,
@@ -261,9 +260,7 @@ class SimulatedClerk(ClientProcess):
         self, command: Command, consistency: int = LINEARIZABLE, *, as_read: bool = False
     ) -> ClientCall:
         """Submit a command, and return the record that will hold its outcome."""
-        call = self._calls.begin(
-            self.name, command, stale=consistency in (STALE, WAIT), as_read=as_read
-        )
+        call = self._calls.begin(self.name, command, stale=consistency == STALE, as_read=as_read)
         self._timeline.note(0, "calls:", call)
         deadline = self._deadline()
         if call.is_read:
@@ -442,8 +439,7 @@ class Workload:
     def _draw_consistency(self, command_type: type[Command]) -> int:
         if command_type not in READ_COMMANDS:
             return LINEARIZABLE
-        extra = WAIT if command_type is Changes else LINEARIZABLE
-        return self._random.choice((LINEARIZABLE, LINEARIZABLE, LEASE, STALE, extra))
+        return self._random.choice((LINEARIZABLE, LINEARIZABLE, LEASE, STALE, LINEARIZABLE))
 
     def _until_next_burst(self) -> int:
         return units_until(self._random, self._env.plan.burst_ticks)

@@ -286,8 +286,9 @@ def test_one_clerk_and_its_session_serve_successive_event_loops(cluster):
     clerk = AsyncClerk(cluster.endpoints, timeout=30)
 
     async def increment() -> tuple[int, int]:
-        clerk.submit(op.changes(after=2**40, consistency="wait"))  # left pending at the end
-        return await clerk.increment("loops"), async_runner_of(clerk).router.session().id
+        count = await clerk.increment("loops")
+        clerk.submit(op.get("loops"))  # left pending at the end
+        return count, async_runner_of(clerk).router.session().id
 
     counts, sessions = zip(*(asyncio.run(increment()) for _ in range(3)), strict=True)
     clerk.close()

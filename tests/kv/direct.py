@@ -11,9 +11,11 @@ from kvorum.kv.clerk.op import Request
 from kvorum.kv.clerk.outcomes import NEVER, Ok, Outcome
 from kvorum.kv.clerk.reads import ReadCall
 from kvorum.kv.clerk.router import Router
+from kvorum.kv.clerk.stream import Stream
 from kvorum.kv.commands import encode as encode_command
 from kvorum.kv.commands.validate import SizeLimits
-from kvorum.messages.client import ClientRequest
+from kvorum.kv.commands.watch import Changes
+from kvorum.messages.client import WAIT, ClientRequest
 from kvorum.messages.client_codec import decode_reply, encode
 from kvorum.messages.local import Committed, Proposed, StateFlushed
 from kvorum.messages.peer import COMMAND, SYSTEM_REGION, Entry
@@ -40,6 +42,7 @@ class Call:
     request: Request[Any]
     outcome: Outcome | None = None
     read: ReadCall | None = None
+    stream: Stream | None = None
 
     @property
     def result(self) -> Any:  # noqa: ANN401 - any request's result
@@ -77,9 +80,23 @@ class DirectCluster:
         if request.consistency is None:
             self.routers[client].write(call, operation, deadline, idle_timeout_s=idle_timeout_s)
         else:
-            call.read = ReadCall(call, operation, deadline, idle_timeout_s)
+            if request.consistency == WAIT:
+                assert isinstance(request.command, Changes)
+                call.stream = Stream(request.command.after)
+            call.read = ReadCall(call, operation, deadline, idle_timeout_s, call.stream)
             self.routers[client].read(request.consistency, call.read)
         return call
+
+    def watch(self, request: Request[Any], client: str = "main") -> Call:
+        """Open a watch from an `op.changes` request. The call completes only if the watch fails."""
+        return self.submit(request._replace(consistency=WAIT), client)
+
+    def next_revision(self, watch: Call) -> int:
+        """Run until a watch has events, and return the last revision that they complete."""
+        stream = watch.stream
+        assert stream is not None
+        self.run_until(lambda: stream.has_batches)
+        return stream.take()[1]
 
     def wait(self, call: Call) -> Any:  # noqa: ANN401 - any request's result
         """Run until a call has completed, and return its result."""

@@ -4,9 +4,9 @@ from collections.abc import Callable, Iterable, Mapping
 from functools import partial
 from itertools import repeat, zip_longest
 from operator import attrgetter, index
-from typing import Any, Generic, Literal, NamedTuple, SupportsIndex, overload
+from typing import Any, Generic, NamedTuple, SupportsIndex, overload
 
-from ....messages.client import RENEW, STALE, WAIT
+from ....messages.client import RENEW
 from ....messages.codec import INTEGER_MAX
 from ....messages.history import KeyRange
 from ...commands.command import Bound, Command, Signed, Value
@@ -20,12 +20,10 @@ from ...commands.put import KEEP_LEASE, KEEP_VALUE, MUST_EXIST, Append, Put, Put
 from ...commands.scan import KEYS_ONLY, PAGE_KEYS, REVERSE, SORT_OPTIONS, Count, Scan, SortOrder
 from ...commands.transaction import VALUE, Compare, Transaction
 from ...commands.ttl import Clock, Expire, Ttl, WallClock
-from ...commands.watch import NO_DELETES, NO_PUTS, NOW, PAGED, PREVIOUS, Changes
+from ...commands.watch import NO_DELETES, NO_PUTS, NOW, PREVIOUS, Changes
 from .compares import EQUAL, NOT_EQUAL, ValueCompare, missing, recode_compare
 from .results import (
-    ChangesPage,
     Item,
-    LargeRevision,
     LeaseInfo,
     Page,
     ScopedPage,
@@ -46,7 +44,6 @@ from .values import (
     Duration,
     T,
     Text,
-    V,
     consistency_code,
     decode_value,
     encode_if_text,
@@ -219,7 +216,7 @@ def count(
     return Request(command, timeout, consistency_code(consistency), lambda raw, _: raw[1])
 
 
-def changes(  # noqa: PLR0913
+def changes(
     start: Text = b"",
     end: Text = b"",
     after: int = NOW,
@@ -227,38 +224,17 @@ def changes(  # noqa: PLR0913
     previous: bool = False,
     puts: bool = True,
     deletes: bool = True,
-    large_revisions: bool = True,
-    consistency: Consistency | Literal["wait"] = "linearizable",
+    consistency: Consistency = "linearizable",
     timeout: float | None = None,
 ) -> Request[WatchResponse[Any]]:
     """Read one page of the changes to the keys in `[start, end)` since revision `after`.
 
     If `after` is omitted, the result has no events, only the store's current revision.
-
-    `consistency="wait"` lets any node serve the read, and waits until there is an event or a minute
-    has passed.
-
-    If the changes of a single revision do not fit in one page, they are all returned anyway. Pass
-    `large_revisions=False` to get a `LargeRevision` error instead.
+    A revision is never divided, however many changes it has. To wait for changes, use a watch.
     """
     options = PREVIOUS * previous | NO_PUTS * (not puts) | NO_DELETES * (not deletes)
-    options |= PAGED * (not large_revisions)
     command = Changes(Bound(to_bytes(start)), Bound(to_bytes(end)), after, options)
-    level = WAIT if consistency == "wait" else consistency_code(consistency)
-    level = STALE if level == WAIT and after == NOW else level
-    return Request(command, timeout, level, _watch_response)
-
-
-def changes_page(request: Request[WatchResponse[V]], offset: int = 0) -> Request[ChangesPage[V]]:
-    """Limit a `changes` request to one page of events, which may end partway through a revision.
-
-    A page's `revision` is the last revision that it covers completely, and its `offset` counts the
-    changes of `revision + 1` that it also covers. Pass them as `after` and `offset` to continue.
-    """
-    command = request.command
-    assert isinstance(command, Changes)
-    command = command._replace(options=command.options | PAGED, offset=offset)
-    return Request(command, request.timeout, request.consistency, _changes_page)
+    return Request(command, timeout, consistency_code(consistency), _watch_response)
 
 
 def range_beyond(keys: KeyRange, part: KeyRange, *, reverse: bool) -> KeyRange | None:
@@ -269,9 +245,7 @@ def range_beyond(keys: KeyRange, part: KeyRange, *, reverse: bool) -> KeyRange |
 
 
 def _watch_response(raw: tuple[Any, ...], codec: Codec[Any]) -> WatchResponse[Any]:
-    revision, rows, previous, offset, *scope = raw
-    if offset:
-        raise LargeRevision(revision)
+    revision, rows, previous, _, *scope = raw
     events = make_events(zip_longest(rows, previous))
     if codec is not BYTES:
         events = [decode_event(event, codec) for event in events]
@@ -280,11 +254,6 @@ def _watch_response(raw: tuple[Any, ...], codec: Codec[Any]) -> WatchResponse[An
     response = ScopedWatchResponse(revision, events)
     response.scope = scope[0]
     return response
-
-
-def _changes_page(raw: tuple[Any, ...], codec: Codec[Any]) -> ChangesPage[Any]:
-    revision, rows, previous, offset = raw
-    return ChangesPage(*_watch_response((revision, rows, previous, 0), codec), offset)
 
 
 # Writes

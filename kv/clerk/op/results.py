@@ -145,35 +145,6 @@ class ScopedWatchResponse(WatchResponse[Any]):
     scope: KeyRange
 
 
-class ChangesPage(NamedTuple, Generic[V]):
-    """One page of the changes to a key range. It may end in the middle of a revision.
-
-    Attributes:
-        revision: The last revision whose changes are all in this page or in earlier pages.
-        events: The changes to the watched keys, oldest first.
-        offset: If the page ends in the middle of `revision + 1`, how many of that revision's
-            changes have been read so far. Otherwise 0.
-    """
-
-    revision: int
-    events: list[Event[V]]
-    offset: int
-
-
-class LargeRevision(ValueError):  # noqa: N818 - an expected outcome
-    """The next revision has too many changes for one page. Read it with `changes_page`.
-
-    This is raised only if the caller passed `large_revisions=False`.
-
-    Attributes:
-        after: All events through this revision have been delivered. Pass it to `changes_page`.
-    """
-
-    def __init__(self, after: int) -> None:
-        super().__init__(after)
-        self.after = after
-
-
 class LeaseInfo(NamedTuple):
     """The status of a lease.
 

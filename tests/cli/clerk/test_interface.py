@@ -87,7 +87,7 @@ def test_zsh_keeps_the_option_when_it_completes_a_value_after_an_equals_sign(mon
 
 
 @pytest.mark.parametrize(
-    ("guess", "suggestion"), [("set", "clerk put"), ("member list", "kvorum member list")]
+    ("guess", "suggestion"), [("set", "clerk put"), ("member list", "kvorum member")]
 )
 def test_a_command_of_another_tool_gets_a_suggestion(guess, suggestion, capsys):
     assert main(guess.split()) == ExitCode.INVALID

@@ -9,7 +9,7 @@ from typing import Any, Self
 from kvorum import Clerk, Compacted, Event, KvorumError, op
 from kvorum.kv.clerk.op import Request, WatchResponse, key_range
 from kvorum.kv.commands import encode
-from kvorum.kv.commands.watch import Changes
+from kvorum.kv.commands.watch import NO_DELETES, Changes
 from kvorum.messages.client import OpenWatch, WatchEvents
 from kvorum.messages.errors import ErrorCode
 from kvorum.sim.invariants.watches import WatchReport
@@ -81,7 +81,7 @@ class Watcher(BackgroundLoop):
 
     def next_request(self) -> Request[WatchResponse]:
         """Return the poll that this watcher would send next."""
-        return op.changes(*key_range(PREFIX), self.revision, consistency="wait", **self._options)
+        return op.changes(*key_range(PREFIX), self.revision, **self._options)
 
     def _begin(self, after: int) -> None:
         self.reports.append(WatchReport(*key_range(PREFIX), after, **self._options))
@@ -125,11 +125,20 @@ class Writer(BackgroundLoop):
 
 
 def poll_with_clerk(clerk: Clerk) -> Poll:
-    """Poll through a Clerk, which chooses the node."""
+    """Poll through a Clerk, which chooses the node. Each poll is a watch of one revision."""
 
     def poll(request: Request[WatchResponse]) -> WatchResponse | int | None:
+        command = request.command
+        assert isinstance(command, Changes)
+        deletes = not command.options & NO_DELETES
         try:
-            return clerk.call(request._replace(timeout=POLL_TIMEOUT_S))
+            with clerk.watch(
+                PREFIX, after=command.after, previous=True, deletes=deletes, progress=POLL_TIMEOUT_S
+            ) as watch:
+                events = [next(watch)]
+                while watch.revision < events[0].revision:
+                    events.append(next(watch))
+            return WatchResponse(events[0].revision, [e for e in events if not e.is_progress])
         except Compacted as error:
             return error.limit
         except KvorumError:

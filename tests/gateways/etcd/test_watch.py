@@ -265,7 +265,8 @@ def test_every_watcher_gets_each_event_once_wherever_it_starts(monkeypatch):
     last, choice = 300, random.Random(1)
 
     async def watch(gateway: Gateway, joins_at: int, start: int) -> None:
-        await gateway.clerk.call(op.changes(after=joins_at - 1, consistency="wait"))
+        async with gateway.clerk.watch(after=joins_at - 1) as events:
+            await anext(events)
         received: list[int] = []
         async with gateway.stream(WatchRequest) as (send, responses):
             send(create(start_revision=start))

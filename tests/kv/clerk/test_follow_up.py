@@ -8,7 +8,7 @@ from kvorum import Compacted, OutcomeUnknown, op
 from kvorum.kv.clerk.outcomes import Unknown
 from kvorum.kv.commands import leases, scan, transaction, watch
 from kvorum.kv.commands.command import Rejected
-from kvorum.messages.client import KEY_BYTES_LIMIT, WAIT, OpenWatch, ReadRequest
+from kvorum.messages.client import KEY_BYTES_LIMIT, ReadRequest
 from kvorum.messages.errors import ErrorCode
 from tests.kv.direct import DirectCluster
 
@@ -26,11 +26,7 @@ def cluster(monkeypatch):
 
 
 def reads_sent(cluster):
-    return sum(isinstance(request, ReadRequest | OpenWatch) for request in cluster.requests)
-
-
-def watching(after, **options):  # noqa: ANN003
-    return op.changes(after=after, **options)._replace(consistency=WAIT)
+    return sum(isinstance(request, ReadRequest) for request in cluster.requests)
 
 
 def test_deferred_reads_see_the_state_at_their_place_in_the_transaction(cluster):
@@ -126,7 +122,7 @@ def test_a_watch_receives_a_large_revision_whole(cluster, is_flushed):
     if is_flushed:
         cluster.flush()
 
-    revision, events = cluster.call(watching(2, previous=True))
+    revision, events = cluster.call(op.changes(after=2, previous=True))
 
     assert reads_sent(cluster) > 2
     assert [(event.key, event.previous.value) for event in events[:9]] == [(k, b"v") for k in keys]
@@ -137,7 +133,7 @@ def test_a_watch_response_never_reports_a_revision_with_undelivered_events(clust
     for number in range(9):
         cluster.call(op.put(f"k{number}", ""))
 
-    revision, events = cluster.call(watching(1))
+    revision, events = cluster.call(op.changes(after=1))
 
     assert revision < 10
     assert [event.revision for event in events] == list(range(2, revision + 1))
@@ -154,27 +150,15 @@ def test_a_long_history_is_searched_in_bounded_steps(cluster, monkeypatch):
     assert [(revision, len(events)) for revision, events in responses] == [(3, 0), (5, 0), (7, 1)]
 
 
-def test_a_watch_gets_no_part_of_a_revision_that_is_compacted_midway(cluster):
+def test_a_read_of_changes_gets_no_part_of_a_revision_that_is_compacted_midway(cluster):
     cluster.fill(60)
-    call = cluster.submit(watching(1))
+    call = cluster.submit(op.changes(after=1))
     cluster.run_until(lambda: reads_sent(cluster) == 2)
 
     cluster.call(op.raise_revision(100), "other")
 
     with pytest.raises(Compacted):
         cluster.wait(call)
-
-
-def test_cancelling_a_watch_stops_its_follow_up_reads(cluster):
-    cluster.fill(20)
-    call = cluster.submit(watching(1))
-    cluster.run_until(lambda: reads_sent(cluster) == 2)
-    cluster.routers["main"].take_completed()  # queues the next follow-up read
-
-    cluster.routers["main"].cancel(call.read)
-
-    cluster.call(op.txn(then=[op.put("k", "")] * 30))
-    assert (call.outcome, reads_sent(cluster)) == (None, 2)
 
 
 def test_all_keys_of_a_lease_are_listed_across_spaces(cluster):
@@ -210,4 +194,4 @@ def test_the_longest_keys_can_be_paged_leased_and_watched(cluster):
         assert [item.key for item in items] == sorted(keys, reverse=reverse)
     assert cluster.call(op.time_to_live(lease)).keys == keys
     cluster.call(op.revoke(lease))
-    assert [event.key for event in cluster.call(watching(2)).events] == keys
+    assert [event.key for event in cluster.call(op.changes(after=2)).events] == keys

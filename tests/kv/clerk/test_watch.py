@@ -4,7 +4,7 @@ from typing import Any
 
 import pytest
 
-from kvorum.kv.clerk.op import Event, LargeRevision, WatchResponse
+from kvorum.kv.clerk.op import Event, WatchResponse
 from kvorum.kv.clerk.outcomes import NEVER
 from kvorum.kv.clerk.reads import ReadCall
 from kvorum.kv.clerk.stream import CREDIT_BYTES
@@ -27,9 +27,9 @@ from tests.kv.clerk.test_router import Harness
 class Watching(Harness):
     """A router with one open watch, which starts after revision 1."""
 
-    def __init__(self, *, large_revisions: bool = True) -> None:
+    def __init__(self) -> None:
         super().__init__(("a", "b"))
-        self.loop = WatchLoop(after=1, large_revisions=large_revisions)
+        self.loop = WatchLoop(after=1)
         ((_, request, stream),) = self.loop.calls(bool)
         self.call = ReadCall("watch", encode(request.command), NEVER, 0, stream)
         self.router.read(WAIT, self.call)
@@ -93,16 +93,6 @@ def test_a_watch_leaves_a_server_that_does_not_answer_its_check():
         assert client.now < 2 * CHECK_INTERVAL_S
 
     assert client.router.session().endpoint != client.server
-
-
-def test_a_large_revision_is_refused_only_after_the_earlier_events():
-    client = Watching(large_revisions=False)
-    client.update((1, 0), (2, 0), 2)
-    client.update((2, 0), (2, 5), 3)
-
-    assert [event.revision for event in client.consume()] == [2]
-    with pytest.raises(LargeRevision):
-        client.consume()
 
 
 def test_a_progress_notification_follows_the_events_up_to_the_current_revision():

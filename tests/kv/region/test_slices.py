@@ -11,7 +11,7 @@ from kvorum.kv.commands.command import complete, execute
 from kvorum.kv.region import reads
 from kvorum.kv.region.region import ACTIVE_TIMER_MS
 from kvorum.kv.state import leases, machine
-from kvorum.messages.client import STALE, WAIT, ReadRequest, StatusRequest
+from kvorum.messages.client import STALE, ReadRequest, StatusRequest
 from kvorum.messages.client_codec import encode as encode_message
 from kvorum.messages.errors import ErrorCode
 from kvorum.messages.local import Applied, Committed, FlushFailed, LogStatusRequest, StateInstalled
@@ -107,7 +107,7 @@ def test_only_writes_and_linearizable_reads_wait_for_a_long_command(cluster):
     long = start(cluster, LONG)
     write = cluster.submit(op.put("k000", "later"), "other")
     linearizable = cluster.submit(op.get("log"), "reader")
-    watch = cluster.submit(op.changes(after=revision)._replace(consistency=WAIT), "watcher")
+    watch = cluster.watch(op.changes(after=revision), "watcher")
 
     cluster.run_until(lambda: cluster.node.region.reads.waiting)
     cluster.turn()  # the linearizable read now has its read index
@@ -116,14 +116,15 @@ def test_only_writes_and_linearizable_reads_wait_for_a_long_command(cluster):
     assert cluster.call(op.get("log", revision=2, consistency="stale"), "stale") == b""
     assert cluster.call(op.get("log", revision=2), "historical") == b""
     assert cluster.call(op.count("k0", revision=2), "historical") == KEYS
-    assert cluster.call(op.changes(after=2)._replace(consistency=WAIT), "stale")[0] == revision
+    assert cluster.next_revision(cluster.watch(op.changes(after=revision - 1), "stale")) == revision
     cluster.node.server.on_frame(b"stale", encode_message(StatusRequest(7)))
     assert LogStatusRequest in map(type, cluster.node.server.turn(cluster.node.now_ms).to_raft)
 
-    assert [call.outcome for call in (long, write, linearizable, watch)] == [None] * 4
+    assert [call.outcome for call in (long, write, linearizable)] == [None] * 3
+    assert not watch.stream.has_batches
     assert cluster.wait(linearizable) == b"wxy"
     assert cluster.wait(write) == revision + 2
-    assert sum(event.revision == revision + 1 for event in cluster.wait(watch).events) == KEYS + 201
+    cluster.run_until(lambda: watch.stream.position[0] > revision)
 
 
 def test_raft_is_not_told_that_a_paused_entry_is_applied(cluster):

@@ -357,13 +357,13 @@ def test_a_refused_watch_raises(monkeypatch):
     cluster = DirectCluster()
 
     with pytest.raises(QuotaExceeded, match="full share of the watches"):
-        cluster.call(op.changes("a", "b", 1, consistency="wait"))
+        cluster.wait(cluster.watch(op.changes("a", "b", 1)))
 
 
 def test_a_watch_that_has_been_served_waits_for_its_share_when_it_is_reopened(monkeypatch):
     cluster = DirectCluster()
     cluster.turn_ms = 100
-    call = cluster.submit(op.changes("a", "b", 1, consistency="wait"))
+    call = cluster.watch(op.changes("a", "b", 1))
     cluster.run_until(lambda: cluster.node.now_ms > 2_000 * CHECK_INTERVAL_S)
     with monkeypatch.context() as patch:
         patch.setattr(watches, "WATCHES_PER_CLIENT_MAX", 0)
@@ -372,7 +372,7 @@ def test_a_watch_that_has_been_served_waits_for_its_share_when_it_is_reopened(mo
         assert not cluster.node.region.watches.count
 
     cluster.call(op.put("a", ""), "other")
-    assert len(cluster.wait(call).events) == 1
+    assert cluster.next_revision(call) == cluster.node.machine.revision
 
 
 def test_checking_watches_holds_nothing_for_a_stranger_and_has_a_rate_limit():
