@@ -1,7 +1,8 @@
 """Typed settings for config.yaml, with their defaults and validation.
 
 config.yaml documents each setting; a test keeps its values equal to the defaults here. Each can
-be overridden by a KVORUM_* environment variable.
+be overridden by a KVORUM_* environment variable. The fields in `INTERNAL` are not settings: only
+tests can change them.
 """
 
 import difflib
@@ -37,7 +38,7 @@ PEER_PORT_OFFSET = 100
 ALL_INTERFACES = frozenset({"0.0.0.0", "::"})  # noqa: S104 - only compared
 """The addresses that a server can listen on, but that a client cannot connect to."""
 
-LAG_MAX = 1_000
+LAG_MAX = RaftConfig().promote_lag_entries_max
 """A learner has caught up, and can be promoted, once it is at most this many entries behind."""
 
 LARGE_VALUE_BYTES, ELECTION_MS_PER_MIB = 5 * MIB, 40
@@ -47,11 +48,23 @@ The timeout is then at least ELECTION_MS_PER_MIB per MiB of that limit, because 
 unresponsive while it copies and encrypts a value.
 """
 
+DISK_STALL_MS = 1_000
+"""A leader whose write takes this long gives way to faster nodes."""
+
 DISK_STALL_MS_PER_MIB = 250
-"""Above LARGE_VALUE_BYTES, the least `disk_stall_ms` per MiB of the value size limit.
+"""Above LARGE_VALUE_BYTES, the least time that counts as a stall, per MiB of the value size limit.
 
 If writing one value counted as a stall, each new leader would step down at the client's retry.
 """
+
+TRANSFER_TIMEOUT_MS = 300
+"""A leadership transfer is aborted after this long (thesis §3.10)."""
+
+SNAPSHOT_RETRY_MS = 200
+"""Unacknowledged snapshot chunks are resent after this long."""
+
+CLIENT_REQUESTS_MAX = 4_096
+"""The most write requests in progress for each user, or each connection without authentication."""
 
 LAUNCHER_RECORD = "launcher.json"
 """The file in the data directory in which `kvorum up` records how it started the cluster."""
@@ -136,33 +149,20 @@ EntryCount = Annotated[int, Meta(ge=0, le=10**9)]
 class RaftSettings(Struct, frozen=True):
     """Elections and leadership."""
 
-    tick_ms: Annotated[int, Meta(ge=1, le=100)] = 10
+    tick_ms: Annotated[int, Meta(ge=1, le=100)] = 10  # the resolution of timers
     election_timeout_ms_min: Timeout = 150
     election_timeout_ms_max: Annotated[int, Meta(ge=20, le=MS_MAX)] = 300
     heartbeat_ms: Delay = 50
-    transfer_timeout_ms: Timeout = 300
-    disk_stall_ms: Timeout = 1_000
-    pre_vote: bool = True
     check_quorum: bool = True
     lease_reads: bool = False
-    lease_drift_percent: Annotated[int, Meta(ge=0, le=90)] = 10
 
 
 class ReplicationSettings(Struct, frozen=True):
     """Flow control, log compaction and snapshots."""
 
-    majority_first: bool = True
-    append_bytes_max: Annotated[int, Meta(ge=KIB, le=4 * MIB)] = MIB
-    inflight_messages_max: Annotated[int, Meta(ge=1, le=4_096)] = 64
-    inflight_bytes_max: Window = 8 * MIB
     unapplied_bytes_max: Window = 64 * MIB
-    apply_bytes_max: Window = 4 * MIB
     log_trailing_entries: EntryCount = 10_000
-    log_trailing_bytes: Size = 32 * MIB
     log_behind_bytes_max: Size = 128 * MIB
-    snapshot_window_bytes: Annotated[int, Meta(ge=64 * KIB, le=BYTES_MAX)] = 4 * MIB
-    snapshot_retry_ms: Timeout = 200
-    promote_lag_entries_max: EntryCount = LAG_MAX
 
 
 class LimitSettings(Struct, frozen=True):
@@ -171,13 +171,13 @@ class LimitSettings(Struct, frozen=True):
     key_bytes_max: Annotated[int, Meta(ge=1, le=KEY_BYTES_LIMIT)] = KEY_BYTES_LIMIT
     value_bytes_max: Annotated[int, Meta(ge=1, le=VALUE_BYTES_LIMIT)] = 1536 * KIB
     pending_bytes_max: Annotated[int, Meta(ge=64 * KIB, le=BYTES_MAX)] = 64 * MIB
-    client_inflight_max: Annotated[int, Meta(ge=1, le=10**6)] = 4_096
     reads_max: Annotated[int, Meta(ge=1, le=10**7)] = 65_536
 
 
 class StorageSettings(Struct, frozen=True):
     """Settings for flushing to disk, history retention, disk space limits and corruption checks."""
 
+    # The state is flushed when one of these three is reached; see docs/storage.md.
     flush_bytes: Annotated[int, Meta(ge=4 * KIB, le=BYTES_MAX)] = 64 * MIB
     flush_keys: Annotated[int, Meta(ge=1, le=10**8)] = 100_000
     flush_ms: Timeout = 5_000
@@ -192,10 +192,10 @@ class RegionSettings(Struct, frozen=True):
     """How the regions of sharded spaces are split, merged, repaired and balanced."""
 
     region_bytes_max: Window = 256 * MIB
-    region_load_max: EntryCount = 5_000
+    region_load_max: EntryCount = 5_000  # operations per second; 0: never split for load
     store_timeout_ms: Annotated[int, Meta(ge=100, le=10**12)] = 600_000
     balance: bool = True
-    merge_idle_ms: Annotated[int, Meta(ge=0, le=10**12)] = 120_000
+    merge_idle_ms: Annotated[int, Meta(ge=0, le=10**12)] = 120_000  # 0: never merge
 
 
 class QuotaSettings(Struct, frozen=True):
@@ -244,12 +244,9 @@ class HostSettings(Struct, frozen=True):
 
 
 class SupervisorSettings(Struct, frozen=True):
-    """How `kvorum up` stops and restarts nodes."""
+    """How nodes are stopped."""
 
-    stop_timeout_ms: Annotated[int, Meta(ge=100, le=MS_MAX)] = 10_000
-    restart_delay_ms_min: Delay = 200
-    restart_delay_ms_max: Delay = 10_000
-    restart_healthy_ms: Delay = 10_000
+    stop_timeout_ms: Annotated[int, Meta(ge=100, le=MS_MAX)] = 10_000  # then the node is killed
 
 
 class LoggingSettings(Struct, frozen=True):
@@ -382,6 +379,35 @@ SECTION_BY_SETTING = {
 }
 """Maps each setting's name to its section. Setting names are unique across sections."""
 
+INTERNAL = frozenset(
+    {
+        *("tick_ms", "check_quorum", "unapplied_bytes_max", "log_behind_bytes_max"),
+        *("key_bytes_max", "pending_bytes_max", "reads_max", "flush_bytes"),
+        *("flush_keys", "flush_ms", "verify_interval_ms", "region_load_max"),
+        *("merge_idle_ms", "stop_timeout_ms"),
+    }
+)
+"""The fields that only tune internals. Tests change them to reach rare states quickly."""
+
+_CONSTANTS = {
+    *("transfer_timeout_ms", "disk_stall_ms", "pre_vote"),
+    *("lease_drift_percent", "majority_first", "append_bytes_max"),
+    *("inflight_messages_max", "inflight_bytes_max", "apply_bytes_max"),
+    *("log_trailing_bytes", "snapshot_window_bytes", "snapshot_retry_ms"),
+    *("promote_lag_entries_max", "client_inflight_max", "restart_delay_ms_min"),
+    *("restart_delay_ms_max", "restart_healthy_ms"),
+}
+"""Former settings, which get a better error than a misspelled one."""
+
+_HIDDEN = INTERNAL | {"supervisor"}
+"""The keys that errors never suggest."""
+
+TESTING = "_KVORUM_TESTING"
+"""Unless this environment variable is set, the fields in `INTERNAL` cannot be changed.
+
+It lacks `PREFIX`, so that it reaches the nodes that are started without the KVORUM_* variables.
+"""
+
 PREFIX = "KVORUM_"
 
 VARIABLES: dict[str, tuple[str, str]] = {
@@ -457,6 +483,10 @@ def setting_variables(environment: Mapping[str, str]) -> dict[str, str]:
         ConfigError: A variable looks like a misspelled setting.
     """
     variables = _own_variables(environment)
+    for name in sorted(variables):
+        section, _, setting = name.removeprefix(PREFIX).lower().partition("_")
+        if section in SECTIONS:
+            _check_not_internal(name, setting)
     for name in sorted(variables.keys() - VARIABLES.keys()):
         setting = name.removeprefix(PREFIX).lower()
         if setting in _DISTINCTIVE_SETTINGS:
@@ -494,7 +524,7 @@ def find_config() -> Path | None:
     try:
         _read(CONFIG_FILE)
     except ConfigError:
-        distinctive = _DISTINCTIVE_SETTINGS - {"listen_address"}
+        distinctive = (_DISTINCTIVE_SETTINGS | _CONSTANTS) - {"listen_address"}
         if not {"data_directory", "peer_port", *distinctive} & set(re.findall(r"(\w+):", text)):
             return None
     return CONFIG_FILE
@@ -515,24 +545,14 @@ def raft_config(config: Config) -> RaftConfig:
         election_ticks_min=ticks(raft.election_timeout_ms_min + extra_ms),
         election_ticks_max=ticks(raft.election_timeout_ms_max + 2 * extra_ms),
         heartbeat_ticks=ticks(raft.heartbeat_ms),
-        transfer_ticks_max=ticks(raft.transfer_timeout_ms),
-        disk_stall_ticks_max=ticks(max(raft.disk_stall_ms, stall_ms)),
-        pre_vote=raft.pre_vote,
+        transfer_ticks_max=ticks(TRANSFER_TIMEOUT_MS),
+        disk_stall_ticks_max=ticks(max(DISK_STALL_MS, stall_ms)),
         check_quorum=raft.check_quorum,
         lease_reads=raft.lease_reads,
-        lease_drift_percent=raft.lease_drift_percent,
-        majority_first=replication.majority_first,
-        append_bytes_max=replication.append_bytes_max,
-        inflight_messages_max=replication.inflight_messages_max,
-        inflight_bytes_max=replication.inflight_bytes_max,
         unapplied_bytes_max=replication.unapplied_bytes_max,
-        apply_bytes_max=replication.apply_bytes_max,
         log_trailing_entries=replication.log_trailing_entries,
-        log_trailing_bytes=replication.log_trailing_bytes,
         log_behind_bytes_max=replication.log_behind_bytes_max,
-        snapshot_window_bytes=replication.snapshot_window_bytes,
-        snapshot_retry_ticks=ticks(replication.snapshot_retry_ms),
-        promote_lag_entries_max=replication.promote_lag_entries_max,
+        snapshot_retry_ticks=ticks(SNAPSHOT_RETRY_MS),
         reads_max=config.limits.reads_max,
     )
 
@@ -730,8 +750,11 @@ def _parse_fields(struct: type[Struct], prefix: str, raw: Mapping[Any, object]) 
     annotations = {setting.name: setting.type for setting in fields(struct)}
     values: dict[str, Any] = {}
     for key, value in raw.items():
+        _check_not_internal(f"{prefix}{key}", key)
         if key not in annotations:
-            raise _unknown_setting(prefix, key, annotations)
+            raise _unknown_setting(
+                prefix, key, [each for each in annotations if each not in _HIDDEN]
+            )
         if key == "nodes":
             values[key] = _parse_nodes(value)
         elif section := SECTIONS.get(prefix + key):
@@ -741,6 +764,11 @@ def _parse_fields(struct: type[Struct], prefix: str, raw: Mapping[Any, object]) 
         else:
             values[key] = _convert(prefix + key, value, annotations[key])
     return values
+
+
+def _check_not_internal(label: str, setting: object) -> None:
+    if setting in _CONSTANTS or (setting in INTERNAL and not os.environ.get(TESTING)):
+        raise ConfigError(f"{label} is no longer a setting, and has a fixed value: remove it")
 
 
 def _parse_nodes(raw: object) -> tuple[NodeAddress, ...]:
@@ -770,7 +798,9 @@ def _own_variables(environment: Mapping[str, str]) -> dict[str, str]:
 
 
 def _similar_variable(name: str, cutoff: float) -> str:
-    names = [variable.removeprefix(PREFIX) for variable in VARIABLES]
+    names = [
+        each.removeprefix(PREFIX) for each, (_, key) in VARIABLES.items() if key not in _HIDDEN
+    ]
     similar = difflib.get_close_matches(name.removeprefix(PREFIX).upper(), names, 1, cutoff)
     return PREFIX + similar[0] if similar else ""
 
@@ -826,26 +856,20 @@ def _parse_variable(name: str, text: str) -> object:
 
 
 def _check_dependent_settings(config: Config) -> None:
-    raft, supervisor = config.raft, config.supervisor
+    raft = config.raft
     for key, value, bound, minimum in (
-        ("raft.heartbeat_ms", raft.heartbeat_ms, "tick_ms", raft.tick_ms),
+        ("raft.heartbeat_ms", raft.heartbeat_ms, "one tick", raft.tick_ms),
         (
             "raft.election_timeout_ms_min",
             raft.election_timeout_ms_min,
-            "heartbeat_ms + tick_ms",
+            "heartbeat_ms + one tick",
             raft.heartbeat_ms + raft.tick_ms,
         ),
         (
             "raft.election_timeout_ms_max",
             raft.election_timeout_ms_max,
-            "election_timeout_ms_min + tick_ms",
+            "election_timeout_ms_min + one tick",
             raft.election_timeout_ms_min + raft.tick_ms,
-        ),
-        (
-            "supervisor.restart_delay_ms_max",
-            supervisor.restart_delay_ms_max,
-            "restart_delay_ms_min",
-            supervisor.restart_delay_ms_min,
         ),
     ):
         if value < minimum:
@@ -908,14 +932,16 @@ def _unknown_setting(prefix: str, key: object, allowed: Collection[str]) -> Conf
         return ConfigError(f"{prefix}{key} is misplaced: move it to the top level")
     if prefix:
         return ConfigError(f"unknown setting {prefix}{key}: {_suggest(key, allowed)}")
-    nested = [f"{section}.{setting}" for setting, section in SECTION_BY_SETTING.items()]
+    nested = [
+        f"{section}.{each}" for each, section in SECTION_BY_SETTING.items() if each not in _HIDDEN
+    ]
     return ConfigError(f"unknown setting {key}: {_suggest(key, allowed, nested)}")
 
 
 def _suggest(key: object, allowed: Collection[str], nested: Collection[str] = ()) -> str:
     if similar := difflib.get_close_matches(str(key), [*allowed, *nested], n=1, cutoff=0.55):
         return f"did you mean {similar[0]}?"
-    return f"the valid keys are {', '.join(allowed)}"
+    return f"the valid keys are {', '.join(allowed)}" if allowed else "remove it"
 
 
 class _Loader(yaml.SafeLoader):

@@ -37,7 +37,7 @@ theme:
 
 plugins:
   - search:
-      # Also split at punctuation, so that `readyz` finds /readyz, and `tick_ms` finds raft.tick_ms.
+      # Also split at punctuation, so that `readyz` finds /readyz, and `port` finds etcd.port.
       separator: '[\s\-,:=/()\[\]{}"]+|\.(?!\d)'
   - mkdocstrings:
       handlers:

@@ -12,7 +12,14 @@ from zlib import crc32
 
 from msgspec.structs import astuple
 
-from ..config import OLDER, Config, ConfigError, raft_config
+from ..config import (
+    CLIENT_REQUESTS_MAX,
+    OLDER,
+    TRANSFER_TIMEOUT_MS,
+    Config,
+    ConfigError,
+    raft_config,
+)
 from ..kv.placement.peers import StoreSetup
 from ..kv.placement.settings import PlacementSettings
 from ..kv.region.host import Limits
@@ -375,7 +382,7 @@ class Node:
             config.limits.key_bytes_max,
             config.limits.value_bytes_max,
             config.limits.pending_bytes_max,
-            config.limits.client_inflight_max,
+            CLIENT_REQUESTS_MAX,
             config.limits.reads_max,
             config.storage.history_ms,
             config.storage.history_bytes,
@@ -420,7 +427,7 @@ class Node:
             ),
             config.listen_address(address, "client"),
             self._client_port_key,
-            config.raft.transfer_timeout_ms / 1000,
+            TRANSFER_TIMEOUT_MS / 1000,
             self._log,
             AuditLog(
                 self._process.path.parent, address.name, config.logging.file_bytes_max, self._log

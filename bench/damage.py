@@ -25,6 +25,7 @@ from typing import NamedTuple
 from ..client import Clerk, KvorumError, op
 from ..client.status import poll_once
 from ..cluster.testing import Cluster
+from ..config import TESTING
 from ..messages.client import Status
 from ..storage.errors import LOG, STATE
 
@@ -187,6 +188,7 @@ def main() -> int:
     arguments = parser.parse_args()
     random, deadline = Random(arguments.seed), time.monotonic() + arguments.seconds
     outcomes: list[tuple[str, str, Outcome]] = []
+    os.environ[TESTING] = "1"
     with TemporaryDirectory() as directory:
         (config := Path(directory) / "config.yaml").write_text(CONFIG)
         with Cluster(3, config=config) as cluster, cluster.clerk(RECOVERY_S_MAX) as clerk:

@@ -18,6 +18,7 @@ from threading import Event
 from .. import Clerk, Cluster, KvorumError, RegionInfo
 from ..client import op
 from ..cluster.testing import reserve_ports
+from ..config import TESTING
 from .limits import anonymous_bytes
 from .machine import describe_machine
 from .systems.base import cpu_seconds, run_command, until
@@ -45,6 +46,7 @@ def main() -> int:
     if unknown := set(arguments.rows) - ROWS.keys():
         parser.error(f"unknown row {min(unknown)}")
     print(*describe_machine(), sep="\n")
+    os.environ[TESTING] = "1"
     with tempfile.TemporaryDirectory(prefix="bench-regions-") as directory:
         config = Path(directory) / "config.yaml"
         config.write_text(CONFIG)

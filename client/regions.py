@@ -64,7 +64,7 @@ class RegionInfo(NamedTuple):
         size: The bytes of its current keys and values.
         keys: The number of its keys.
         load: The operations per second that it serves.
-        is_hot: Whether its load has exceeded `region_load_max` for a while.
+        is_hot: Whether its load has been high enough for a split for a while.
         is_indivisible: Whether it exceeds `region_bytes_max` but cannot be split, because all its
             keys have the same shard key (the key prefix that keeps keys in one region).
         parents: The IDs of the regions that it replaces: one after a split, two after a merge.

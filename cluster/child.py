@@ -56,9 +56,9 @@ class RestartPolicy(NamedTuple):
     """When to kill a node that does not stop, and when to restart one that crashed."""
 
     stop_s: float  # between SIGTERM and SIGKILL
-    delay_s_min: float  # before the first restart; doubles after each crash
-    delay_s_max: float
-    healthy_s: float  # uptime after which the delay is reset
+    delay_s_min: float = 0.2  # before the first restart; doubles after each crash
+    delay_s_max: float = 10
+    healthy_s: float = 10  # uptime after which the delay is reset
 
 
 class Child:

@@ -154,13 +154,7 @@ class Supervisor:
         self._stops_requested += 1
 
     def _new_child(self, name: str) -> Child:
-        settings = self._config.supervisor
-        policy = RestartPolicy(
-            settings.stop_timeout_ms / 1000,
-            settings.restart_delay_ms_min / 1000,
-            settings.restart_delay_ms_max / 1000,
-            settings.restart_healthy_ms / 1000,
-        )
+        policy = RestartPolicy(self._config.supervisor.stop_timeout_ms / 1000)
         log = log_path(self._config.data_directory, name)
         return Child(name, self._node_command(name), log, policy)
 

@@ -20,7 +20,7 @@ if missing := [package for package in REQUIRED if find_spec(package) is None]:
 import zmq  # noqa: E402 - checked above
 from hypothesis import settings  # noqa: E402
 
-from kvorum.config import PREFIX, Config  # noqa: E402
+from kvorum.config import PREFIX, TESTING, Config  # noqa: E402
 from tests import RESERVATIONS, ROOT  # noqa: E402
 
 # The processes that tests start import `kvorum` and `tests` from this checkout.
@@ -30,6 +30,7 @@ os.environ["PYTHONPATH"] = f"{ROOT / 'build/editable'}{os.pathsep}{ROOT}"
 for variable in list(os.environ):
     if variable.startswith(PREFIX):
         del os.environ[variable]
+os.environ[TESTING] = "1"  # lets config files set the fields in `config.INTERNAL`
 
 # A shell ignores SIGINT in a job that it starts with `&`, and nohup ignores SIGHUP. The processes
 # that tests start would inherit that, whereas a handler is reset when they start.

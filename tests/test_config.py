@@ -11,8 +11,10 @@ from hypothesis import strategies as st
 from msgspec.structs import asdict
 
 from kvorum.config import (
+    INTERNAL,
     SECTION_BY_SETTING,
     SECTIONS,
+    TESTING,
     VARIABLES,
     Config,
     ConfigError,
@@ -48,7 +50,7 @@ ERRORS = {
     "raft: {tick_ms: }": f": raft.tick_ms is null: {TICK}",
     "raft: {tick_ms: 0}": f": raft.tick_ms is 0: {TICK}",
     "raft: {tick_ms: 1.5}": f": raft.tick_ms is 1.5: {TICK}",
-    "raft: {pre_vote: 1}": ": raft.pre_vote is 1: it must be true or false",
+    "raft: {lease_reads: 1}": ": raft.lease_reads is 1: it must be true or false",
     f"cluster: {'x' * 64}": f": cluster is '{'x' * 59}...: it must be 1 to 63 letters,",
     "cluster: a b": ": cluster is 'a b': it must be 1 to 63 letters, digits, - or _",
     'cluster: "a\\n"': ": cluster is 'a\\n': it must be 1 to 63 letters",
@@ -58,11 +60,11 @@ ERRORS = {
     "etcd: {node_ports: [1]}": ": etcd.node_ports is [1]: it must be a mapping from node names",
     "security: {public_key: abc}": ": security.public_key is 'abc': it must be the 64 hex digits",
     "raft: {heartbeat_ms: 150}": (
-        ": raft.election_timeout_ms_min is 150: it must be at least heartbeat_ms + tick_ms (160)"
+        ": raft.election_timeout_ms_min is 150: it must be at least heartbeat_ms + one tick (160)"
     ),
     "raft: {election_timeout_ms_max: 150}": (
         ": raft.election_timeout_ms_max is 150: it must be at least"
-        " election_timeout_ms_min + tick_ms (160)"
+        " election_timeout_ms_min + one tick (160)"
     ),
     "raft: {lease_reads: true, check_quorum: false}": "raft.check_quorum must be true as well",
     "nodes: []": ": nodes is []: it must be a list of 1 to 64 nodes",
@@ -109,7 +111,8 @@ def test_unreadable_file_is_rejected(tmp_path):
         load(tmp_path / "deep.yaml")
 
 
-def test_shipped_file_matches_the_defaults():
+def test_shipped_file_matches_the_defaults(monkeypatch):
+    monkeypatch.delenv(TESTING)
     assert load(ROOT / "config.yaml", data=Path("data")) == Config()
 
 
@@ -118,9 +121,34 @@ def test_shipped_file_documents_every_setting():
     settings = [line.strip() for line in lines if re.match(r" *\w", line)]
     expected: list[str] = []
     for key in Config.__struct_fields__:
-        expected += [key, *(SECTIONS[key].__struct_fields__ if key in SECTIONS else ())]
+        fields = SECTIONS[key].__struct_fields__ if key in SECTIONS else ()
+        public = [each for each in fields if each not in INTERNAL]
+        expected += [key, *public] if public or not fields else []
     assert [line.partition(":")[0] for line in settings] == expected
     assert [line for line in settings if "  # " not in line] == []
+
+
+@pytest.mark.parametrize(
+    "name", ["storage.flush_ms", "supervisor.stop_timeout_ms", "raft.transfer_timeout_ms"]
+)
+def test_operator_cannot_set_what_only_tunes_internals(tmp_path, monkeypatch, name):
+    monkeypatch.delenv(TESTING)
+    monkeypatch.chdir(tmp_path)
+    section, setting = name.split(".")
+    variable = f"KVORUM_{section}_{setting}".upper()
+    Path("config.yaml").write_text(f"{section}: {{{setting}: 500}}")
+
+    with pytest.raises(ConfigError, match=f"{name} is no longer a setting.*remove it"):
+        load(find_config())
+    with pytest.raises(ConfigError, match=f"{variable} is no longer a setting"):
+        load(None, environment={variable: "500"})
+
+
+@pytest.mark.parametrize("content", ["storage: {flush: 1}", "flush_m: 1", "supervisors: {}"])
+def test_errors_do_not_suggest_internals(content):
+    with pytest.raises(ConfigError) as raised:
+        _parse(content, Path())
+    assert not {*INTERNAL, "supervisor"} & set(re.findall(r"\w+", str(raised.value)))
 
 
 def test_setting_names_are_unique_across_sections():
@@ -304,7 +332,7 @@ def test_option_overrides_variable_overrides_file(tmp_path):
     [
         ("RAFT_TICK_MS=0", f"KVORUM_RAFT_TICK_MS is 0: {TICK}"),
         ("RAFT_TICK_MS=5ms", f"KVORUM_RAFT_TICK_MS is '5ms': {TICK}"),
-        ("RAFT_PRE_VOTE=1", "KVORUM_RAFT_PRE_VOTE is 1: it must be true or false"),
+        ("RAFT_LEASE_READS=1", "KVORUM_RAFT_LEASE_READS is 1: it must be true or false"),
         ("RAFT_HEARTBEAT_MS=150", "KVORUM_RAFT_HEARTBEAT_MS: raft.election_timeout_ms_min is 150"),
         ("ETCD_PORT=7101", "KVORUM_ETCD_PORT: the client port of node1 and the etcd port of"),
         ("NODES=[{name: a}]", "KVORUM_NODES: nodes[0] is missing id"),

@@ -14,7 +14,7 @@ from random import Random
 from tempfile import TemporaryDirectory
 
 from ..client import Unavailable
-from ..config import PREFIX
+from ..config import PREFIX, TESTING
 from ..platforms import raise_descriptor_limit
 from .audit import Audit
 from .clients import Client
@@ -35,11 +35,12 @@ def record_run(
 ) -> None:
     """Run in a new directory under `data`, and write the `history` and the nodes' `logs`.
 
-    This takes over the process: it removes the KVORUM_* variables, configures logging, and ends
+    This takes over the process: it changes the environment, configures logging, and ends
     the run early on a signal. `show` receives lines of progress.
     """
     for name in [name for name in os.environ if name.startswith(PREFIX)]:
         del os.environ[name]
+    os.environ[TESTING] = "1"
     with (
         TemporaryDirectory(prefix="kvorum-torture-", dir=data) as temporary,
         history.open("wb") as file,

@@ -37,7 +37,7 @@ The others step down so soon that a read would almost never reach a deposed lead
 
 POLL_S = 0.1
 DEADLINE_S = 120.0
-RESTART = RestartPolicy(stop_s=10, delay_s_min=0.2, delay_s_max=2, healthy_s=10)
+RESTART = RestartPolicy(stop_s=10, delay_s_max=2)
 
 CONFIG = {
     "cluster": "torture",

@@ -173,7 +173,7 @@ class ClusterReports:
         if report.size > self._settings.region_bytes_max:
             reason = f"its {report.size:,} bytes exceed regions.region_bytes_max"
         else:
-            reason = f"its {report.load:,} operations per second exceed regions.region_load_max"
+            reason = f"its {report.load:,} operations per second exceed the limit"
         return region, "start a split", reason
 
     def _describe_move(self, command: MovePeer, record: RegionRecord) -> tuple[str, str]:

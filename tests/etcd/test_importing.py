@@ -273,7 +273,7 @@ def test_nothing_is_written_if_the_cluster_cannot_take_the_data(source, tmp_path
         assert "would lock this command out" in capsys.readouterr().err
         new.operator.admin.grant_permission("app", "admin")
         for data, message in (
-            (snapshot_of(Item(bytes(16_385), b"", 1, 2, 2)), "limits.key_bytes_max"),
+            (snapshot_of(Item(bytes(16_385), b"", 1, 2, 2)), "is longer than 16,384 bytes"),
             (snapshot_of(Item(b"k", bytes(20_001), 1, 2, 2)), "limits.value_bytes_max"),
             (snapshot_of(*many), "storage.quota_bytes"),
             (source.snapshot.read_bytes(), "both have role app"),

@@ -6,7 +6,7 @@ from operator import attrgetter
 
 import pytest
 
-from kvorum.config import Config
+from kvorum.config import INTERNAL, SECTION_BY_SETTING, Config
 from tests import ROOT
 
 ROWS = [
@@ -21,7 +21,10 @@ ROWS = [
 def test_documented_limit_matches_the_code(documented, name):
     if link := re.fullmatch(r"\[(\w+)\]\(\.\./([\w/]+)\.py\)", name):
         constant, path = link.groups()
-        actual = getattr(import_module(f"kvorum.{path.replace('/', '.')}"), constant)
+        owner: object = import_module(f"kvorum.{path.replace('/', '.')}")
+        if constant in INTERNAL:
+            owner = getattr(Config(), SECTION_BY_SETTING[constant])
+        actual = getattr(owner, constant)
     else:
         actual = attrgetter(name.strip("`"))(Config())
 

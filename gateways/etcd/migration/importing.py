@@ -110,7 +110,8 @@ class Import:
             self._on_progress("checking the limits", done, snapshot.key_count)
         value_bytes, its_key = longest_value
         for node in nodes:
-            _check(node, "limits.key_bytes_max", f"key {show_key(longest_key)}", len(longest_key))
+            if len(longest_key) > (limit := node["key_bytes_max"]):
+                raise MigrationError(f"key {show_key(longest_key)} is longer than {limit:,} bytes")
             _check(node, "limits.value_bytes_max", f"the value of {show_key(its_key)}", value_bytes)
             _check(node, "quotas.bytes_per_space", "the data", live_bytes)
             _check(node, "storage.quota_bytes", "the data", stored_bytes)

@@ -79,7 +79,7 @@ DECISIONS = {
         {},
         {"changes": {1: {"load": 9_000, "split_key": b"secret/"}}},
         "start a split",
-        "its 9,000 operations per second exceed regions.region_load_max",
+        "its 9,000 operations per second exceed the limit",
     ),
     "abandoned": (
         {"record": RECORD._replace(state=RegionState.SPLITTING), "draining": [2]},
