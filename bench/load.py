@@ -121,9 +121,7 @@ def parse_arguments() -> argparse.Namespace:
     parser.add_argument("--idle-watches", type=int, default=0, help=help_text)
     parser.add_argument("--value-bytes", type=int, default=256)
     parser.add_argument("--keys", type=int, default=100_000, help="number of distinct keys")
-    parser.add_argument(
-        "--consistency", "--read-level", choices=CONSISTENCY_LEVELS, default=CONSISTENCY_LEVELS[0]
-    )
+    parser.add_argument("--consistency", choices=CONSISTENCY_LEVELS, default=CONSISTENCY_LEVELS[0])
     parser.add_argument("--timeout", type=float, default=30.0, help="seconds per operation")
     parser.add_argument("--endpoints", type=lambda text: text.split(","), metavar="HOST:PORT,...")
     help_text = "the cluster's public key; enables encryption"

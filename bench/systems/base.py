@@ -50,16 +50,14 @@ class Load(NamedTuple):
     idle_watches: int = 0
     is_python: bool = False  # the clients are the tasks of one Python process
 
-    def arguments(
-        self, endpoints: Iterable[str], consistency_flag: str = "--consistency"
-    ) -> Command:
+    def arguments(self, endpoints: Iterable[str]) -> Command:
         """Return this workload as command-line options for the Python or the Go load generator."""
         length = ["--total", self.total] if self.total else ["--seconds", self.seconds]
         options = [
             *("--json", "--op", self.op, *length),
             *("--clients", self.clients, "--conns", self.conns),
             *("--value-bytes", self.value_bytes, "--keys", self.keys),
-            *("--timeout", self.timeout_s, consistency_flag, self.consistency),
+            *("--timeout", self.timeout_s, "--consistency", self.consistency),
             *("--endpoints", ",".join(endpoints)),
         ]
         if self.idle_watches:

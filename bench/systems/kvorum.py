@@ -56,8 +56,7 @@ class Kvorum(System):
         """Start every node, and bootstrap the cluster if it is new."""
         is_restart = bool(self._processes)
         super().start_all()
-        # In checkouts that predate `kvorum bootstrap`, the nodes form a cluster automatically.
-        if is_restart or not (self._tree / "cluster/bootstrap.py").exists():
+        if is_restart:
             return
         config = load(self._config, data=self.directory).with_nodes(self.nodes)
         processes = self._processes.values()
@@ -86,9 +85,7 @@ class Kvorum(System):
         endpoints = (node.client for node in self.nodes)
         processes = max(1, min(load.clients // PROCESS_CLIENTS, load.conns, os.cpu_count() or 1))
         command = [sys.executable, "-m", "kvorum.bench.load", "--processes", str(processes)]
-        # Older checkouts know only --read-level, which newer ones accept as an alias.
-        flag = "--consistency" if self._tree == CHECKOUT else "--read-level"
-        return [*command, *load.arguments(endpoints, flag)]
+        return [*command, *load.arguments(endpoints)]
 
     def leader(self) -> str:
         """Wait until the nodes agree on a leader, and return its name."""

@@ -18,11 +18,3 @@ def test_another_checkout_uses_its_own_load_generator(tmp_path):
 
     tree.close()
     assert result["ops"] == 7
-
-
-def test_another_checkout_gets_the_consistency_flag_that_older_versions_accept(tmp_path):
-    tree = Kvorum(tree=tmp_path)
-    command = tree.load_command(Load("get", 1, 1, 16, 1, total=1, consistency="stale"))
-    tree.close()
-    assert command[command.index("--read-level") + 1] == "stale"
-    assert "--consistency" not in command

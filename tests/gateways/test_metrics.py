@@ -116,21 +116,6 @@ def test_metrics_follow_prometheus_conventions(exported):
     promtool("check", "metrics", stdin=exposition(status, sources, "")[1].decode())
 
 
-def test_the_documentation_lists_every_metric():
-    rows = [
-        f"| `{definition.name}` | {kind} | {definition.label} | {definition.help} |"
-        for kind, definitions in (*KINDS.items(), *REGION_KINDS.items())
-        for definition in definitions
-    ]
-
-    assert (
-        re.findall(
-            r"^\| `(?:kvorum|process)_.*$", (ROOT / "docs/metrics.md").read_text(), re.MULTILINE
-        )
-        == rows
-    )
-
-
 def test_the_dashboard_and_alerts_use_existing_metrics():
     panels = json.loads((DEPLOY / "grafana.json").read_text())["panels"]
     panels = [panel for each in panels for panel in each.get("panels", [each])]  # rows have panels

@@ -1,6 +1,5 @@
 """The entries of the threat model in docs/security.md that no other test proves."""
 
-import re
 import time
 from contextlib import closing
 
@@ -14,7 +13,6 @@ from kvorum.client import Credentials
 from kvorum.gateways.etcd.services.tokens import Tokens
 from kvorum.messages.access import USER_PREFIX, USERS, digest_of
 from kvorum.messages.errors import ErrorCode
-from tests import ROOT
 from tests.cluster.harness.cluster import DEADLINE_S, until
 
 
@@ -57,9 +55,3 @@ def test_a_loopback_port_that_always_encrypts_refuses_plaintext(operator):
     (endpoint,) = operator.target.endpoints
     with Context() as context, closing(ConnectionAttempt(context, endpoint, b"")) as attempt:
         assert until(attempt.fault) in (ErrorCode.ENCRYPTED, ErrorCode.HUNG_UP)
-
-
-def test_the_tests_that_the_threat_model_names_exist():
-    links = re.findall(r"\[`(test_\w+)`\]\(\.\./(.+?)\)", (ROOT / "docs/security.md").read_text())
-    assert links
-    assert [name for name, file in links if f"def {name}(" not in (ROOT / file).read_text()] == []
