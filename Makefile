@@ -109,4 +109,4 @@ compat: etcd-reference env $(TOOZ)/.installed
 	@$(BIN)/python -m tests.compat $(SUITE)
 
 clean:
-	rm -rf .venv .coverage .hypothesis .mypy_cache .pytest_cache .ruff_cache build
+	rm -rf .venv .coverage .hypothesis .mypy_cache .pytest_cache .ruff_cache build VERSION

@@ -11,6 +11,7 @@ load the client library.
 """
 
 from importlib import import_module
+from pathlib import Path
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
@@ -91,7 +92,10 @@ if TYPE_CHECKING:
     from .config import ConfigError
     from .platforms import UnsupportedPlatform
 
-__version__ = "0.1.0"
+try:  # hatch_build.py writes the file
+    __version__ = Path(__file__).with_name("VERSION").read_text("ascii")
+except OSError:
+    __version__ = "0.1.0"
 
 __all__ = [
     "Admin",

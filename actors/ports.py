@@ -15,6 +15,8 @@ from ..messages.client import (
     BootstrapRequest,
     ClientReply,
     ClientRequest,
+    Counters,
+    CountersRequest,
     ErrorResponse,
     Status,
     StatusRequest,
@@ -27,6 +29,7 @@ from ..messages.hello import MemberState
 from ..raftstore.bootstrap import Bootstrap
 from .host.audit import AuditLog
 from .host.members_file import read_members_file
+from .host.settings import VERSION_COUNTERS
 from .loop import send
 from .net.curve import port_keys
 from .net.keys import CurveKeys
@@ -119,6 +122,8 @@ class StandbyPort:
     def _reply(self, request: ClientRequest) -> ClientReply:
         if isinstance(request, StatusRequest):
             return self._status(request.request_id)
+        if isinstance(request, CountersRequest) and not request.request_id:
+            return Counters(0, VERSION_COUNTERS)  # a client wants only the version
         if isinstance(request, BootstrapRequest):
             secret = operator_secret(self._key.secret).hex().encode()
             offered = request.secret.encode().split(b",", 1)  # two during a key rotation

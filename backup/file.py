@@ -18,6 +18,7 @@ from zlib import crc32
 import msgpack
 import zstandard
 
+from .. import __version__
 from ..client import Item
 from ..messages.client import VALUE_BYTES_LIMIT
 from ..messages.codec import INTEGER_MAX
@@ -194,7 +195,11 @@ class BackupReader:
         if not signature.startswith(MAGIC):
             raise BackupError(f"{self._name} is not a backup")
         if signature != MAGIC + VERSION:
-            raise BackupError(f"{self._name} has an unsupported format version: upgrade Kvorum")
+            found = signature.removeprefix(MAGIC).decode(errors="replace").strip()
+            raise BackupError(
+                f"{self._name} has the unsupported format version {found}, but Kvorum {__version__}"
+                f" reads version {VERSION.decode().strip()}: upgrade Kvorum"
+            )
         frame = self._read_frame()
         if frame.kind != HEADER:
             raise self._corrupt("the header is missing")

@@ -68,6 +68,7 @@ from .errors import (
     NotApplied,
     OutcomeUnknown,
     RegionBusy,
+    WrongVersion,
 )
 from .link import Linked
 from .regions import RegionInfo, descendants, describe_region, pending_successor, recovery_refusal
@@ -140,6 +141,9 @@ class Admin(Linked):
 
         Returns:
             A dict from address to status, with None for a node that did not respond.
+
+        Raises:
+            WrongVersion: A node has an incompatible version.
         """
         router = self._transport.router
         if endpoints is None:
@@ -150,8 +154,12 @@ class Admin(Linked):
         }
         statuses: dict[str, Status | None] = dict.fromkeys(calls)
         for endpoint, call in calls.items():
-            with suppress(NotApplied):
+            try:
                 statuses[endpoint] = self._transport.wait(call)
+            except WrongVersion:
+                raise
+            except NotApplied:
+                continue
         if self._transport.is_closed:
             raise ClerkClosed("the client is closed")
         return statuses

@@ -69,6 +69,7 @@ from .errors import (
     NotApplied,
     OutcomeUnknown,
     RegionBusy,
+    WrongVersion,
 )
 from .regions import RegionInfo, descendants, describe_region, pending_successor, recovery_refusal
 from .status import draining_nodes, leadership
@@ -140,6 +141,9 @@ class AsyncAdmin(AsyncLinked):
 
         Returns:
             A dict from address to status, with None for a node that did not respond.
+
+        Raises:
+            WrongVersion: A node has an incompatible version.
         """
         router = self._transport.router
         if endpoints is None:
@@ -150,8 +154,12 @@ class AsyncAdmin(AsyncLinked):
         }
         statuses: dict[str, Status | None] = dict.fromkeys(calls)
         for endpoint, call in calls.items():
-            with suppress(NotApplied):
+            try:
                 statuses[endpoint] = await self._transport.wait(call)
+            except WrongVersion:
+                raise
+            except NotApplied:
+                continue
         if self._transport.is_closed:
             raise ClerkClosed("the client is closed")
         return statuses

@@ -54,7 +54,7 @@ def bootstrap_cluster(
             has_begun |= reasons == [AWAITING_BOOTSTRAP] * len(config.nodes)
             if has_begun:
                 _permit(poller, statuses)
-            on_wait(obstacle := _obstacle(config, statuses))
+            on_wait(obstacle := _obstacle(config, statuses, poller))
             if time.monotonic() >= deadline:
                 raise OperationError(f"the bootstrap did not finish in {timeout_s:g} s: {obstacle}")
 
@@ -118,7 +118,9 @@ def _serving_leader(poller: StatusPoller, statuses: Mapping[str, Status]) -> str
     return leader if leader and is_known and poller.has_majority(leader) else None
 
 
-def _obstacle(config: Config, statuses: Mapping[str, Status]) -> str:
+def _obstacle(config: Config, statuses: Mapping[str, Status], poller: StatusPoller) -> str:
+    if incompatible := poller.incompatibilities():
+        return "; ".join(incompatible.values())
     if silent := [node for node in config.nodes if node.name not in statuses]:
         nodes = join_names(f"{node.name} at {node.client}" for node in silent)
         return f"no response from {nodes}; every node must be running, with the same {KEY_FILE}"

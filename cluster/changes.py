@@ -151,7 +151,7 @@ class MemberChanges:
         self._obstacle = ""  # why the joining node cannot catch up
         self._snapshot = poller.poll_all()
         if not self._snapshot.listed:
-            raise ConfigError("no node is responding: see `kvorum status`")
+            raise ConfigError(poller.silence)
 
     def add(self, name: str, *, learner: bool = False) -> ChangeResult:
         """Add a node as a learner and, unless `learner` is set, promote it once it has caught up.

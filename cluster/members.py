@@ -2,7 +2,7 @@
 
 import shutil
 import time
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import suppress
 from typing import NamedTuple, Self
 
@@ -155,6 +155,11 @@ class MembersPoller:
             {node_id: response.status for node_id, response in responses.items() if response},
         )
 
+    @property
+    def silence(self) -> str:
+        """The error message for when no node has reported the member list."""
+        return explain_silence(self._poller.incompatibilities().values())
+
     def poll_for(self, duration_s: float) -> Iterator[MembersSnapshot]:
         """Yield the current membership and node statuses repeatedly for `duration_s` seconds."""
         deadline = time.monotonic() + duration_s
@@ -269,3 +274,10 @@ class MembersPoller:
         response, name = self._poller.report(node.name), self._cluster.config.cluster
         is_ours = response is not None and is_from(response.status, name, self._cluster_id, node)
         return response if is_ours else None
+
+
+def explain_silence(incompatibilities: Iterable[str]) -> str:
+    """Return why no node has reported its status: their versions, if those are the cause."""
+    return (
+        "; ".join(filter(None, incompatibilities)) or "no node is responding: see `kvorum status`"
+    )

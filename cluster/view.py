@@ -20,7 +20,7 @@ from ..messages.client import ListedMember
 from .child import SERVING_STATES, ChildState
 from .control import Report
 from .handle import ClusterHandle, OperationError
-from .members import MembersSnapshot
+from .members import MembersSnapshot, explain_silence
 from .regions import RegionMap
 
 STATUS_TIMEOUT_S = 1.0
@@ -37,6 +37,7 @@ class NodeView(NamedTuple):
     pid: int | None
     response: NodeReport | None  # None if the node did not respond
     startup_error: str = ""
+    incompatibility: str = ""  # names both versions if they keep its response from being read
 
 
 class ClusterView(NamedTuple):
@@ -63,6 +64,11 @@ class ClusterView(NamedTuple):
         """Whether the leader reports an unfinished import."""
         statuses = (node.response.status for node in self.nodes if node.response)
         return any(each.importing for each in statuses if each.name == self.leadership.leader)
+
+    @property
+    def silence(self) -> str:
+        """The error message for when no node has reported the member list."""
+        return explain_silence(node.incompatibility for node in self.nodes)
 
     def membership(self, node: NodeView) -> str:
         """Return a node's membership: "voter", "learner", "joining", "removed" or `NON_MEMBER`.
@@ -141,9 +147,13 @@ class StatusReader:
             OperationError: None of the endpoints responded.
         """
         by_name = {endpoint: endpoint for endpoint in endpoints}
-        responses = poll_once(by_name, STATUS_TIMEOUT_S, encryption)
+        incompatible: dict[str, str] = {}
+        responses = poll_once(
+            by_name, STATUS_TIMEOUT_S, encryption, on_incompatible=incompatible.update
+        )
         if not responses:
-            raise OperationError(f"no node responded at {', '.join(by_name)}")
+            silence = f"no node responded at {', '.join(by_name)}"
+            raise OperationError("; ".join(incompatible.values()) or silence)
         nodes: dict[int, NodeAddress] = {}
         for endpoint, response in responses.items():
             status = response.status
@@ -155,12 +165,20 @@ class StatusReader:
         """Query every node once, and return the cluster's status."""
         reports = self._reports()
         endpoints = _endpoints(self._nodes, reports)
-        responses = poll_once(endpoints, STATUS_TIMEOUT_S, self._encryption)
+        incompatible: dict[str, str] = {}
+        responses = poll_once(
+            endpoints, STATUS_TIMEOUT_S, self._encryption, on_incompatible=incompatible.update
+        )
         self._discover_members(responses)
         if (all_endpoints := _endpoints(self._nodes, reports)) != endpoints:
             # Query all of them again, so that the responses are from the same moment.
-            responses = poll_once(all_endpoints, STATUS_TIMEOUT_S, self._encryption)
-        return self._view(reports, responses)
+            responses = poll_once(
+                all_endpoints,
+                STATUS_TIMEOUT_S,
+                self._encryption,
+                on_incompatible=incompatible.update,
+            )
+        return self._view(reports, responses, incompatible)
 
     def watch(self, interval_s: float, *, with_counters: bool) -> Iterator[ClusterView]:
         """Yield the cluster's status every `interval_s` seconds, forever."""
@@ -174,7 +192,7 @@ class StatusReader:
                     self._discover_members(poller.reports())
                     poller.set_endpoints(_endpoints(self._nodes, {}))
                     poller.turn(wait_s=remaining_s)
-                yield self._view(self._reports(), poller.reports())
+                yield self._view(self._reports(), poller.reports(), poller.incompatibilities())
         finally:
             poller.close()
 
@@ -182,7 +200,7 @@ class StatusReader:
         return self._local.reports() if self._local else {}
 
     def _discover_members(self, responses: Mapping[str, NodeReport]) -> None:
-        if listed := self._view({}, responses).listed:
+        if listed := self._view({}, responses, {}).listed:
             members = [member for member in listed if member.kind != "removed"]
             addresses = tuple(filter(None, map(member_address, members)))
             nodes = KnownMembers("", addresses).nodes(self._configured)
@@ -195,7 +213,9 @@ class StatusReader:
             )
             self._nodes = nodes if self._local else tuple(sorted(nodes, key=lambda n: n.node_id))
 
-    def _view(self, reports: Report, responses: Mapping[str, NodeReport]) -> ClusterView:
+    def _view(
+        self, reports: Report, responses: Mapping[str, NodeReport], incompatible: Mapping[str, str]
+    ) -> ClusterView:
         nodes = []
         for address in self._nodes:
             response, report = responses.get(address.name), reports.get(address.name)
@@ -207,7 +227,8 @@ class StatusReader:
             pid = response.status.pid if response else report["pid"] if report else None
             state = ChildState(report["state"]) if report else None
             error = report["reason"] if report and state is ChildState.REFUSED else ""
-            nodes.append(NodeView(named if response else address, state, pid, response, error))
+            shown, versions = named if response else address, incompatible.get(address.name, "")
+            nodes.append(NodeView(shown, state, pid, response, error, versions))
         statuses = [node.response.status for node in nodes if node.response]
         configured = self._configured if self._local else None
         return ClusterView(self._name, leadership(statuses), tuple(nodes), configured)

@@ -1,5 +1,6 @@
 # An image with the kvorum and clerk commands: docker build -f deploy/Dockerfile -t kvorum .
-FROM python:3.11-slim AS build
+# Unlike the slim image, the full one has git, from which the version is derived.
+FROM python:3.11 AS build
 COPY . /src
 # pyproject.toml bounds the versions of the dependencies.
 # hadolint ignore=DL3013

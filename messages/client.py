@@ -12,8 +12,11 @@ from msgspec import Meta
 from .history import Row
 from .peer import SYSTEM_REGION
 
-VERSION = 1
+VERSION = 2
 """The protocol version. A server refuses a Hello with any other."""
+
+VERSION_PREFIX = "version_"
+"""Counters are integers, so a node reports Kvorum's version in a name, such as `version_1.2.3`."""
 
 KEY_BYTES_LIMIT = 16 * 1024
 """The highest allowed `key_bytes_max`."""
@@ -368,7 +371,10 @@ class MemberList(NamedTuple):
 
 
 class CountersRequest(NamedTuple):
-    """Ask a node for its current metrics. The response is `Counters`."""
+    """Ask a node for its current metrics. The response is `Counters`.
+
+    Neither message may ever change, because they tell a client the version of an incompatible node.
+    """
 
     request_id: Natural
 

@@ -16,6 +16,7 @@ jobs:
       - uses: actions/checkout@v5
         with:
           persist-credentials: false
+          fetch-depth: 0  # the version counts the commits
       - name: Build the source distribution and the wheel
         run: pipx run build
       - uses: actions/upload-artifact@v4

@@ -29,7 +29,15 @@ from ...kv.clerk.session import Observer
 from ...kv.clerk.writer import CALLS_MAX
 from ...kv.commands.command import Command
 from ...kv.commands.validate import SizeLimits
-from ...messages.client import BootstrapRequest, ClientRequest, Forward, Login
+from ...messages.client import (
+    BootstrapRequest,
+    ClientRequest,
+    Counters,
+    ErrorResponse,
+    Forward,
+    Login,
+    Welcome,
+)
 from ...messages.client_codec import REPLY_BYTES_MAX, decode_reply, encode
 from ...messages.codec import CodecError
 from ...messages.errors import ErrorCode
@@ -47,6 +55,7 @@ from ..net.sockets import (
     send_frame,
     tcp_dealer,
 )
+from .versions import OWN_VERSION, VERSION_REQUEST, is_misunderstanding, version_of
 
 logger = logging.getLogger("kvorum")
 
@@ -100,7 +109,6 @@ _LISTS_ADDRESSES = {
     ErrorCode.UNAUTHENTICATED,
     ErrorCode.INVALID_CREDENTIALS,
     ErrorCode.INVALID_KEY,
-    ErrorCode.BAD_VERSION,
 }
 _NO_DIRECTORY = "it has no address, and its directory is gone or belongs to another user"
 _OUTDATED_KEY = (
@@ -168,6 +176,8 @@ class Connection:
         self.created_at = now
         self.received_at = -NEVER
         self.is_up = False
+        self.version: str | None = None  # the server's; None until it is requested, then ""
+        self.refusal: ErrorResponse | None = None  # held back until the version arrives
         # Outgoing frames wait here for the first connect. None once connected, or after CONNECT_S.
         self.buffered: list[_Frame] | None = []
 
@@ -341,6 +351,11 @@ class Connections:
             outcome = outcome._replace(code=code)
             if outcome.region:
                 diagnosis += f", for region {outcome.region} (see `kvorum region list`)"
+        elif outcome.code in (ErrorCode.BAD_VERSION, ErrorCode.UNSUPPORTED):
+            endpoints = [request.endpoint] if isinstance(request, NodeRequest) else self._tried()
+            diagnosis = "; ".join(filter(None, map(self.incompatibility, endpoints))) or (
+                f"this is {OWN_VERSION}, and `kvorum doctor` shows the nodes' versions"
+            )
         elif isinstance(request, NodeRequest):
             diagnosis = f"tried {request.endpoint}"
         elif outcome.code is ErrorCode.CROSS_SHARD:
@@ -352,6 +367,14 @@ class Connections:
                 diagnosis += _OUTDATED_KEY
         command = None if isinstance(request, NodeRequest) else request.command
         return make_error(outcome, command, self.router.limits, diagnosis)
+
+    def incompatibility(self, endpoint: str) -> str:
+        """Name both versions if they differ and have caused a misunderstanding, or return ""."""
+        connection = self._by_endpoint.get(endpoint)
+        if connection is None or connection.version == OWN_VERSION:
+            return ""
+        version = connection.version or (connection.refusal and "an unknown version")
+        return f"{endpoint} runs {version}, but this is {OWN_VERSION}" if version else ""
 
     def disconnect(self, endpoint: str) -> None:
         """Close the connection to a server, if there is one. The next message opens a new one."""
@@ -439,6 +462,8 @@ class Connections:
             elif not (connection and connection.is_up):
                 code = faults.get(endpoint, ErrorCode.UNREACHABLE)
                 state = _STATES.get(code, "handshake failed")
+            elif incompatibility := self.incompatibility(endpoint):
+                code, state = ErrorCode.BAD_VERSION, incompatibility.removeprefix(f"{endpoint} ")
             elif needs_leader and endpoint in self.router.lineage.outdated:
                 code, state = ErrorCode.UNAVAILABLE, "skipped: it runs on an outdated copy"
             elif needs_leader and now - connection.received_at < RECENT_S:
@@ -463,6 +488,8 @@ class Connections:
         was_up, connection.is_up = connection.is_up, is_up
         if is_up is not was_up:
             self._check_keys_at = now
+        if was_up and not is_up:  # the server may come back with another version
+            connection.version = connection.refusal = None
         if connection is self._spares.get(connection.endpoint):
             return
         if is_up:
@@ -494,13 +521,35 @@ class Connections:
     def _receive_one(self, connection: Connection, now: float) -> None:
         try:
             frame = receive_frame(connection.socket, NO_BLOCK)
-            self.router.on_reply(connection.endpoint, decode_reply(frame), now)
+            reply = decode_reply(frame)
+            if type(reply) is ErrorResponse and is_misunderstanding(reply):
+                if reply.code == ErrorCode.BAD_VERSION:
+                    connection.refusal = reply
+                self._on_misunderstanding(connection, now)
+            elif type(reply) is Counters and not reply.request_id:
+                connection.version = version_of(reply)
+                self._on_misunderstanding(connection, now)
+            elif connection.refusal is None or type(reply) is Welcome:  # else it may be misread
+                connection.refusal = None
+                self.router.on_reply(connection.endpoint, reply, now)
         except zmq.Again:
             pass
         except CodecError:
             self.bad_replies += 1
+            self._on_misunderstanding(connection, now)
         else:
             connection.received_at = now
+
+    def _on_misunderstanding(self, connection: Connection, now: float) -> None:
+        """Fail the affected calls once the server's version is known, so that errors name it."""
+        if connection.version is None:
+            connection.version = ""
+            self._send(connection.endpoint, VERSION_REQUEST)
+        if connection.version and (refusal := connection.refusal):
+            connection.refusal = None
+            self.router.on_reply(connection.endpoint, refusal, now)
+        if connection.version not in ("", OWN_VERSION):
+            self.router.forget_node(connection.endpoint, ErrorCode.BAD_VERSION)
 
     def _send(self, endpoint: str, frame: _Frame) -> None:
         try:
@@ -568,6 +617,7 @@ _STATES = {
 
 _MOST_SPECIFIC_FIRST = [
     ErrorCode.UNAVAILABLE,
+    ErrorCode.BAD_VERSION,
     ErrorCode.NOT_RESPONDING,
     ErrorCode.ENCRYPTED,
     ErrorCode.NOT_ENCRYPTED,

@@ -128,6 +128,14 @@ class StatusPoller:
         """Return a dict from node name to latest status, for nodes that responded recently."""
         return {name: report for name in self._nodes if (report := self.report(name))}
 
+    def incompatibilities(self) -> dict[str, str]:
+        """Return a dict from node name to both versions, for nodes whose status is unreadable."""
+        return {
+            name: text
+            for name, node in self._nodes.items()
+            if not self.report(name) and (text := self._connections.incompatibility(node.endpoint))
+        }
+
     def has_majority(self, name: str) -> bool:
         """Return whether a node has served a linearizable read, which proves it has a quorum.
 
@@ -235,10 +243,12 @@ def poll_once(
     encryption: Encryption = WITHOUT_KEY,
     *,
     with_counters: bool = False,
+    on_incompatible: Callable[[dict[str, str]], object] = bool,
 ) -> dict[str, NodeReport]:
     """Request each node's status once, and return a dict from node name to response.
 
-    Nodes that do not respond within the timeout are omitted.
+    Nodes that do not respond within the timeout are omitted. So are those with an incompatible
+    version, which are passed to `on_incompatible`; see `StatusPoller.incompatibilities`.
     """
     interval_s = timeout_s / 4
     poller = StatusPoller(endpoints, interval_s, encryption, with_counters=with_counters)
@@ -246,6 +256,7 @@ def poll_once(
     try:
         while len(poller.reports()) < len(endpoints) and time.monotonic() < deadline:
             poller.turn(wait_s=interval_s)
+        on_incompatible(poller.incompatibilities())
         return poller.reports()
     finally:
         poller.close()

@@ -2,10 +2,9 @@
 
 from ... import __version__
 from ...config import Config, NodeAddress, is_loopback, raft_config
-from ...messages.client import CounterList
+from ...messages.client import VERSION, VERSION_PREFIX, CounterList
 
-VERSION_PREFIX = "version_"
-"""Counters are integers, so the version is reported in a name, such as `version_1.2.3`."""
+VERSION_COUNTERS = (VERSION_PREFIX + __version__, 1), ("protocol", VERSION)
 
 
 def reported_settings(config: Config, node: NodeAddress) -> CounterList:
@@ -17,7 +16,7 @@ def reported_settings(config: Config, node: NodeAddress) -> CounterList:
     is_on_network = not all(map(is_loopback, hosts))
     has_etcd = config.etcd_port(node) is not None
     return (
-        (VERSION_PREFIX + __version__, 1),
+        *VERSION_COUNTERS,
         ("election_timeout_ms", raft_config(config).election_ticks_min * config.raft.tick_ms),
         ("disk_reserve_bytes", config.storage.disk_reserve_bytes),
         ("key_bytes_max", config.limits.key_bytes_max),

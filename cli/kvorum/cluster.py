@@ -149,7 +149,7 @@ def status(selector: Selector, connection: ConnectionOptions, *, watch: bool) ->
         view = view._replace(regions=regions.read_steady(view.snapshot))
     if wants_json():
         print_json(screen.status_object(view))
-    elif any(node.state or node.response for node in view.nodes):
+    elif any(node.state or node.response or node.incompatibility for node in view.nodes):
         screen.console().print(screen.overview(view), *screen.lags(view), sep="\n", highlight=False)
     else:
         endpoints = ", ".join(node.address.client for node in view.nodes)

@@ -48,7 +48,7 @@ def list_members(selector: Selector, connection: ConnectionOptions) -> None:
     """List the members, with their roles and lag."""
     view = status_reader(selector, connection).read()
     if not view.listed:
-        raise OperationError("no node is responding: see `kvorum status`")
+        raise OperationError(view.silence)
     rows = _rows(view)
     table = format_table(
         ("NAME", "ID", "ROLE", "CLIENT", "LAG", ""),

@@ -72,9 +72,10 @@ class Regions(NamedTuple):
 
     def read(self) -> RegionMap:
         """Return the current regions, or raise `OperationError` if they cannot be read."""
-        members = self.status.read().snapshot
+        view = self.status.read()
+        members = view.snapshot
         if not members.listed:
-            raise OperationError("no node is responding: see `kvorum status`")
+            raise OperationError(view.silence)
         regions = self.reader.read_steady(with_all_statuses(self.clerk, members))
         if regions.error:
             raise OperationError(regions.error)

@@ -159,6 +159,7 @@ def overview(view: ClusterView) -> RenderableType:
         for node in view.nodes
         if node.startup_error
     ]
+    failures += [node.incompatibility for node in view.nodes if node.incompatibility]
     slow = [
         f"{node.address.name} has slowed down: {node.response.status.slowness}"
         for node in view.nodes
@@ -259,6 +260,8 @@ def _role(node: NodeView, membership: str) -> Text:
         if membership not in {"", "voter"} and role in {"follower", "pre-candidate"}:
             return Text(membership, "yellow")
         return Text(role, ROLE_STYLES.get(role, "default"))
+    if node.incompatibility:
+        return Text("incompatible", "yellow")
     if node.state is ChildState.RUNNING:
         return Text("no response", "yellow")
     return Text(node.state.value if node.state else "unreachable", STATE_STYLES[node.state])
@@ -284,7 +287,7 @@ def _event_style(event: str) -> str:
 def _node_object(node: NodeView, membership: str) -> dict[str, object]:
     address = node.address
     status = status_fields(node.response.status if node.response else None) | {"pid": node.pid}
-    status["reason"] = status["reason"] or node.startup_error or None
+    status["reason"] = status["reason"] or node.startup_error or node.incompatibility or None
     if node.response and node.response.status.slowness:
         status["slowness"] = node.response.status.slowness
     identity = {"name": address.name, "id": address.node_id, "member": membership or None}

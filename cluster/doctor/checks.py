@@ -17,11 +17,11 @@ from typing import NamedTuple
 
 from ... import __version__
 from ...actors.host.resources import DESCRIPTORS_RESERVED
-from ...actors.host.settings import VERSION_PREFIX
 from ...actors.net.keys import FILE as KEY_FILE
 from ...actors.net.keys import read_key
 from ...client import Status
 from ...config import Config, ConfigError, is_loopback, raft_config, split_endpoint
+from ...messages.client import VERSION_PREFIX
 from .survey import NodeFacts, Survey
 
 GIB = 2**30
@@ -80,6 +80,9 @@ def _node(survey: Survey, node: NodeFacts) -> Finding:
     finding = partial(Finding, "node", node.name)
     if node.report:
         return _running_node(survey, node, node.report.status)
+    if node.incompatibility:
+        fix = "Use the same version of Kvorum for this command and the node."
+        return finding(FAILED, node.incompatibility, fix)
     if node.is_foreign:
         return finding(
             FAILED,

@@ -36,6 +36,7 @@ class NodeFacts:
     has_data: bool = False  # on this host
     is_member: bool = False
     is_foreign: bool = False  # another cluster or node responded at its address
+    incompatibility: str = ""  # names both versions if they keep its report from being read
     report: NodeReport | None = None
     counters: Mapping[str, int] = field(default_factory=dict)  # reported, or else found locally
     busy_ports: list[int] = field(default_factory=list)  # in use although the node is not running
@@ -111,8 +112,14 @@ def _can_connect(node: NodeFacts, encryption: Encryption) -> bool:
 
 def _poll(nodes: list[NodeFacts], encryption: Encryption) -> None:
     endpoints = {node.endpoint: node.endpoint for node in nodes if _can_connect(node, encryption)}
-    reports = poll_once(endpoints, POLL_S, encryption, with_counters=True) if endpoints else {}
+    if not endpoints:
+        return
+    incompatible: dict[str, str] = {}
+    reports = poll_once(
+        endpoints, POLL_S, encryption, with_counters=True, on_incompatible=incompatible.update
+    )
     for node in nodes:
+        node.incompatibility = incompatible.get(node.endpoint, "")
         if report := reports.get(node.endpoint):
             node.report, node.counters = report, report.counters
             node.name, node.id = report.status.name, report.status.node

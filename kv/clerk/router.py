@@ -271,9 +271,9 @@ class Router:
         """Submit a request for one specific node."""
         self._node_calls.submit(token, request, deadline)
 
-    def forget_node(self, endpoint: str) -> None:
-        """Fail with CLOSED all pending admin requests, such as status requests, to `endpoint`."""
-        self._completed += self._node_calls.fail(ErrorCode.CLOSED, endpoint)
+    def forget_node(self, endpoint: str, code: ErrorCode = ErrorCode.CLOSED) -> None:
+        """Fail all pending admin requests, such as status requests, to `endpoint`."""
+        self._completed += self._node_calls.fail(code, endpoint)
 
     def on_reply(self, endpoint: str, reply: ClientReply, now: float) -> None:
         """Handle a message from a server."""

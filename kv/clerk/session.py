@@ -472,6 +472,8 @@ class RegionSession:
                 code = ErrorCode(reply.code)
                 if code is ErrorCode.INVALID_CREDENTIALS:
                     code = self._shared.authenticator.refusal
+                else:
+                    self._handshake.repeat()  # or later calls would skip the check of the version
                 self._completed += self.fail_all(code)
             return True
         if self._handshake.is_logging_in and reply.code == ErrorCode.OVERLOADED:

@@ -17,6 +17,7 @@ from kvorum import Clerk, TooLarge, op
 from kvorum.actors.net.keys import peer_port_keys
 from kvorum.messages.client import (
     LINEARIZABLE,
+    VERSION,
     ClientRequest,
     ErrorResponse,
     Hello,
@@ -151,7 +152,7 @@ def test_malformed_requests_are_refused(cluster):
             clerk.send_bytes(b"two", b"frames")
             clerk.send_bytes(b"", encode(StatusRequest(1)))
             replies = []
-            clerk.send(Hello(4711, 1))
+            clerk.send(Hello(4711, VERSION))
             while not (isinstance(reply := clerk.receive(), Welcome) and reply.request_id == 4711):
                 assert reply is not None
                 replies.append(reply)

@@ -3,10 +3,12 @@
 import shutil
 import subprocess
 import sys
+import tarfile
 from pathlib import Path
 from zipfile import ZipFile
 
 import pytest
+from packaging.version import Version
 
 from tests import ROOT
 from tests.rules.test_layers import SHIPPED, files
@@ -15,14 +17,36 @@ from tests.rules.test_layers import SHIPPED, files
 @pytest.fixture
 def checkout(tmp_path: Path) -> Path:
     """Copy the checkout to a directory with another name, without any link."""
-    ignored = shutil.ignore_patterns(".*", "__pycache__", "build", "data", "dist", "docs")
+    ignored = shutil.ignore_patterns(
+        ".*", "__pycache__", "build", "data", "dist", "docs", "VERSION"
+    )
     return Path(shutil.copytree(ROOT, tmp_path / "some-clone", ignore=ignored))
 
 
-def build_wheel(checkout: Path, hook: str = "build_wheel") -> set[str]:
+def build(checkout: Path, hook: str = "build_wheel") -> Path:
     program = f"import hatchling.build as backend; print(backend.{hook}('dist'))"
     name = subprocess.check_output([sys.executable, "-P", "-c", program], cwd=checkout, text=True)
-    with ZipFile(checkout / "dist" / name.strip()) as wheel:
+    return checkout / "dist" / name.strip()
+
+
+def built_version(checkout: Path) -> Version:
+    """Return the version of the checkout's wheel, after checking that its code reports the same."""
+    file, site = build(checkout), checkout / "dist/site"
+    with ZipFile(file) as wheel:
+        wheel.extractall(site)
+    program = "import kvorum; print(kvorum.__version__)"
+    reported = subprocess.check_output([sys.executable, "-c", program], cwd=site, text=True)
+    assert reported.strip() == file.name.split("-")[1]
+    return Version(reported)
+
+
+def git(directory: Path, *arguments: str) -> None:
+    identity = ["-c", "user.name=Test", "-c", "user.email=test@example.com"]
+    subprocess.run(["git", *identity, *arguments], cwd=directory, check=True, capture_output=True)
+
+
+def build_wheel(checkout: Path, hook: str = "build_wheel") -> set[str]:
+    with ZipFile(build(checkout, hook)) as wheel:
         return {path for path in wheel.namelist() if ".dist-info/" not in path}
 
 
@@ -50,3 +74,33 @@ def test_earlier_builds_do_not_end_up_in_the_wheel(checkout):
 
     assert (checkout / "build/editable/kvorum/launcher.py").exists()
     assert build_wheel(checkout) == first
+
+
+@pytest.mark.skipif(not shutil.which("git"), reason="git is not installed")
+def test_versions_increase_with_commits_and_survive_an_sdist(checkout, tmp_path):
+    git(checkout, "init")
+    git(checkout, "add", ".")
+    git(checkout, "commit", "--message=first")
+    first = built_version(checkout)
+    git(checkout, "commit", "--allow-empty", "--message=second")
+    second = built_version(checkout)
+    assert Version("0.1.0") < Version(first.public) < Version(second.public)
+
+    with tarfile.open(build(checkout, "build_sdist")) as sdist:
+        sdist.extraction_filter = lambda member, _: member
+        sdist.extractall(checkout / "dist/unpacked")
+    assert built_version(next(checkout.glob("dist/unpacked/*"))) == second
+
+    git(tmp_path, "clone", "--depth=1", checkout.as_uri(), "shallow")
+    assert built_version(tmp_path / "shallow").local == second.local
+
+    git(checkout, "tag", f"v{second.public}")
+    assert built_version(checkout) == Version(second.public)
+
+
+def test_different_sources_without_history_get_different_versions(checkout):
+    first = built_version(checkout)
+    with (checkout / "config.py").open("a") as file:
+        file.write("# changed\n")
+
+    assert built_version(checkout) != first

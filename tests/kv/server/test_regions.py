@@ -22,6 +22,7 @@ from kvorum.kv.state.regions import initial_state
 from kvorum.messages.client import (
     LINEARIZABLE,
     STALE,
+    VERSION,
     CloseWatch,
     ErrorResponse,
     Hello,
@@ -145,7 +146,7 @@ def test_a_write_changes_only_its_own_region(server):
     ],
 )
 def test_requests_for_a_region_that_is_not_hosted_are_refused(server, region, code, hint):
-    for request in (put(5, 2), get(3, b"k", consistency=STALE), Hello(4, 1), CloseWatch(6)):
+    for request in (put(5, 2), get(3, b"k", consistency=STALE), Hello(4, VERSION), CloseWatch(6)):
         server.on_frame(b"clerk", encode(request._replace(region=region)))
 
     assert [reply for _, reply in server.turn(0).replies] == [
