@@ -166,7 +166,7 @@ def test_malformed_requests_are_refused(cluster):
 
 def test_an_unsupported_protocol_version_is_refused(cluster):
     with RawClerk(cluster.nodes[1].endpoint) as clerk:
-        reply = clerk.hello(version=2)
+        reply = clerk.hello(VERSION + 1)
         assert isinstance(reply, ErrorResponse)
         assert reply.code == ErrorCode.BAD_VERSION
 
