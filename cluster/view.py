@@ -131,6 +131,7 @@ class StatusReader:
         self._nodes = nodes
         self._encryption = encryption
         self._local = local
+        self._incompatible: dict[str, str] = {}
         self._cluster_id = local.cluster_id if local else ""
 
     @classmethod
@@ -148,9 +149,7 @@ class StatusReader:
         """
         by_name = {endpoint: endpoint for endpoint in endpoints}
         incompatible: dict[str, str] = {}
-        responses = poll_once(
-            by_name, STATUS_TIMEOUT_S, encryption, on_incompatible=incompatible.update
-        )
+        responses = poll_once(by_name, STATUS_TIMEOUT_S, encryption, incompatible)
         if not responses:
             silence = f"no node responded at {', '.join(by_name)}"
             raise OperationError("; ".join(incompatible.values()) or silence)
@@ -165,20 +164,12 @@ class StatusReader:
         """Query every node once, and return the cluster's status."""
         reports = self._reports()
         endpoints = _endpoints(self._nodes, reports)
-        incompatible: dict[str, str] = {}
-        responses = poll_once(
-            endpoints, STATUS_TIMEOUT_S, self._encryption, on_incompatible=incompatible.update
-        )
+        responses = self._poll(endpoints)
         self._discover_members(responses)
         if (all_endpoints := _endpoints(self._nodes, reports)) != endpoints:
             # Query all of them again, so that the responses are from the same moment.
-            responses = poll_once(
-                all_endpoints,
-                STATUS_TIMEOUT_S,
-                self._encryption,
-                on_incompatible=incompatible.update,
-            )
-        return self._view(reports, responses, incompatible)
+            responses = self._poll(all_endpoints)
+        return self._view(reports, responses)
 
     def watch(self, interval_s: float, *, with_counters: bool) -> Iterator[ClusterView]:
         """Yield the cluster's status every `interval_s` seconds, forever."""
@@ -192,15 +183,20 @@ class StatusReader:
                     self._discover_members(poller.reports())
                     poller.set_endpoints(_endpoints(self._nodes, {}))
                     poller.turn(wait_s=remaining_s)
-                yield self._view(self._reports(), poller.reports(), poller.incompatibilities())
+                self._incompatible = poller.incompatibilities()
+                yield self._view(self._reports(), poller.reports())
         finally:
             poller.close()
+
+    def _poll(self, endpoints: Mapping[str, str]) -> dict[str, NodeReport]:
+        self._incompatible.clear()
+        return poll_once(endpoints, STATUS_TIMEOUT_S, self._encryption, self._incompatible)
 
     def _reports(self) -> Report:
         return self._local.reports() if self._local else {}
 
     def _discover_members(self, responses: Mapping[str, NodeReport]) -> None:
-        if listed := self._view({}, responses, {}).listed:
+        if listed := self._view({}, responses).listed:
             members = [member for member in listed if member.kind != "removed"]
             addresses = tuple(filter(None, map(member_address, members)))
             nodes = KnownMembers("", addresses).nodes(self._configured)
@@ -213,9 +209,7 @@ class StatusReader:
             )
             self._nodes = nodes if self._local else tuple(sorted(nodes, key=lambda n: n.node_id))
 
-    def _view(
-        self, reports: Report, responses: Mapping[str, NodeReport], incompatible: Mapping[str, str]
-    ) -> ClusterView:
+    def _view(self, reports: Report, responses: Mapping[str, NodeReport]) -> ClusterView:
         nodes = []
         for address in self._nodes:
             response, report = responses.get(address.name), reports.get(address.name)
@@ -227,7 +221,10 @@ class StatusReader:
             pid = response.status.pid if response else report["pid"] if report else None
             state = ChildState(report["state"]) if report else None
             error = report["reason"] if report and state is ChildState.REFUSED else ""
-            shown, versions = named if response else address, incompatible.get(address.name, "")
+            shown, versions = (
+                named if response else address,
+                self._incompatible.get(address.name, ""),
+            )
             nodes.append(NodeView(shown, state, pid, response, error, versions))
         statuses = [node.response.status for node in nodes if node.response]
         configured = self._configured if self._local else None

@@ -660,7 +660,7 @@ class DelayedSends:
     case a prompt follower is stuck.
 
     Delaying yields 8% more puts per second with 64 clients, and saves a fifth of the CPU time of a
-    single put. The `majority_first` setting turns it on or off.
+    single put. `RaftConfig.majority_first` turns it on or off.
     """
 
     def __init__(self) -> None:

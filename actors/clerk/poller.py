@@ -241,14 +241,14 @@ def poll_once(
     endpoints: Mapping[str, str],
     timeout_s: float,
     encryption: Encryption = WITHOUT_KEY,
+    incompatible: dict[str, str] | None = None,
     *,
     with_counters: bool = False,
-    on_incompatible: Callable[[dict[str, str]], object] = bool,
 ) -> dict[str, NodeReport]:
     """Request each node's status once, and return a dict from node name to response.
 
     Nodes that do not respond within the timeout are omitted. So are those with an incompatible
-    version, which are passed to `on_incompatible`; see `StatusPoller.incompatibilities`.
+    version, which are added to `incompatible`; see `StatusPoller.incompatibilities`.
     """
     interval_s = timeout_s / 4
     poller = StatusPoller(endpoints, interval_s, encryption, with_counters=with_counters)
@@ -256,7 +256,8 @@ def poll_once(
     try:
         while len(poller.reports()) < len(endpoints) and time.monotonic() < deadline:
             poller.turn(wait_s=interval_s)
-        on_incompatible(poller.incompatibilities())
+        if incompatible is not None:
+            incompatible.update(poller.incompatibilities())
         return poller.reports()
     finally:
         poller.close()

@@ -112,12 +112,8 @@ def _can_connect(node: NodeFacts, encryption: Encryption) -> bool:
 
 def _poll(nodes: list[NodeFacts], encryption: Encryption) -> None:
     endpoints = {node.endpoint: node.endpoint for node in nodes if _can_connect(node, encryption)}
-    if not endpoints:
-        return
     incompatible: dict[str, str] = {}
-    reports = poll_once(
-        endpoints, POLL_S, encryption, with_counters=True, on_incompatible=incompatible.update
-    )
+    reports = poll_once(endpoints, POLL_S, encryption, incompatible, with_counters=True)
     for node in nodes:
         node.incompatibility = incompatible.get(node.endpoint, "")
         if report := reports.get(node.endpoint):
