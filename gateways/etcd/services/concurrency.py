@@ -189,7 +189,7 @@ class ElectionService:
         self, request: election.ProclaimRequest, _: Context
     ) -> election.ProclaimResponse:
         """Change the leader's value without another election."""
-        return await self._proclaim(request.leader, request.value)
+        return await self._proclaim(_leader_key(request), request.value)
 
     async def leader(self, request: election.LeaderRequest, _: Context) -> election.LeaderResponse:
         """Return the current leader's key and value."""
@@ -215,8 +215,8 @@ class ElectionService:
 
     async def resign(self, request: election.ResignRequest, _: Context) -> election.ResignResponse:
         """Give up the leadership to the next candidate."""
-        header = await self._candidates.leave(request.leader.key, request.leader.rev)
-        return election.ResignResponse(header=header)
+        leader = _leader_key(request)
+        return election.ResignResponse(header=await self._candidates.leave(leader.key, leader.rev))
 
     async def _proclaim(
         self, leader: election.LeaderKey, value: bytes
@@ -227,3 +227,9 @@ class ElectionService:
         if not response.succeeded:
             raise CallFailed(StatusCode.UNKNOWN, "election: not leader")
         return election.ProclaimResponse(header=response.header)
+
+
+def _leader_key(request: election.ProclaimRequest | election.ResignRequest) -> election.LeaderKey:
+    if not request.HasField("leader"):
+        raise CallFailed(StatusCode.UNKNOWN, '"leader" field must be provided')
+    return request.leader

@@ -27,6 +27,8 @@ SCENARIO: list[tuple[str, Message]] = [
     ("Election/Leader", election.LeaderRequest(name=b"boss")),
     ("Election/Proclaim", election.ProclaimRequest(leader=SEVEN, value=b"c")),
     ("Election/Proclaim", election.ProclaimRequest(leader=EIGHT, value=b"d")),
+    ("Election/Proclaim", election.ProclaimRequest(value=b"d")),
+    ("Election/Resign", election.ResignRequest()),
     ("Election/Leader", election.LeaderRequest(name=b"boss")),
     ("Election/Resign", election.ResignRequest(leader=SEVEN)),
     ("Election/Resign", election.ResignRequest(leader=SEVEN)),
