@@ -324,6 +324,8 @@ class AdminService:
         return (
             ("operations", self._totals.writes),
             ("reads", self._totals.reads),
+            ("puts", machine.puts_executed),
+            ("deletes", machine.deletes_executed),
             ("revision", machine.revision),
             ("compacted", machine.compacted),
             ("sessions", len(machine.sessions)),

@@ -182,7 +182,7 @@ class StateMachine:
         self.headroom = Headroom()
         self.pinned = PinnedKeys()
         self.hashes = HashChain(scrub_interval_ms, self.applied_index)
-        self.operations_executed = 0
+        self.operations_executed = self.puts_executed = self.deletes_executed = 0
         self.long_writes: dict[int, int] = {}
         self.trail = AuditTrail()
         self._committing: SessionWrite | None = None  # whose transaction is being published
@@ -774,6 +774,7 @@ class StateMachine:
         if not self._queued_puts:
             return
         space, puts, self._queued_puts = self._queued_space, self._queued_puts, []
+        self.puts_executed += len(puts)
         for key, old_expiry in self.keyspaces[space.database].put_all(puts).items():
             txn = WriteTxn(self, None, self.sessions.clock_ms)
             txn.write_index(expiry_key(old_expiry, space.id, key), None)

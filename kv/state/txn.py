@@ -618,6 +618,7 @@ class SpaceWriter(SpaceReader):
             raise Rejected(ErrorCode.TOO_LARGE, self._space.value_bytes_max)
         old_expiry = self._keyspace.put(self.revision + 1, key, value, expiry)
         self._on_written()
+        txn.machine.puts_executed += self._space.name != USERS
         if expiry > 0:
             txn.leased[expiry_key(expiry, self._space.id, key)] = len(key) + len(value)
         if pin and expiry > 0 and txn.machine.shard is not None:
@@ -651,6 +652,7 @@ class SpaceWriter(SpaceReader):
 
     def delete_unchecked(self, key: bytes) -> bool:
         """Like `delete`, but the user needs no permission."""
+        self._txn.machine.deletes_executed += self._space.name != USERS
         expiry = self._keyspace.delete(self.revision + 1, key)
         if expiry is None:
             return False
@@ -662,6 +664,7 @@ class SpaceWriter(SpaceReader):
     def delete_chunk(self, keys: KeyRange) -> Chunk:
         self._check_range(WRITE, keys)
         rows, rest, work = self._keyspace.delete_chunk(self.revision + 1, *keys)
+        self._txn.machine.deletes_executed += rest is None
         if rows:
             self._on_written()
         expiring = [row for row in rows if row[EXPIRY]]

@@ -57,6 +57,7 @@ class HealthService:
             return [*version_metrics(), has_leader(0 if self._view.own else self._view.leader)]
         counters, endpoint = {}, self._view.nodes[status.node].client
         with suppress(KvorumError):
+            status = await self._operator.admin.status(endpoint)  # the view's may miss a write
             counters = await self._operator.admin.counters(endpoint, timeout=COUNTERS_TIMEOUT_S)
         return [*version_metrics(), *member_metrics(status, counters)]
 

@@ -18,6 +18,19 @@ DISK_HISTOGRAMS = (
     Definition("etcd_disk_backend_commit_duration_seconds", "Time to flush the state.", "flushes"),
 )
 
+COUNTERS = (
+    Definition("etcd_server_leader_changes_seen_total", "Terms with a leader.", "leader_changes"),
+    Definition("etcd_mvcc_put_total", "Puts applied by this member.", "puts"),
+    Definition("etcd_mvcc_delete_total", "Deletes applied by this member.", "deletes"),
+)
+
+GAUGES = (
+    Definition("etcd_debugging_mvcc_current_revision", "The current revision.", "revision"),
+    Definition("etcd_debugging_mvcc_compact_revision", "The compacted revision.", "compacted"),
+    Definition("etcd_debugging_mvcc_watcher_total", "Watches open on this member.", "watches"),
+    Definition("process_max_fds", "The limit on open file descriptors.", "open_files_max"),
+)
+
 PEER_COUNTERS = (
     Definition("etcd_network_peer_sent_bytes_total", "Raft bytes sent.", "peer_sent_bytes", "To"),
     Definition(
@@ -53,13 +66,19 @@ def member_metrics(status: Status, counters: Counters) -> Iterator[Metric]:
     """Yield a node's metrics under both Kvorum's and etcd's names. `counters` may be empty."""
     yield from node_metrics(status, counters).collect()
     yield has_leader(status.leader)
-    yield GaugeMetricFamily("etcd_server_is_leader", "1 on the leader.", status.role == "leader")
+    for name, description, value in (
+        ("etcd_server_is_leader", "1 on the leader.", status.role == "leader"),
+        ("etcd_server_is_learner", "1 on a learner.", ("learner", status.node) in status.members),
+        ("etcd_server_proposals_committed_total", "The commit index.", status.commit_index),
+        ("etcd_server_proposals_applied_total", "The applied index.", status.applied_index),
+        ("etcd_debugging_mvcc_keys_total", "The number of keys.", status.keys),
+    ):
+        yield GaugeMetricFamily(name, description, value)
     if counters:
-        yield CounterMetricFamily(
-            "etcd_server_leader_changes_seen_total",
-            "Terms in which this member has known a leader.",
-            counters["leader_changes"],
-        )
+        for family, definitions in ((CounterMetricFamily, COUNTERS), (GaugeMetricFamily, GAUGES)):
+            for name, description, source, _ in definitions:
+                if source in counters:  # the node may run another version
+                    yield family(name, description, counters[str(source)])
         yield from _storage_metrics(counters)
         yield from _peer_metrics(counters)
 

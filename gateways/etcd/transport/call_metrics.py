@@ -5,7 +5,12 @@ from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 from time import monotonic_ns
 
-from prometheus_client.core import CounterMetricFamily, HistogramMetricFamily, Metric
+from prometheus_client.core import (
+    CounterMetricFamily,
+    GaugeMetricFamily,
+    HistogramMetricFamily,
+    Metric,
+)
 
 from ....messages.client import Durations
 from ...metrics import add_durations
@@ -22,6 +27,14 @@ UNANSWERED = (StatusCode.CANCELLED, StatusCode.DEADLINE_EXCEEDED, StatusCode.UNA
 """The outcomes of calls in an outage. They start at 0, because `rate` ignores a first sample."""
 
 WRITES = {"Put", "DeleteRange", "Txn", "Compact", "LeaseGrant", "LeaseRevoke"}
+
+SUCCESSES = {
+    "Range": "etcd_mvcc_range_total",
+    "Txn": "etcd_mvcc_txn_total",
+    "LeaseGrant": "etcd_debugging_lease_granted_total",
+    "LeaseRevoke": "etcd_debugging_lease_revoked_total",
+}
+"""The metrics that count the successful calls of a method."""
 
 
 class _MethodCounts:
@@ -88,7 +101,7 @@ class CallMetrics:
         seconds = HistogramMetricFamily(
             "grpc_server_handling_seconds", "Duration of unary calls.", labels=LABELS
         )
-        failed_writes = 0
+        failed_writes = pending_writes = 0
         for counts in self._methods.values():
             started.add_metric(counts.labels, counts.started)
             for code, count in counts.handled.items():
@@ -96,9 +109,18 @@ class CallMetrics:
             if counts.durations.count:
                 durations = dict(counts.durations.counters("calls"))
                 add_durations(seconds, counts.labels, durations, "calls")
+            method, pending = counts.labels[-1], counts.started - counts.handled.total()
+            if name := SUCCESSES.get(method):
+                yield CounterMetricFamily(name, f"{method} calls.", counts.handled[StatusCode.OK])
+            if method == "Watch" and counts.labels[0] == "bidi_stream":
+                yield GaugeMetricFamily(
+                    "etcd_debugging_mvcc_watch_stream_total", "Open watch streams.", pending
+                )
             if counts.is_write:
+                pending_writes += pending
                 failed_writes += sum(counts.handled[code] for code in UNANSWERED)
         yield from (started, handled, seconds)
+        yield GaugeMetricFamily("etcd_server_proposals_pending", "Open writes.", pending_writes)
         yield CounterMetricFamily(
             "etcd_server_proposals_failed_total", "Writes that got no result.", failed_writes
         )
