@@ -230,6 +230,8 @@ class EtcdSettings(Struct, frozen=True):
     cert: Path | None = None
     key: Path | None = None
     client_ca: Path | None = None
+    client_crl: Path | None = None
+    cipher_suites: tuple[str, ...] = ()
     txn_ops_max: Annotated[int, Meta(ge=1, le=1_024)] = 128
 
 
@@ -430,6 +432,8 @@ For a service named kvorum-etcd, one of them is even called KVORUM_ETCD_PORT.
 _DISTINCTIVE_SETTINGS = {key for key in SECTION_BY_SETTING if "_" in key} - {
     "public_key",
     "client_ca",
+    "client_crl",
+    "cipher_suites",
 }
 
 
@@ -738,6 +742,7 @@ def _parse(text: str, directory: Path) -> Config:
             cert=etcd.cert and directory / etcd.cert,
             key=etcd.key and directory / etcd.key,
             client_ca=etcd.client_ca and directory / etcd.client_ca,
+            client_crl=etcd.client_crl and directory / etcd.client_crl,
         ),
     )
 

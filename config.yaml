@@ -55,6 +55,8 @@ etcd:  # the etcd gateway; needs kvorum[etcd]; clients have full access until `k
   cert: null       # TLS certificate file; if set, clients must use TLS
   key: null        # its private key file, unless the certificate file includes the key
   client_ca: null  # CA certificate file; if set, clients must present a certificate signed by it
+  client_crl: null  # file of revoked client certificates (DER or PEM); read for every connection
+  cipher_suites: []  # for TLS 1.2, e.g. [TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256]; []: the defaults
   txn_ops_max: 128  # compares, or operations per branch, in a transaction; at most 1024
 
 host:  # how a node uses its machine

@@ -721,16 +721,19 @@ class Admin(Linked):
         """List all users, sorted by name."""
         users = []
         for name, value in self._list(USER_PREFIX):
-            _, digests, roles = decode_user(value)
+            _, digests, roles, _ = decode_user(value)
             names = [role.decode() for role in roles]
             users.append(UserInfo(name, names, list(map(fingerprint_of, digests))))
         return users
 
-    def add_user(self, name: str, password: str = "", *, roles: Iterable[str] = ()) -> bytes:
+    def add_user(
+        self, name: str, password: str = "", *, roles: Iterable[str] = (), etcd_hash: bytes = b""
+    ) -> bytes:
         """Add a user, and return the secret that the user can log in with.
 
         If `password` is given, the secret is its salted hash, and the user can log in with either.
         Otherwise the secret is a random login key, which is the user's only way to log in.
+        `etcd_hash` is as in `set_password`.
 
         Raises:
             ValueError: The user already exists.
@@ -740,7 +743,7 @@ class Admin(Linked):
         self._check_roles(roles)
         salt = new_salt()
         secret = password_secret(password, salt) if password else new_secret()
-        user = User(salt, (digest_of(secret),), tuple(role.encode() for role in roles))
+        user = User(salt, (digest_of(secret),), tuple(role.encode() for role in roles), etcd_hash)
         if not self._create(_key(USER_PREFIX, name), encode_user(user)):
             raise ValueError(f"user {name} already exists")
         return secret
@@ -753,15 +756,17 @@ class Admin(Linked):
         """
         self._update_user(name, lambda _: None)
 
-    def set_password(self, name: str, password: str) -> None:
+    def set_password(self, name: str, password: str, *, etcd_hash: bytes = b"") -> None:
         """Set a user's password, and revoke the user's old password and login key files.
+
+        `etcd_hash` is the password's bcrypt hash, with which it also works in an etcd snapshot.
 
         Raises:
             LookupError: The user does not exist.
         """
 
         def update(user: User) -> User:
-            return user._replace(digests=(digest_of(password_secret(password, user.salt)),))
+            return user.with_digests((digest_of(password_secret(password, user.salt)),), etcd_hash)
 
         self._update_user(name, update)
 
@@ -795,7 +800,7 @@ class Admin(Linked):
             kept = tuple(each for each in user.digests if fingerprint_of(each) != fingerprint)
             if kept == user.digests:
                 raise LookupError(f"user {name} has no key {fingerprint}")
-            return user._replace(digests=kept)
+            return user.with_digests(kept)
 
         self._update_user(name, update)
 

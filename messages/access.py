@@ -43,8 +43,14 @@ class User(NamedTuple):
     """A user's credentials and roles."""
 
     salt: str  # for deriving a secret from the password
-    digests: tuple[bytes, ...]  # of the valid secrets
+    digests: tuple[bytes, ...]  # of the valid secrets; that of a password comes first
     roles: tuple[bytes, ...]
+    etcd_hash: bytes = b""  # the password's bcrypt hash, which only etcd snapshots use
+
+    def with_digests(self, digests: tuple[bytes, ...], etcd_hash: bytes = b"") -> "User":
+        """Replace the secrets. A password's `etcd_hash` lasts exactly as long as the password."""
+        kept = self.etcd_hash if digests[:1] == self.digests[:1] else b""
+        return self._replace(digests=digests, etcd_hash=etcd_hash or kept)
 
 
 class Permission(NamedTuple):

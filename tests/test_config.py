@@ -282,6 +282,8 @@ OTHER_VALUES = {
     "etcd.cert": "/etc/server.pem",
     "etcd.key": "/etc/server.key",
     "etcd.client_ca": "/etc/ca.pem",
+    "etcd.client_crl": "/etc/revoked.crl",
+    "etcd.cipher_suites": "[TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256]",
     "host.listen_address": "0.0.0.0",
     "logging.level": "debug",
     "logging.format": "json",

@@ -3,6 +3,7 @@
 import socket
 from pathlib import Path
 from ssl import SSLContext
+from typing import Any
 
 import click
 
@@ -12,8 +13,7 @@ from ...actors.net.local import socket_path
 from ...actors.net.sockets import PortUnavailable, listen
 from ...client.target import operator_target, parse_endpoints
 from ...cluster.handle import ClusterHandle, Selector
-from ...config import ALL_INTERFACES, Config, ConfigError, split_endpoint
-from ...gateways.connections import DropReporter
+from ...config import ALL_INTERFACES, ConfigError, split_endpoint
 from ...kv.commands.validate import LIST_LENGTH_MAX
 from ...platforms import mark_as_daemon, raise_descriptor_limit, retain_heap
 from ..commands import Group
@@ -24,6 +24,11 @@ from .migrate import export, import_
 from .selection import ETCD_PORT, cluster_options, require_etcd_extra, startup_options
 
 PEM_FILE = click.Path(path_type=Path)
+
+NAMES: dict[str, Any] = {
+    "callback": lambda _, __, text: tuple((text or "").replace(",", " ").split()),
+    "metavar": "NAME,...",
+}
 
 
 @click.group(cls=Group, lazy_commands={"serve": f"{__package__}.etcd_serve"})
@@ -54,6 +59,8 @@ def etcd() -> None:
 @click.option(
     "--client-ca", type=PEM_FILE, metavar="FILE", help="Require client certificates from this CA."
 )
+@click.option("--client-crl", type=PEM_FILE, metavar="FILE", help="Refuse the certificates in it.")
+@click.option("--cipher-suites", **NAMES, help="The only cipher suites for TLS 1.2.")
 @click.option(
     "--txn-ops-max",
     type=click.IntRange(1, LIST_LENGTH_MAX),
@@ -67,10 +74,8 @@ def gateway(
     connection: ConnectionOptions,
     address: str,
     advertise: str | None,
-    cert: Path | None,
-    key: Path | None,
-    client_ca: Path | None,
     txn_ops_max: int | None,
+    **tls_options: Any,  # noqa: ANN401 - the arguments of load_tls
 ) -> None:
     """Run a standalone etcd gateway.
 
@@ -81,7 +86,8 @@ def gateway(
     from ...gateways.etcd.gateway import Listener, cluster_at, serve  # noqa: PLC0415 - the extra
 
     config = ClusterHandle.select(selector, use_record=False).config
-    tls, connection = _tls(cert, key, client_ca), effective(connection)
+    log = EventLog("etcd-gateway", config.logging.level, config.logging.format)
+    tls, connection = load_tls(log, **tls_options), effective(connection)
     try:
         # Even with --endpoints, a readable cluster.key makes the gateway the operator.
         operator = operator_target(config)
@@ -100,10 +106,9 @@ def gateway(
     url = advertise or f"{'https' if tls else 'http'}://{address}"
     report(f"serving the etcd API at {url}", url=url)
     cluster = cluster_at(target.endpoints, url, target.encryption)._replace(
-        txn_ops_max=txn_ops_max or config.etcd.txn_ops_max,
+        txn_ops_max=txn_ops_max or config.etcd.txn_ops_max, log=log.event
     )
-    drops = _drop_reporter(config, "etcd-gateway")
-    serve([Listener(listener, tls)], cluster, target, None, drops)
+    serve([Listener(listener, tls)], cluster, target, None, log.report_growth)
 
 
 @etcd.command(hidden=True, examples=["kvorum etcd sidecar node1 3 4"])
@@ -121,17 +126,19 @@ def sidecar(selector: Selector, name: str, listener_fd: int, stop_fd: int) -> No
     if handle.embedded_node:
         mark_as_daemon()
     config = handle.config
-    node = config.node(name)
+    node, log = config.node(name), EventLog(name, config.logging.level, config.logging.format)
     cluster = ServedCluster(
         config.nodes,
         config.etcd_url,
         node.node_id,
         config.data_directory,
         config.etcd.txn_ops_max,
+        log=log.event,
     )
-    tls = _tls(config.etcd.cert, config.etcd.key, config.etcd.client_ca)
+    own = config.etcd
+    tls = load_tls(log, own.cert, own.key, own.client_ca, own.client_crl, own.cipher_suites)
     listener, stopping = socket.socket(fileno=listener_fd), socket.socket(fileno=stop_fd)
-    target, drops = operator_target(config), _drop_reporter(config, name)
+    target, drops = operator_target(config), log.report_growth
     encryption = target.encryption._replace(local={node.client: socket_path(config, node)})
     serve(
         [Listener(listener, tls)], cluster, target._replace(encryption=encryption), stopping, drops
@@ -152,17 +159,25 @@ def prepare_gateway_process() -> None:
     retain_heap()
 
 
-def _drop_reporter(config: Config, name: str) -> DropReporter:
-    return EventLog(name, config.logging.level, config.logging.format).report_growth
+def load_tls(
+    log: EventLog,
+    cert: Path | None,
+    key: Path | None,
+    client_ca: Path | None,
+    client_crl: Path | None,
+    cipher_suites: tuple[str, ...],
+) -> SSLContext | None:
+    """Return the TLS context of a gateway, or None if it has no certificate."""
+    from ...gateways.etcd.transport.tls import tls_context  # noqa: PLC0415 - needs the extra
 
-
-def _tls(certificate: Path | None, key: Path | None, client_ca: Path | None) -> SSLContext | None:
-    from ...gateways.etcd.transport.port import tls_context  # noqa: PLC0415 - needs the extra
-
-    if certificate is None:
+    if client_crl and not client_ca:
+        raise ConfigError(f"the revocation list {client_crl} needs a CA for clients")
+    if cert is None:
+        if client_ca or cipher_suites:
+            raise ConfigError("a CA for clients and cipher suites need a server certificate")
         return None
     try:
-        return tls_context(certificate, key, client_ca)
-    except OSError as error:
-        reason = error.strerror or error
-        raise ConfigError(f"cannot load the TLS certificate {certificate}: {reason}") from None
+        return tls_context(cert, key, client_ca, client_crl, cipher_suites, log.report_growth)
+    except (OSError, ValueError) as error:
+        names = ", ".join(str(file) for file in (cert, key, client_ca, client_crl) if file)
+        raise ConfigError(f"cannot load the TLS settings ({names}): {error}") from None

@@ -14,19 +14,14 @@ Flags = dict[str, str]
 
 TLS = {
     *("cert-file", "key-file", "trusted-ca-file", "client-cert-auth", "auto-tls"),
-    *("tls-min-version", "tls-max-version"),
+    *("tls-min-version", "tls-max-version", "client-crl-file", "cipher-suites"),
 }
 
-_ONE_MEMBER = "the data would not be replicated; use `kvorum up --etcd` for a cluster"
-_ANY_CERTIFICATE = "every certificate from the trusted CA would be accepted"
+_ONE_MEMBER = "the data would not be replicated; use `kvorum init` for a cluster"
 
 REFUSED = {
-    "client-crl-file": ("", _ANY_CERTIFICATE),
-    "client-cert-allowed-hostname": ("", _ANY_CERTIFICATE),
-    "cipher-suites": ("", "other ciphers would be accepted"),
+    "client-cert-allowed-hostname": ("", "every certificate from the trusted CA would be accepted"),
     "host-whitelist": (r"\*", "other host names would be accepted"),
-    "auth-token": ("simple", "tokens would not have the given keys and lifetime"),
-    "auth-token-ttl": (r"[3-9]\d\d|[1-9]\d{3,}", "tokens would stay valid for 300 seconds"),
     "bcrypt-cost": (r"\d|10", "passwords would not be hashed at that cost"),
     "wal-dir": ("", "the log would be written to --data-dir"),
     "force-new-cluster": ("false|0", "nothing would be recovered; use `kvorum recover`"),
@@ -77,7 +72,7 @@ def read_flags(
     if file := flags.pop("config-file", ""):
         replaced, flags = flags, _read_file(Path(file))
         for name, value in sorted(replaced.items() - flags.items()):
-            if value and (name in TLS or name in REFUSED):
+            if value and (name in TLS or name in REFUSED or name.startswith("auth-token")):
                 raise ConfigError(f"--config-file replaces all other flags: move --{name} into it")
             warn(f"ignoring --{name}, because --config-file replaces all other flags")
     flags = {name: value for name, value in flags.items() if value}

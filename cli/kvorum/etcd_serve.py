@@ -25,12 +25,13 @@ from ...messages.client import VALUE_BYTES_LIMIT
 from ...platforms import exit_with_parent
 from ..commands import Command
 from ..output import ExitCode, report, warn
-from .etcd import prepare_gateway_process
+from .etcd import NAMES, load_tls, prepare_gateway_process
 from .etcd_flags import read_flags
 from .selection import require_etcd_extra
 
 if TYPE_CHECKING:
     from ...gateways.etcd.gateway import Listener
+    from ...gateways.etcd.services.tokens import TokenLifetime
 
 DEFAULT_QUOTA_BYTES = 2 * 2**30
 FOREVER_MS = 10**12
@@ -71,10 +72,14 @@ class Options(NamedTuple):
     cert_file: Path | None
     key_file: Path | None
     trusted_ca_file: Path | None
+    client_crl_file: Path | None
+    cipher_suites: tuple[str, ...]
     client_cert_auth: bool
     auto_tls: bool
     tls_min_version: str
     tls_max_version: str
+    auth_token: str
+    auth_token_ttl: int
     quota_backend_bytes: int
     max_request_bytes: int
     max_txn_ops: int
@@ -152,10 +157,14 @@ BOOLEAN: dict[str, Any] = {"type": bool, "default": False, "metavar": "[=BOOL]"}
 @click.option("--cert-file", type=PEM_FILE, help="The certificate chain for https URLs.")
 @click.option("--key-file", type=PEM_FILE, help="Its private key.")
 @click.option("--trusted-ca-file", type=PEM_FILE, help="Require client certificates from this CA.")
+@click.option("--client-crl-file", type=PEM_FILE, help="Refuse the certificates in this list.")
+@click.option("--cipher-suites", **NAMES, help="The only cipher suites for TLS 1.2.")
 @click.option("--client-cert-auth", **BOOLEAN, help="Identify users by their certificates.")
 @click.option("--auto-tls", **BOOLEAN, help="Generate a certificate at every start.")
 @click.option("--tls-min-version", type=click.Choice(TLS_VERSIONS), default="TLS1.2")
 @click.option("--tls-max-version", type=click.Choice(TLS_VERSIONS), default="TLS1.3")
+@click.option("--auth-token", default="simple", help="Or jwt,...,ttl=5m for a fixed lifetime.")
+@click.option("--auth-token-ttl", type=click.IntRange(0), default=300, help="Idle time in seconds.")
 @click.option("--quota-backend-bytes", default=DEFAULT_QUOTA_BYTES, help="Negative for no quota.")
 @click.option(
     "--max-request-bytes", type=click.IntRange(1), default=LimitSettings().value_bytes_max
@@ -197,12 +206,14 @@ def serve(supervisor: int | None, **flags: Any) -> None:  # noqa: ANN401 - typed
     options, notifier = Options(**flags), Notifier.from_environment()
     directory = options.data_dir or Path(f"{options.name}.etcd")
     _check_membership(options, directory)
-    settings = _node_settings(options)
+    settings, token_lifetime = _node_settings(options), _token_lifetime(options)
+    style = "json" if options.log_format == "json" else "human"
+    log = EventLog(options.name, LOG_LEVELS[options.log_level], style)
     progress_s = _seconds(
         "--watch-progress-notify-interval", options.watch_progress_notify_interval, "ns"
     )
     with ExitStack() as stack:
-        listeners, urls = _listen(options, stack)
+        listeners, urls = _listen(options, stack, log)
         config, exited = stack.enter_context(private_node(directory, settings))
         advertised = [str(url) for url in options.advertise_client_urls if url.port] or urls
         peers = options.initial_advertise_peer_urls or options.listen_peer_urls
@@ -214,8 +225,9 @@ def serve(supervisor: int | None, **flags: Any) -> None:  # noqa: ANN401 - typed
             config.etcd.txn_ops_max,
             max(progress_s or PROGRESS_S, 0.1),  # etcd has the same minimum
             SoleMember(options.name, peers.split(","), advertised),
+            token_lifetime,
+            log.event,
         )
-        log = EventLog(options.name, config.logging.level, config.logging.format)
         report(f"ready to serve client requests at {','.join(urls)}", urls=urls)
         notifier.ready()
         gateway.serve(listeners, cluster, operator_target(config), exited, log.report_growth)
@@ -226,7 +238,7 @@ def _check_membership(options: Options, directory: Path) -> None:
     if others := sorted(names - {options.name}):
         raise ConfigError(
             f"--initial-cluster lists {', '.join(others)}, but this command runs only the single"
-            f" member {options.name}: use `kvorum up --etcd` for a replicated cluster"
+            f" member {options.name}: use `kvorum init` for a replicated cluster"
         )
     if options.initial_cluster_state == "existing" and not has_data(directory):
         raise ConfigError(
@@ -257,6 +269,23 @@ def _node_settings(options: Options) -> dict[str, object]:
     }
 
 
+def _token_lifetime(options: Options) -> "TokenLifetime":
+    from ...gateways.etcd.services.tokens import IDLE_S, TokenLifetime  # noqa: PLC0415 - the extra
+
+    kind, *pairs = options.auth_token.split(",")
+    fields = dict(pair.split("=") for pair in pairs if pair.count("=") == 1)
+    if kind not in {"simple", "jwt"} or len(fields) < len(pairs):
+        raise ConfigError("--auth-token must be simple or jwt,NAME=VALUE,... with each name once")
+    if kind == "simple":
+        return TokenLifetime(options.auth_token_ttl or IDLE_S)
+    if fields.get("pub-key") and not fields.get("priv-key"):
+        raise ConfigError("--auth-token=jwt needs priv-key: Kvorum accepts only its own tokens")
+    for name in sorted(fields.keys() - {"pub-key", "priv-key", "sign-method", "ttl"}):
+        warn(f"ignoring the unknown option {name} of --auth-token")
+    warn("--auth-token=jwt sets only the lifetime: nothing else can verify Kvorum's tokens")
+    return TokenLifetime(_seconds("--auth-token ttl", fields.get("ttl") or "5m", ""), is_fixed=True)
+
+
 def _at_most(flag: str, value: int, limit: int) -> int:
     if value > limit:
         warn(f"lowering {flag} to {limit}, which is Kvorum's maximum")
@@ -271,14 +300,16 @@ def _seconds(flag: str, text: str, default_unit: str) -> float:
     return sum(float(number) * UNITS_S[unit] for number, unit in re.findall(part, duration))
 
 
-def _listen(options: Options, stack: ExitStack) -> tuple[list["Listener"], list[str]]:
+def _listen(
+    options: Options, stack: ExitStack, log: EventLog
+) -> tuple[list["Listener"], list[str]]:
     """Open all ports. Also return --listen-client-urls, with the ports that were assigned."""
     from ...gateways.etcd.gateway import Listener  # noqa: PLC0415 - needs the extra
     from ...gateways.etcd.transport.port import Access  # noqa: PLC0415
 
     clients = options.listen_client_urls + options.listen_client_http_urls
     _check_tls_flags(options, clients)
-    tls = _tls(options)
+    tls = _tls(options, log)
     client_access = Access.FULL if options.client_cert_auth else Access.NO_CERTIFICATE_LOGIN
     listeners, bound = [], []
     for urls, access in (
@@ -304,8 +335,10 @@ def _listen_at(url: Url, stack: ExitStack) -> socket.socket:
 
 
 def _check_tls_flags(options: Options, clients: list[Url]) -> None:
-    if options.client_cert_auth and not options.trusted_ca_file:
-        raise ConfigError("--client-cert-auth needs --trusted-ca-file")
+    if (options.client_cert_auth or options.client_crl_file) and not options.trusted_ca_file:
+        raise ConfigError("--client-cert-auth or --client-crl-file needs --trusted-ca-file")
+    if options.cipher_suites and options.tls_min_version == "TLS1.3":
+        raise ConfigError("--cipher-suites cannot be configured when only TLS1.3 is enabled")
     if options.tls_min_version > options.tls_max_version:
         raise ConfigError("--tls-min-version must not be greater than --tls-max-version")
     if options.cert_file or options.key_file or options.trusted_ca_file or options.auto_tls:
@@ -318,25 +351,22 @@ def _check_tls_flags(options: Options, clients: list[Url]) -> None:
             warn(f"{url} serves clients without TLS or client certificates")
 
 
-def _tls(options: Options) -> ssl.SSLContext | None:
-    from ...gateways.etcd.transport.port import tls_context  # noqa: PLC0415 - needs the extra
+def _tls(options: Options, log: EventLog) -> ssl.SSLContext | None:
+    from ...gateways.etcd.certificates import issue, new_authority  # noqa: PLC0415 - the extra
 
-    try:
-        if options.cert_file:
-            context = tls_context(options.cert_file, options.key_file, options.trusted_ca_file)
-        elif options.auto_tls:
-            from ...gateways.etcd.certificates import issue, new_authority  # noqa: PLC0415
-
-            with tempfile.NamedTemporaryFile("w") as file:
-                file.write(issue(new_authority("etcd"), "etcd", options.listen_client_urls[0].host))
-                file.flush()
-                context = tls_context(Path(file.name), None, options.trusted_ca_file)
-        else:
-            return None
-    except OSError as error:
-        raise ConfigError(
-            f"cannot load --cert-file, --key-file or --trusted-ca-file: {error}"
-        ) from None
-    context.minimum_version = TLS_VERSIONS[options.tls_min_version]
+    clients = options.trusted_ca_file, options.client_crl_file, options.cipher_suites
+    if options.cert_file:
+        context = load_tls(log, options.cert_file, options.key_file, *clients)
+    elif options.auto_tls:
+        with tempfile.NamedTemporaryFile("w") as file:
+            file.write(issue(new_authority("etcd"), "etcd", options.listen_client_urls[0].host))
+            file.flush()
+            context = load_tls(log, Path(file.name), None, *clients)
+    else:
+        if options.cipher_suites:
+            warn("ignoring --cipher-suites, because no client URL uses TLS")
+        return None
+    assert context is not None
+    context.minimum_version = max(context.minimum_version, TLS_VERSIONS[options.tls_min_version])
     context.maximum_version = TLS_VERSIONS[options.tls_max_version]
     return context

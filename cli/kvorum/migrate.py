@@ -195,33 +195,27 @@ def _report_import(outcome: str, snapshot: "Snapshot", warnings: list[str]) -> N
 def export(selector: Selector, connection: ConnectionOptions, path: Path) -> None:
     """Write a snapshot that etcd can restore.
 
-    It has the default space's keys with their revisions, and all leases. The command lists what it
-    leaves out. Restore it with `etcdutl snapshot restore FILE`.
+    It has the default space's keys with their revisions, and all leases, users and roles. The
+    command lists what it leaves out, and the users who need a new password. Restore it with
+    `etcdutl snapshot restore FILE`.
     """
     require_etcd_extra()
     target = client_target(selector, connection)
     with atomic_output(path) as output, TemporaryFile() as file, spinner("exporting"):
-        revision, left_out = asyncio.run(_export(target, file))
+        revision, warnings, left_out = asyncio.run(_export(target, file))
         shutil.copyfileobj(file, output)
         file.seek(0)
         output.write(file_digest(file, "sha256").digest())
     lines = [f"exported revision {revision:,} to {path}. It leaves out:", *left_out]
-    report(
-        "\n  ".join(lines), revision=revision, left_out=left_out, stderr=is_standard_output(path)
-    )
+    message, stderr = "\n".join(["\n  ".join(lines), *warnings]), is_standard_output(path)
+    report(message, revision=revision, left_out=left_out, warnings=warnings, stderr=stderr)
 
 
-async def _export(target: Target, file: BinaryIO) -> tuple[int, list[str]]:
+async def _export(target: Target, file: BinaryIO) -> tuple[int, list[str], list[str]]:
     from ...gateways.etcd.snapshot import save_snapshot  # noqa: PLC0415 - needs the extra
 
     async with AsyncClerk(target, timeout=TIMEOUT_S) as clerk:
-        named = {
-            "spaces": [each.name for each in await clerk.spaces() if each.name != USERS.decode()],
-            "users": [user.name for user in await clerk.admin.users()],
-            "roles": list(await clerk.admin.roles()),
-        }
         left_out = ["the history of the keys"]
-        left_out += [f"{kind}: {', '.join(names)}" for kind, names in named.items() if names]
-        if await clerk.admin.is_auth_enabled():
-            left_out.append("authentication: etcd serves anyone until `etcdctl auth enable`")
-        return await save_snapshot(clerk.space(""), file, None), left_out
+        if spaces := [each.name for each in await clerk.spaces() if each.name != USERS.decode()]:
+            left_out.append(f"spaces, and the permissions for them: {', '.join(spaces)}")
+        return *await save_snapshot(clerk.space(""), file, None), left_out

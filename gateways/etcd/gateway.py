@@ -16,6 +16,7 @@ from ...config import NodeAddress, split_endpoint
 from ..connections import ConnectionTracker, DropReporter, connection_limit
 from .services.cluster import SoleMember
 from .services.table import TXN_OPS_MAX, serving
+from .services.tokens import DEFAULT_LIFETIME, TokenLifetime
 from .services.watch import PROGRESS_S
 from .transport.port import Access, Port
 
@@ -45,6 +46,11 @@ class ServedCluster(NamedTuple):
 
     sole_member: SoleMember | None = None
     """How to list the node, if the cluster has only one and cannot grow."""
+
+    token_lifetime: TokenLifetime = DEFAULT_LIFETIME
+
+    log: Callable[..., None] = lambda *_, **__: None
+    """Called with the name, the level and the fields of an event."""
 
 
 class Listener(NamedTuple):
@@ -133,6 +139,8 @@ async def _serve(
             txn_ops_max=cluster.txn_ops_max,
             progress_s=cluster.progress_s,
             sole_member=cluster.sole_member,
+            token_lifetime=cluster.token_lifetime,
+            log=cluster.log,
         ) as api,
     ):
         if stopped.is_set():

@@ -1,6 +1,6 @@
 """Writes snapshots from which `etcdutl snapshot restore` can create an etcd cluster.
 
-A snapshot contains all keys with their revisions, and all leases, but no history and no users.
+A snapshot contains all keys with their revisions, and all leases, users and roles, but no history.
 """
 
 import asyncio
@@ -13,11 +13,13 @@ from operator import attrgetter
 from pathlib import Path
 from typing import BinaryIO
 
-from ...client import AsyncClerk, DiskFull, Item, Page, Request, op
+from ...client import AsyncClerk, DiskFull, Item, NoSuchSpace, Page, Request, op
 from ...kv.commands.audit import RecordExport
-from .bbolt import write_store
+from ...messages.access import USERS
+from .bbolt import Pairs, write_store
 from .composite import VARINTS, encode_item
 from .kv.sorting import ExternalSort
+from .snapshot_users import etcd_access
 from .spool import Spool
 
 EMPTY_BUCKETS = (
@@ -31,13 +33,22 @@ NUMBER = struct.Struct(">Q")
 
 async def save_snapshot(
     clerk: AsyncClerk, file: BinaryIO, directory: Path | None, version: str = ""
-) -> int:
-    """Write a cluster's current state, without the final hash, and return its revision.
+) -> tuple[int, list[str]]:
+    """Write a cluster's current state, without the final hash. Return its revision and warnings.
 
     The keys are sorted in temporary files in `directory`. With a storage `version`, an older etcd
     may refuse the data.
     """
-    revision, now_ms = await clerk.call(op.with_revision(op.clock()))
+    while True:  # the permissions of another moment could expose keys that they never covered
+        users_revision = await _users_revision(clerk)
+        revision, now_ms = await clerk.call(op.with_revision(op.clock()))
+        if users_revision == await _users_revision(clerk):
+            break
+    records: dict[bytes, bytes] = {}
+    if users_revision:
+        async for page in read_pages(clerk.space(USERS), users_revision):
+            records |= {item.key: item.value for item in page.items}
+    access, warnings = await asyncio.to_thread(etcd_access, records)
     ids = await clerk.leases()
     infos = await clerk.batch(op.time_to_live(lease, keys=False) for lease in ids)
     leases = {lease: math.ceil(info.ttl) for lease, info in zip(ids, infos, strict=True) if info}
@@ -49,10 +60,16 @@ async def save_snapshot(
             if item.lease:
                 leases.setdefault(item.lease, 1)  # it has expired since that revision
     keys = _ttls_to_leases(items, leases, now_ms)
-    await asyncio.to_thread(write_snapshot, file, revision, keys, leases, version)
+    await asyncio.to_thread(write_snapshot, file, revision, keys, leases, version, access)
     with suppress(DiskFull):  # a snapshot may be the way to a larger disk
         await clerk.call(Request(RecordExport(revision)))
-    return revision
+    return revision, warnings
+
+
+async def _users_revision(clerk: AsyncClerk) -> int:
+    with suppress(NoSuchSpace):
+        return (await clerk.space(USERS).call(op.changes())).revision
+    return 0
 
 
 async def read_pages(clerk: AsyncClerk, revision: int) -> AsyncIterator[Page]:
@@ -88,6 +105,7 @@ def write_snapshot(
     items: Iterable[Item],
     leases: Mapping[int, int],
     version: str = "",
+    access: Mapping[bytes, Pairs] | None = None,
 ) -> None:
     """Write an etcd snapshot file that contains `items` at `revision`.
 
@@ -99,6 +117,7 @@ def write_snapshot(
         meta[b"storageVersion"] = version.encode()
     buckets = {
         **dict.fromkeys(EMPTY_BUCKETS, ()),
+        **(access or {}),
         b"key": _key_rows(items),
         b"lease": _lease_rows(leases),
         b"meta": sorted(meta.items()),

@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 
 from kvorum.gateways.etcd.protobuf import etcdserverpb_pb2 as pb
+from kvorum.gateways.etcd.services.errors import USER_EMPTY
 from tests import ROOT
 from tests.cluster.harness.cluster import until
 from tests.etcd.differential.client import EtcdConnection
@@ -53,4 +54,4 @@ def is_up(endpoint: str) -> bool:
             response = connection.unary("KV/Range", pb.RangeRequest(key=b"ready?"))
     except (OSError, AssertionError):  # the connection was refused or closed
         return False
-    return isinstance(response, pb.RangeResponse)
+    return isinstance(response, pb.RangeResponse) or response == USER_EMPTY

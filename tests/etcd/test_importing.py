@@ -28,7 +28,7 @@ from kvorum.gateways.etcd.services import errors
 from kvorum.gateways.etcd.snapshot import EMPTY_BUCKETS, write_snapshot
 from tests.cluster.harness.cluster import until
 from tests.etcd.differential.client import EtcdConnection
-from tests.etcd.servers import REFERENCE, is_up, running_etcd
+from tests.etcd.servers import REFERENCE, is_up, needs_reference, running_etcd
 from tests.ports import reserve_base_port
 
 pytestmark = pytest.mark.slow
@@ -187,12 +187,61 @@ def test_a_new_password_revokes_the_imported_one(imported):
 
 def test_etcd_restores_an_export(source, imported, tmp_path, capsys):
     assert imported.kvorum("etcd", "export", tmp_path / "back.db") == 0
-    assert "users: ann, bob, robot, root" in capsys.readouterr().out
+    assert "need a new password in etcd: robot\n" in capsys.readouterr().out
 
     tool = "etcdctl" if source.program == "etcd" else REFERENCE / "etcdutl"
     run(tool, "snapshot", "restore", tmp_path / "back.db", "--data-dir", tmp_path / "data")
     with running_etcd(source.program, tmp_path) as etcd:
-        assert contents(etcd) == source.contents
+        assert contents(etcd, log_in(etcd).token) == source.contents
+        assert log_in(etcd, "ann", LONG_PASSWORD).token
+
+
+@needs_reference
+def test_a_restored_snapshot_is_never_more_open(tmp_path):
+    snapshot, long = tmp_path / "snapshot.db", "é" * 50
+    with destination(tmp_path) as new:
+        admin, etcdctl = new.operator.admin, (REFERENCE / "etcdctl", "--endpoints", new.gateway)
+        new.operator.create_space("other")
+        admin.grant_permission("admin", "admin")
+        admin.grant_permission("root", "read", "r")
+        admin.grant_permission("app", "read", end="b")
+        admin.grant_permission("app", "write", end=b"\0")
+        admin.grant_permission("app", "write", space="other")
+        for name in ("boss", "unused", "changed", "revoked"):
+            admin.add_user(name, "secret", roles=["admin"])
+        call(new.gateway, "Auth/UserAdd", pb.AuthUserAddRequest(name="ann", password=long))
+        for role in ("app", "root"):
+            admin.grant_role("ann", role)
+        admin.enable_auth()
+        for name in ("boss", "changed", "revoked"):
+            assert log_in(new.gateway, name).token
+        admin.set_password("changed", "new")
+        admin.add_key("revoked")
+        admin.revoke_key(
+            "revoked", next(one.fingerprints[0] for one in admin.users() if one.name == "revoked")
+        )
+        new.operator.call(op.put("brief", "", ttl=5))
+        saving = *etcdctl, "--dial-timeout=60s", "snapshot", "save", snapshot
+        with pytest.raises(subprocess.CalledProcessError):
+            run(*saving, f"--user=ann:{long}")
+        run(*saving, "--user=boss:secret")
+        (log,) = new.cluster.directory.rglob("node1*.log")
+        assert "new password in etcd: changed, revoked, root, unused" in log.read_text()
+
+    run(REFERENCE / "etcdutl", "snapshot", "restore", snapshot, "--data-dir", tmp_path / "data")
+    with running_etcd(str(REFERENCE / "etcd"), tmp_path) as etcd:
+        for name in ("unused", "changed", "revoked", "root"):
+            for password in ("secret", ""):
+                assert log_in(etcd, name, password) == errors.AUTH_FAILED
+        ann, boss = log_in(etcd, "ann", long).token, log_in(etcd, "boss").token
+        assert call(etcd, "KV/Range", pb.RangeRequest(key=b"a")) == errors.USER_EMPTY
+        assert call(etcd, "KV/Range", pb.RangeRequest(key=b"\0", range_end=b"b"), ann).header
+        assert call(etcd, "KV/Range", pb.RangeRequest(key=b"b"), ann) == errors.PERMISSION_DENIED
+        assert call(etcd, "KV/Put", pb.PutRequest(key=b"a"), ann) == errors.PERMISSION_DENIED
+        until(lambda: not contents(etcd, boss)[1], what="etcd expires the lease as root")
+        change = pb.AuthUserChangePasswordRequest(name="unused", password="secret")
+        assert call(etcd, "Auth/UserChangePassword", change, boss).header
+        assert log_in(etcd, "unused").token
 
 
 def test_a_source_that_cannot_be_read_completely_is_refused(source, imported, capsys):
@@ -202,7 +251,6 @@ def test_a_source_that_cannot_be_read_completely_is_refused(source, imported, ca
         ([source.endpoint, "--user", "root:wrong"], "authentication failed"),
         ([source.endpoint, "--user", "bob", "--password", "old"], "root role"),
         (source.tls[:1], "certificate verify failed"),
-        ([imported.gateway, "--user", "root:secret"], "but its snapshot does not"),
     ):
         assert imported.kvorum("etcd", "import", *arguments) == 1
         assert message in capsys.readouterr().err

@@ -6,8 +6,9 @@ import shutil
 import signal
 import subprocess
 import sys
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 from pathlib import Path
+from urllib.request import urlopen
 
 import pytest
 
@@ -16,12 +17,16 @@ from kvorum.cli.kvorum import etcd_serve
 from kvorum.cli.kvorum.etcd_flags import TLS, read_flags
 from kvorum.cli.kvorum.main import main
 from kvorum.cluster.data_directory import has_running_node
+from kvorum.gateways.etcd.protobuf import etcdserverpb_pb2 as pb
+from kvorum.gateways.etcd.services.errors import INVALID_TOKEN
 from tests.cluster.harness.cluster import until
 from tests.cluster.test_embedded import tcp_sockets
+from tests.etcd.differential.client import EtcdConnection
 from tests.gateways.etcd.test_gateway import COMMAND, call, free_port
-from tests.gateways.etcd.transport.test_tls import certificate
+from tests.gateways.etcd.transport.test_tls import certificate, crl
 
 ANY_PORT = "--listen-client-urls=http://127.0.0.1:0"
+AUTO_TLS = "--listen-client-urls=https://127.0.0.1:0 --auto-tls"
 CONFIG = Path("data/kvorum/config.yaml")
 
 
@@ -47,7 +52,7 @@ def serving(*flags: str):
 def test_flags_are_read_as_etcd_reads_them():
     warnings: list[str] = []
     args = ["-name", "a", "--quota", "-1", "--experimental-x", "-auto-tls", "--wal-dir="]
-    args += ["--client-cert-auth=false", "--snapshot-count", "5", "--auth-token=simple"]
+    args += ["--client-cert-auth=false", "--snapshot-count", "5", "--bcrypt-cost=4"]
     variables = {"ETCD_KEY_FILE": "k", "ETCD_NAME": "a", "ETCD_VERSION": "3", "ETCDCTL_API": "3"}
     assert read_flags(args, variables, {"name", "quota", *TLS}, warnings.append) == {
         "name": "a",
@@ -57,7 +62,7 @@ def test_flags_are_read_as_etcd_reads_them():
         "key-file": "k",
     }
     ignored = [warning.split()[1].rstrip(",") for warning in warnings]
-    assert ignored == ["ETCD_VERSION", "--auth-token", "--experimental-x", "--snapshot-count"]
+    assert ignored == ["ETCD_VERSION", "--bcrypt-cost", "--experimental-x", "--snapshot-count"]
 
 
 def test_a_config_file_replaces_the_other_flags():
@@ -77,15 +82,21 @@ def test_a_config_file_replaces_the_other_flags():
         ("--client-cert-auth false", "'false' is not a flag"),
         ("--name --client-cert-auth", "--name needs a value"),
         ("--client-cert-auth", "needs --trusted-ca-file"),
-        ("--client-crl-file=x", "cannot be ignored"),
-        ("--auth-token-ttl=299", "cannot be ignored"),
+        ("--client-crl-file=cn.yaml", "needs --trusted-ca-file"),
+        (f"{AUTO_TLS} --cipher-suites=AES128-SHA", "unknown cipher suite"),
+        ("--cipher-suites=TLS_AES_128_GCM_SHA256 --tls-min-version=TLS1.3", "only TLS1.3"),
+        ("--bcrypt-cost=11", "cannot be ignored"),
+        ("--auth-token=jwt,ttl=1s,ttl=1h", "each name once"),
+        ("--auth-token=jwt,priv-key=k,ttl=5", "must be a duration"),
+        ("--auth-token=jwt,pub-key=k,sign-method=RS256", "only its own tokens"),
+        ("--config-file=/dev/null --auth-token=jwt", "move --auth-token into it"),
         ("--discovery-srv=x", "not be replicated"),
         ("--auto-tls", "use https"),
         ("--listen-client-urls=https://127.0.0.1:0", "needs --cert-file"),
         ("--listen-client-urls=https://127.0.0.1:0 --cert-file=cn.yaml", "cannot load"),
         ("--listen-client-urls=127.0.0.1:0", "must be http://HOST:PORT"),
         ("--log-level=debug", "ETCD_LOG_LEVEL conflicts"),
-        ("--initial-cluster=default=http://a:1,b=http://b:1", "lists b,"),
+        ("--initial-cluster=default=http://a:1,b=http://b:1", "use `kvorum init`"),
         ("--initial-cluster-state=existing", "cannot join"),
         ("--auto-compaction-retention=soon", "must be a duration"),
         ("--data-dir=old", "kvorum etcd import"),
@@ -113,6 +124,40 @@ def test_the_fixture_is_an_empty_server(kvorum_etcd):
     assert "kvs" not in call(kvorum_etcd.port, "/v3/kv/range", key="AA==", range_end="AA==")
     (member,) = call(kvorum_etcd.port, "/v3/cluster/member/list")["members"]
     assert (member["name"], member["clientURLs"]) == ("default", [kvorum_etcd.url])
+
+
+def test_dashboards_see_puts_deletes_and_keys(kvorum_etcd):
+    call(kvorum_etcd.port, "/v3/kv/put", key="YQ==")
+    puts = [{"request_put": {"key": key}} for key in ("Yg==", "Yw==")]
+    call(kvorum_etcd.port, "/v3/kv/txn", success=puts)
+    call(kvorum_etcd.port, "/v3/kv/deleterange", key="YQ==")
+    call(kvorum_etcd.port, "/v3/auth/role/add", name="uncounted")
+    expected = {
+        "etcd_mvcc_put_total 3.0",
+        "etcd_mvcc_delete_total 1.0",
+        "etcd_mvcc_txn_total 1.0",
+        "etcd_debugging_mvcc_keys_total 2.0",
+        "etcd_debugging_mvcc_current_revision 4.0",
+        "etcd_server_proposals_pending 0.0",
+    }
+
+    with urlopen(f"{kvorum_etcd.url}/metrics") as response:
+        assert expected <= set(response.read().decode().splitlines())
+
+
+@pytest.mark.slow
+def test_a_jwt_lifetime_ends_although_the_token_is_in_use():
+    jwt = "--auth-token=jwt,pub-key=a,priv-key=b,sign-method=RS256,ttl=1s"
+    with (
+        serving(ANY_PORT, jwt) as (_, (port,)),
+        closing(EtcdConnection(f"127.0.0.1:{port}")) as etcd,
+    ):
+        call(port, "/v3/auth/user/add", name="root", password="r")
+        call(port, "/v3/auth/user/grant", user="root", role="root")
+        call(port, "/v3/auth/enable")
+        token = call(port, "/v3/auth/authenticate", name="root", password="r")["token"]
+        read = pb.RangeRequest(key=b"a")
+        until(lambda: etcd.unary("KV/Range", read, token) == INVALID_TOKEN, what="it expires")
 
 
 @pytest.mark.slow
@@ -166,6 +211,10 @@ def test_no_port_is_a_way_around_client_certificates(tmp_path):
         assert process.wait(60) == 0
         assert not has_running_node(CONFIG.parent, "node1")
 
-    with serving(*flags):  # without --client-cert-auth, a certificate is not a login
+    Path("crl").write_bytes(crl())
+    with serving(*flags, "--client-crl-file=crl"):
+        # Without --client-cert-auth, a certificate is not a login.
         assert not succeeds(f"{root} get a")
         assert succeeds(f"{root} --user=root:secret --dial-timeout=60s get a")
+        Path("crl").write_bytes(crl(Path("root.pem")))
+        assert not succeeds(f"{root} --user=root:secret --command-timeout=1s get a")

@@ -104,7 +104,6 @@ class LiveEtcd:
     def snapshot(self, on_progress: OnProgress) -> Iterator[Snapshot]:
         """Download a snapshot into a temporary file, and yield its contents."""
         revision = self.revision()  # a member that lags would send an outdated snapshot
-        is_protected = self._is_auth_enabled()
         with TemporaryFile() as file:
             request = pb.SnapshotRequest()
             for part in self._stream("Maintenance/Snapshot", request, pb.SnapshotResponse):
@@ -114,11 +113,6 @@ class LiveEtcd:
             with open_snapshot(file, f"the snapshot from {self._url}", on_progress) as snapshot:
                 if snapshot.revision < revision:
                     raise MigrationError(f"{self._url} sent an outdated snapshot; try again")
-                if is_protected and not snapshot.is_auth_enabled:
-                    raise MigrationError(
-                        f"{self._url} requires a login, but its snapshot does not. If it is a"
-                        " Kvorum gateway, use `kvorum backup` instead"
-                    )
                 yield snapshot
 
     def _log_in(self) -> None:
@@ -128,14 +122,6 @@ class LiveEtcd:
         except RefusedError as error:
             if error.reason != errors.AUTH_NOT_ENABLED.message:
                 raise
-
-    def _is_auth_enabled(self) -> bool:
-        try:
-            if not self._token:
-                self._authenticate("", "")  # etcd 3.4 has no AuthStatus call
-        except RefusedError as error:
-            return error.reason != errors.AUTH_NOT_ENABLED.message
-        return True
 
     def _authenticate(self, name: str, password: str) -> None:
         self._token, request = "", pb.AuthenticateRequest(name=name, password=password)

@@ -3,7 +3,7 @@
 from ....messages import access
 from ....messages.access import Permission
 from ..protobuf import snapshotpb_pb2 as pb
-from ..services.auth import KINDS, ROOT, ROOT_PERMISSIONS, from_etcd
+from ..services.auth import ADDED_ROOT_PERMISSIONS, KINDS, ROOT, ROOT_PERMISSIONS, from_etcd
 from ..services.passwords import is_bcrypt
 from .source import Snapshot
 
@@ -13,7 +13,7 @@ def access_records(snapshot: Snapshot, seed: bytes) -> dict[bytes, bytes]:
     roles = {role.name: _permissions(role) for role in snapshot.roles}
     # In etcd, the root role allows everything, and need not exist to be granted.
     if ROOT in roles or any(ROOT in user.roles for user in snapshot.users):
-        roles[ROOT] = ROOT_PERMISSIONS
+        roles[ROOT] = ADDED_ROOT_PERMISSIONS if ROOT in roles else ROOT_PERMISSIONS
     records = {
         access.ROLE_PREFIX + name.encode(): access.encode_role(permissions)
         for name, permissions in roles.items()

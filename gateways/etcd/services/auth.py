@@ -1,6 +1,6 @@
 """The Auth service, which exposes Kvorum's users and roles."""
 
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Iterable
 from contextlib import asynccontextmanager, suppress
 
 from ....client import AsyncAdmin, NoSuchSpace, Permission, PermissionDenied, op
@@ -20,9 +20,15 @@ ROOT = "root"
 """The name of etcd's root user and root role. Both must exist before authentication is enabled."""
 
 ROOT_PERMISSIONS = (Permission(ADMIN, None),)
+"""A root role with exactly these stands for etcd's built-in one, which etcd does not list."""
+
+ADDED_ROOT_PERMISSIONS = (*ROOT_PERMISSIONS, Permission(READ, None), Permission(WRITE, None))
+"""Those of a root role that was added like any other. They allow the same."""
 
 DEFAULT_SPACE = b""
 """The name of Kvorum's default keyspace, which is the only one that etcd clients can see."""
+
+_EVERYTHING = Permission(READ | WRITE, None)
 
 KINDS = {
     EtcdPermission.READ: READ,
@@ -77,7 +83,7 @@ class AuthService:
             raise failed(errors.USER_EMPTY)
         async with _translating_errors(errors.USER_EXISTS):
             password = "" if request.options.no_password else request.password
-            await self._admin.add_user(request.name, password)
+            await self._callers.set_password(AsyncAdmin.add_user, request.name, password)
         return pb.AuthUserAddResponse(header=self._header())
 
     async def delete_user(
@@ -95,7 +101,8 @@ class AuthService:
         """Change a user's password, which invalidates the user's tokens."""
         async with _translating_errors(errors.USER_NOT_FOUND):
             if request.password:
-                await self._admin.set_password(request.name, request.password)
+                set_password = AsyncAdmin.set_password
+                await self._callers.set_password(set_password, request.name, request.password)
             else:
                 await set_hashed_password(self._callers.clerk, request.name, request.hashedPassword)
         return pb.AuthUserChangePasswordResponse(header=self._header())
@@ -116,12 +123,14 @@ class AuthService:
     async def grant_role(
         self, request: pb.AuthUserGrantRoleRequest, _: Context
     ) -> pb.AuthUserGrantRoleResponse:
-        """Grant a role to a user. The root role is created if necessary."""
+        """Grant a role to a user. The root role need not have been added."""
         await self._user_roles(request.user, errors.USER_NOT_FOUND)
         if request.role == ROOT:
-            await self._admin.update_role(ROOT, lambda _: ROOT_PERMISSIONS)
-        elif request.role not in await self._admin.roles():
-            raise failed(errors.ROLE_NOT_FOUND)
+            is_added = ROOT in listed(await self._admin.roles())
+            permissions = ADDED_ROOT_PERMISSIONS if is_added else ROOT_PERMISSIONS
+            await self._admin.update_role(ROOT, lambda _: permissions)
+        else:
+            await self._check_role(request.role)
         async with _translating_errors(errors.USER_NOT_FOUND):
             await self._admin.grant_role(request.user, request.role)
         return pb.AuthUserGrantRoleResponse(header=self._header())
@@ -141,7 +150,10 @@ class AuthService:
         if not request.name:
             raise failed(errors.ROLE_EMPTY)
         async with _translating_errors(errors.ROLE_EXISTS):
-            await self._admin.add_role(request.name)
+            if request.name == ROOT and (await self._admin.roles()).get(ROOT) == ROOT_PERMISSIONS:
+                await self._admin.update_role(ROOT, lambda _: ADDED_ROOT_PERMISSIONS)
+            else:
+                await self._admin.add_role(request.name)
         return pb.AuthRoleAddResponse(header=self._header())
 
     async def delete_role(
@@ -149,25 +161,25 @@ class AuthService:
     ) -> pb.AuthRoleDeleteResponse:
         """Delete a role and revoke it from all users."""
         await self._protect_root(is_root=request.role == ROOT)
+        await self._check_role(request.role)
         async with _translating_errors(errors.ROLE_NOT_FOUND):
             await self._admin.delete_role(request.role)
         return pb.AuthRoleDeleteResponse(header=self._header())
 
     async def roles(self, _: pb.AuthRoleListRequest, __: Context) -> pb.AuthRoleListResponse:
         """List all roles."""
-        return pb.AuthRoleListResponse(header=self._header(), roles=await self._admin.roles())
+        roles = listed(await self._admin.roles())
+        return pb.AuthRoleListResponse(header=self._header(), roles=roles)
 
     async def role(self, request: pb.AuthRoleGetRequest, _: Context) -> pb.AuthRoleGetResponse:
         """Return a role's permissions in the default keyspace. Users may read their own roles."""
         is_own = await self._callers.user() and request.role in await self._own_roles()
         admin = self._callers.privileged_clerk.admin if is_own else self._admin
-        granted = (await admin.roles()).get(request.role)
+        granted = listed(await admin.roles()).get(request.role)
         if granted is None:
             raise failed(errors.ROLE_NOT_FOUND)
-        if request.role == ROOT:
-            granted = ROOT_PERMISSIONS
-        visible = (_to_etcd(each) for each in granted if each.space in (None, DEFAULT_SPACE))
-        permissions = sorted(visible, key=lambda permission: (permission.key, permission.range_end))
+        everything = EtcdPermission(permType=EtcdPermission.READWRITE, range_end=NO_END)
+        permissions = [everything] if request.role == ROOT else to_etcd(granted)
         return pb.AuthRoleGetResponse(header=self._header(), perm=permissions)
 
     async def grant_permission(
@@ -226,7 +238,7 @@ class AuthService:
         return next((user.roles for user in await users() if user.name == name), [])
 
     async def _check_role(self, role: str) -> None:
-        if role not in await self._admin.roles():
+        if role not in listed(await self._admin.roles()):
             raise failed(errors.ROLE_NOT_FOUND)
 
     async def _protect_root(self, *, is_root: bool) -> None:
@@ -250,16 +262,25 @@ def _without(
     return tuple(other for other in permissions if other[1:] != (DEFAULT_SPACE, start, end))
 
 
+def listed(roles: dict[str, tuple[Permission, ...]]) -> dict[str, tuple[Permission, ...]]:
+    """Return the roles that etcd would list."""
+    return {name: each for name, each in roles.items() if (name, each) != (ROOT, ROOT_PERMISSIONS)}
+
+
 def from_etcd(permission: EtcdPermission) -> Permission:
     """Convert one of etcd's permissions to a permission in the default keyspace."""
     start, end = bounds(permission.key or NO_END, permission.range_end)
     return Permission(KINDS[permission.permType], DEFAULT_SPACE, start, end)
 
 
-def _to_etcd(permission: Permission) -> EtcdPermission:
-    actions, _, start, end = permission
-    if actions & ADMIN:
-        return EtcdPermission(permType=EtcdPermission.READWRITE, range_end=NO_END)
-    kind = next(kind for kind, allowed in KINDS.items() if allowed == actions)
-    range_end = b"" if end == start + b"\0" else end or NO_END
-    return EtcdPermission(permType=kind, key=start, range_end=range_end)
+def to_etcd(permissions: Iterable[Permission]) -> list[EtcdPermission]:
+    """Convert what permissions allow in the default keyspace, in the order that etcd keeps."""
+    converted = []
+    for each in permissions:
+        actions, space, start, end = _EVERYTHING if each.actions & ADMIN else each
+        key = start or b"\0"  # etcd has no empty key, and would read an end of b"\0" as unbounded
+        kind = next((kind for kind in KINDS if KINDS[kind] == actions & (READ | WRITE)), None)
+        if kind is not None and space in (None, DEFAULT_SPACE) and (not end or key < end):
+            range_end = b"" if end == key + b"\0" else end or NO_END
+            converted.append(EtcdPermission(permType=kind, key=key, range_end=range_end))
+    return sorted(converted, key=lambda permission: (permission.key, permission.range_end))

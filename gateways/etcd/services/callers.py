@@ -7,11 +7,11 @@ nodes verify the login themselves, so changing the password invalidates the toke
 import asyncio
 import secrets
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Callable, Coroutine, Iterator
 from contextlib import contextmanager, suppress
 from contextvars import ContextVar
 from time import time
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, TypeVar
 from weakref import WeakValueDictionary
 
 from ....client import (
@@ -33,8 +33,10 @@ from ....messages.client import STALE
 from ....messages.client_codec import TEXT_BYTES_MAX
 from ..calls import Context
 from .errors import AUTH_FAILED, failed
-from .passwords import convert_password
-from .tokens import Tokens
+from .passwords import convert_password, etcd_hash, keep_etcd_hash
+from .tokens import TokenLifetime, Tokens
+
+T = TypeVar("T")
 
 USERS_MAX = 100
 """The most users for which a Kvorum client is kept open. The least recently used one is closed."""
@@ -83,13 +85,14 @@ class Callers:
         operator: The gateway's own Kvorum client. If this client has the administrator's secret,
             the secret is used to encrypt auth tokens and to log in users who present a TLS client
             certificate.
+        lifetime: When auth tokens expire.
     """
 
-    def __init__(self, operator: AsyncClerk) -> None:
+    def __init__(self, operator: AsyncClerk, lifetime: TokenLifetime) -> None:
         self._credentials = operator.target.credentials or Credentials()
         self._operator = operator
         self._operator_secret = self._credentials.secret
-        self._tokens = Tokens(self._operator_secret or secrets.token_bytes())
+        self._tokens = Tokens(self._operator_secret or secrets.token_bytes(), lifetime=lifetime)
         self._has_cluster_key = bool(self._operator_secret) and not self._credentials.user
         self._reports: set[asyncio.Task[None]] = set()
         self._audited: dict[tuple[str, str], AsyncClerk] = {}  # by login and source, as in `_users`
@@ -253,17 +256,30 @@ class Callers:
         if not 0 < len(name.encode()) <= TEXT_BYTES_MAX:
             await self.report_denial(self.call._replace(user=name), ErrorCode.INVALID_CREDENTIALS)
             raise failed(AUTH_FAILED)
-        # Hashing a password takes 50 ms, so it gets a thread and an event loop of its own.
-        # A connection gets one at a time, or its guesses would queue ahead of all other logins.
-        async with self._hashing.setdefault(self.call.peer, asyncio.Lock()):
-            login = await asyncio.to_thread(asyncio.run, self._verify(name, password))
+        login = await self._hash(lambda: self._verify(name, password))
         self._follow_rotation()
         return self._tokens.issue(login, time())
+
+    async def set_password(self, change: Callable[..., Any], name: str, password: str) -> None:
+        """Run the `AsyncAdmin` method `change` as the calling user, and in a thread."""
+
+        async def run() -> None:
+            async with self._connect(self.login, split_endpoint(self.call.peer)[0]) as clerk:
+                await change(clerk.admin, name, password, etcd_hash=etcd_hash(password))
+
+        await self.require_admin()  # before the work, which others could otherwise cause
+        await self._hash(run)
 
     def close(self) -> None:
         """Close the Kvorum clients of all users."""
         for clerk in self._clerks():
             clerk.close()
+
+    async def _hash(self, work: Callable[[], Coroutine[None, None, T]]) -> T:
+        # Hashing a password takes 50 ms, so it gets a thread and an event loop of its own.
+        # A connection gets one at a time, or its guesses would queue ahead of all other logins.
+        async with self._hashing.setdefault(self.call.peer, asyncio.Lock()):
+            return await asyncio.to_thread(lambda: asyncio.run(work()))
 
     async def _check(self, read: Request[Any]) -> None:
         """Check that the caller may make a read. This needs no quorum."""
@@ -285,20 +301,24 @@ class Callers:
         return [self._anonymous, *self._users.values(), *self._audited.values(), *watch_clerks]
 
     async def _verify(self, name: str, password: str) -> str:
-        login = await self._log_in(name, password)  # first, because the nodes throttle guesses
-        if not login and self._operator_secret:
+        secret = await self._log_in(name, password)  # first, because the nodes throttle guesses
+        if self._operator_secret:
             async with self._operator.as_user(self._operator.target.credentials) as operator:
-                with suppress(PermissionDenied):  # the gateway's user is not an administrator
-                    if await convert_password(operator, name, password):
-                        login = await self._log_in(name, password)
-                if not login:  # in this thread, which a client cannot cancel to hide its guess
+                if secret:
+                    with suppress(KvorumError):  # a full disk must not prevent logins
+                        await keep_etcd_hash(operator, name, password, secret)
+                else:
+                    with suppress(PermissionDenied):  # the gateway's user is not an administrator
+                        if await convert_password(operator, name, password):
+                            secret = await self._log_in(name, password)
+                if not secret:  # in this thread, which a client cannot cancel to hide its guess
                     call = self.call._replace(user=name)
                     await self._report(operator, call, ErrorCode.INVALID_CREDENTIALS)
-        if not login:
+        if not secret:
             raise failed(AUTH_FAILED)
-        return login
+        return f"{name}.{secret.hex()}"
 
-    async def _log_in(self, name: str, password: str) -> str | None:
+    async def _log_in(self, name: str, password: str) -> bytes | None:
         source, _ = split_endpoint(self.call.peer)  # only the nodes know if a login was throttled
         async with self._new_clerk(Credentials(name, password), source) as clerk:
             try:
@@ -306,7 +326,7 @@ class Callers:
             except PermissionDenied:
                 return None
             assert clerk.credentials is not None
-            return f"{name}.{clerk.credentials.secret.hex()}"
+            return clerk.credentials.secret
 
     def _connect(self, login: str, source: str = "") -> AsyncClerk:
         name, _, secret = login.rpartition(".")

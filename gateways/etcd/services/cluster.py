@@ -152,7 +152,7 @@ class ClusterService:
         already has that address.
         """
         if self._sole:
-            reason = "`kvorum etcd serve` has no peers: use `kvorum up --etcd` for a cluster"
+            reason = "`kvorum etcd serve` has no peers: use `kvorum init` for a cluster"
             raise CallFailed(StatusCode.UNIMPLEMENTED, reason)
         (peer,) = map(_parse_address, urls) if len(urls) == 1 else ("",)
         if not peer:

@@ -3,7 +3,7 @@
 import asyncio
 import os
 import re
-from collections.abc import AsyncGenerator, AsyncIterator
+from collections.abc import AsyncGenerator, AsyncIterator, Callable
 from contextlib import suppress
 from hashlib import sha256
 from pathlib import Path
@@ -42,10 +42,14 @@ SNAPSHOT_CHUNK_BYTES = 524_288
 class MaintenanceService:
     """Implements Alarm, Status, Defragment, Hash, HashKV, Snapshot, MoveLeader and Downgrade.
 
-    Snapshots are assembled in temporary files in `directory`.
+    Snapshots are assembled in temporary files in `directory`. `log` is called with the name, the
+    level and the fields of an event.
     """
 
-    def __init__(self, callers: Callers, view: ClusterView, directory: Path | None) -> None:
+    def __init__(
+        self, callers: Callers, view: ClusterView, directory: Path | None, log: Callable[..., None]
+    ) -> None:
+        self._log = log
         self._directory = directory
         self._callers = callers
         self._view = view
@@ -139,7 +143,10 @@ class MaintenanceService:
         async for _request in requests:
             try:
                 with TemporaryFile(dir=self._directory) as file:
-                    await save_snapshot(self._callers.clerk, file, self._directory, CLUSTER_VERSION)
+                    clerk, directory = self._callers.clerk, self._directory
+                    warnings = (await save_snapshot(clerk, file, directory, CLUSTER_VERSION))[1]
+                    if warnings:
+                        self._log("etcd_snapshot_differs", "warning", warnings=warnings)
                     remaining, digest = os.fstat(file.fileno()).st_size, sha256()
                     while chunk := await asyncio.to_thread(file.read, SNAPSHOT_CHUNK_BYTES):
                         digest.update(chunk)

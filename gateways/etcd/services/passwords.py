@@ -1,7 +1,8 @@
-"""Converts passwords that were imported from etcd, when their users first log in.
+"""Converts passwords between etcd's bcrypt hashes and native digests, as their users log in.
 
 An import stores etcd's bcrypt hash as one of the user's digests. No secret matches it, and whatever
-revokes a password removes it. Only a gateway ever sees the password, so only it can check the hash.
+revokes a password removes it. Only a gateway ever sees the password, so only it can check the hash,
+or compute one for a snapshot. Hashing blocks the event loop, so it needs a thread of its own.
 """
 
 import re
@@ -17,11 +18,30 @@ from .errors import IMPORTING, INVALID_MANAGEMENT, USER_NOT_FOUND, failed
 BCRYPT_PASSWORD_BYTES = 72
 """etcd ignores the rest of a longer password."""
 
+BCRYPT_COST = 10
+"""etcd's default."""
+
 _BCRYPT = re.compile(rb"\$2[abxy]\$\d\d\$[./A-Za-z0-9]{53}")
 
 
 def is_bcrypt(digest: bytes) -> bool:
     return _BCRYPT.fullmatch(digest) is not None
+
+
+def etcd_hash(password: str) -> bytes:
+    """Return a password's bcrypt hash, or b"" for an empty one, which etcd must not accept."""
+    salt = bcrypt.gensalt(BCRYPT_COST, b"2a")
+    return bcrypt.hashpw(password.encode()[:BCRYPT_PASSWORD_BYTES], salt) if password else b""
+
+
+async def keep_etcd_hash(operator: AsyncClerk, name: str, password: str, secret: bytes) -> None:
+    """Store the bcrypt hash of a password that has been verified, unless the user has one."""
+    users, key = operator.space(access.USERS), access.USER_PREFIX + name.encode()
+    if item := await users.lookup(key):
+        user = access.decode_user(item.value)
+        if not user.etcd_hash and access.matches_any(secret, user.digests[:1]):
+            write = op.put(key, access.encode_user(user._replace(etcd_hash=etcd_hash(password))))
+            await users.txn([op.mod_revision(key) == item.mod_revision], [write])
 
 
 async def set_hashed_password(admin: AsyncClerk, name: str, encoded: str) -> None:
@@ -34,7 +54,7 @@ async def set_hashed_password(admin: AsyncClerk, name: str, encoded: str) -> Non
     users, key = admin.space(access.USERS), access.USER_PREFIX + name.encode()
     with suppress(NoSuchSpace):
         while item := await users.lookup(key):
-            user = access.decode_user(item.value)._replace(digests=(digest,) if digest else ())
+            user = access.decode_user(item.value).with_digests((digest,) if digest else ())
             write = op.put(key, access.encode_user(user))
             if (await users.txn([op.mod_revision(key) == item.mod_revision], [write])).succeeded:
                 return
@@ -45,7 +65,6 @@ async def convert_password(operator: AsyncClerk, name: str, password: str) -> bo
     """Replace a user's imported hash with a native digest, if the password matches it.
 
     Return whether the password is now valid, which it also is if another login converted it first.
-    Hashing blocks the event loop.
     """
     users, key = operator.space(access.USERS), access.USER_PREFIX + name.encode()
     while True:
@@ -59,7 +78,7 @@ async def convert_password(operator: AsyncClerk, name: str, password: str) -> bo
         digests = tuple(digest if _matches(password, each) else each for each in user.digests)
         if item is None or digests == user.digests:
             return access.matches_any(secret, digests)
-        write = op.put(key, access.encode_user(user._replace(digests=digests)))
+        write = op.put(key, access.encode_user(user.with_digests(digests, user.digests[0])))
         if (await users.txn([op.mod_revision(key) == item.mod_revision], [write])).succeeded:
             return True
 

@@ -24,6 +24,7 @@ from .errors import DENIALS, to_etcd_error
 from .health import HealthService
 from .lease import LeaseService
 from .maintenance import MaintenanceService
+from .tokens import DEFAULT_LIFETIME, TokenLifetime
 from .view import ClusterView
 from .watch import PROGRESS_S, WatchService
 
@@ -43,7 +44,7 @@ Handlers = dict[str, tuple[str, Callable[..., Any]]]
 
 
 @asynccontextmanager
-async def serving(
+async def serving(  # noqa: PLR0913
     clerk: AsyncClerk,
     nodes: Sequence[NodeAddress],
     client_url: Callable[[NodeAddress], str],
@@ -53,6 +54,8 @@ async def serving(
     txn_ops_max: int = TXN_OPS_MAX,
     progress_s: float = PROGRESS_S,
     sole_member: SoleMember | None = None,
+    token_lifetime: TokenLifetime = DEFAULT_LIFETIME,
+    log: Callable[..., None] = lambda *_, **__: None,
 ) -> AsyncIterator[Api]:
     """Start the etcd services, yield the `Api` that exposes them, and stop them on exit.
 
@@ -65,8 +68,11 @@ async def serving(
         txn_ops_max: The maximum length of a transaction's compare list and of each branch.
         progress_s: The interval of progress notifications for idle watches.
         sole_member: How to list the node, if the cluster has only one and cannot grow.
+        token_lifetime: When auth tokens expire.
+        log: Called with the name, the level and the fields of an event.
     """
-    view, callers = ClusterView(nodes, client_url, own, clerk.target.encryption), Callers(clerk)
+    view = ClusterView(nodes, client_url, own, clerk.target.encryption)
+    callers = Callers(clerk, token_lifetime)
     spool, health = Spool(directory), HealthService(clerk, view)
     watches = WatchService(callers, view, spool, progress_s)
     kv, leases = KeyValueService(callers, view, spool, txn_ops_max), LeaseService(callers, view)
@@ -77,7 +83,8 @@ async def serving(
         **_lease_handlers(leases),
         **_concurrency_handlers(LockService(candidates, kv), ElectionService(candidates)),
         **_cluster_handlers(
-            ClusterService(callers, view, sole_member), MaintenanceService(callers, view, directory)
+            ClusterService(callers, view, sole_member),
+            MaintenanceService(callers, view, directory, log),
         ),
         **_auth_handlers(AuthService(callers, view)),
         "Health/Check": ("", health.check),

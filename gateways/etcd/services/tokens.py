@@ -7,6 +7,7 @@ key.
 """
 
 from contextlib import suppress
+from typing import NamedTuple
 
 from cryptography.exceptions import InvalidTag
 from cryptography.hazmat.primitives.ciphers.aead import AESSIV
@@ -27,6 +28,16 @@ KEY_BYTES = 64  # AES-256-SIV takes two 256-bit keys
 TIMESTAMP_BYTES = 8
 
 
+class TokenLifetime(NamedTuple):
+    """How long a token lasts: since its last use or, like a JWT, since it was issued."""
+
+    seconds: float = IDLE_S
+    is_fixed: bool = False
+
+
+DEFAULT_LIFETIME = TokenLifetime()
+
+
 class Tokens:
     """Issues and validates tokens.
 
@@ -34,9 +45,10 @@ class Tokens:
     Tokens are issued with the first secret, and accepted with any.
     """
 
-    def __init__(self, *secrets: bytes) -> None:
+    def __init__(self, *secrets: bytes, lifetime: TokenLifetime = DEFAULT_LIFETIME) -> None:
+        self._lifetime = lifetime
         self._ciphers: dict[bytes, AESSIV] = {}
-        # The login, the last use and the secret of each token, oldest first.
+        # The login, the start of the lifetime and the secret of each token, least recent first.
         self._cache: dict[bytes, tuple[str, float, bytes]] = {}
         self.set_secrets(secrets)
 
@@ -51,11 +63,11 @@ class Tokens:
         `now_s` must be wall-clock time, because a gateway on another node may check the token's
         age.
         """
-        plaintext = int(now_s).to_bytes(TIMESTAMP_BYTES) + login.encode()
+        plaintext = int(now_s * 1_000).to_bytes(TIMESTAMP_BYTES) + login.encode()
         return self._cipher.encrypt(plaintext, None).hex()
 
     def use(self, token: str, now_s: float) -> str | None:
-        """Validate an auth token, reset its idle timer, and return the credentials in it.
+        """Validate an auth token, reset any idle timer, and return the credentials in it.
 
         The credentials have the form `USER.SECRET`. Returns None if the token is invalid or
         expired.
@@ -63,21 +75,21 @@ class Tokens:
         try:
             ciphertext = bytes.fromhex(token)
             cached = self._cache.pop(ciphertext, None)
-            login, last_used_s, secret = cached or self._decrypt(ciphertext)
+            login, since_s, secret = cached or self._decrypt(ciphertext)
         except (ValueError, InvalidTag):
             return None
-        if abs(now_s - last_used_s) > IDLE_S or secret not in self._ciphers:
+        if abs(now_s - since_s) > self._lifetime.seconds or secret not in self._ciphers:
             return None
         if len(self._cache) >= TOKENS_MAX:
             del self._cache[next(iter(self._cache))]
-        self._cache[ciphertext] = login, now_s, secret
+        self._cache[ciphertext] = login, since_s if self._lifetime.is_fixed else now_s, secret
         return login
 
     def _decrypt(self, ciphertext: bytes) -> tuple[str, float, bytes]:
         for secret, cipher in self._ciphers.items():
             with suppress(InvalidTag):
                 plaintext = cipher.decrypt(ciphertext, None)
-                issued_s = int.from_bytes(plaintext[:TIMESTAMP_BYTES])
+                issued_s = int.from_bytes(plaintext[:TIMESTAMP_BYTES]) / 1_000
                 return plaintext[TIMESTAMP_BYTES:].decode(), issued_s, secret
         raise InvalidTag
 

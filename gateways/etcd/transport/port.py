@@ -8,7 +8,6 @@ from collections.abc import Callable
 from contextlib import suppress
 from enum import Enum, auto
 from functools import partial
-from pathlib import Path
 from typing import cast
 
 from ....platforms import keep_alive
@@ -180,28 +179,6 @@ class ProtocolDetector(asyncio.Protocol):
         self._transport.abort()
 
     shutdown = abort
-
-
-def tls_context(
-    certificate: Path, key: Path | None, client_ca: Path | None = None
-) -> ssl.SSLContext:
-    """Create the server's TLS context.
-
-    Args:
-        certificate: The server's certificate chain, in PEM format.
-        key: The private key, or None if it is in the certificate file.
-        client_ca: If set, clients must present a certificate signed by this CA.
-
-    Raises:
-        OSError: A file is unreadable or invalid.
-    """
-    context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH, cafile=client_ca)
-    context.load_cert_chain(certificate, key)
-    if client_ca:
-        context.verify_mode = ssl.CERT_REQUIRED
-    # JSON is served only over HTTP/1.1, so prefer it. gRPC clients offer only h2.
-    context.set_alpn_protocols(["http/1.1", "h2"])
-    return context
 
 
 def _set_tcp_options(connection: socket.socket) -> None:

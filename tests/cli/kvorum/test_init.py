@@ -11,7 +11,7 @@ import pytest
 
 from kvorum.cli.kvorum.main import main
 from kvorum.config import load
-from kvorum.gateways.etcd.transport.port import tls_context
+from kvorum.gateways.etcd.transport.tls import tls_context
 
 OUTPUT = Path("kvorum-deploy")
 

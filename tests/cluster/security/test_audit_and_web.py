@@ -19,6 +19,7 @@ from kvorum.actors.net.keys import client_port_keys, read_key
 from kvorum.cli.kvorum.main import main
 from kvorum.client import Credentials
 from kvorum.cluster.detach import LAUNCHER
+from kvorum.gateways.etcd.services.passwords import etcd_hash
 from kvorum.messages.access import operator_secret
 from tests.cluster.harness.cluster import until
 from tests.gateways.browser import CHROMIUM, chromium
@@ -43,8 +44,9 @@ class Secured:
         admin = self.operator.admin
         admin.grant_permission("root", "admin")
         admin.grant_permission("reader", "read", "app/")
-        admin.add_user("root", PASSWORD, roles=["root"])
-        admin.add_user("ann", PASSWORD, roles=["reader"])
+        hashed = etcd_hash(PASSWORD)  # or the first login at the gateway would record an update
+        admin.add_user("root", PASSWORD, roles=["root"], etcd_hash=hashed)
+        admin.add_user("ann", PASSWORD, roles=["reader"], etcd_hash=hashed)
         admin.enable_auth()
         self.operator.create_space("team")
         self.operator.space("team").put("plan", "launch")

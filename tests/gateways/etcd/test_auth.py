@@ -10,7 +10,7 @@ from kvorum.cluster.rotation import advance_unchecked, has_key
 from kvorum.gateways.etcd.protobuf import authpb_pb2
 from kvorum.gateways.etcd.protobuf import etcdserverpb_pb2 as pb
 from kvorum.gateways.etcd.services import callers, tokens
-from kvorum.gateways.etcd.services.tokens import IDLE_S, Tokens
+from kvorum.gateways.etcd.services.tokens import IDLE_S, TokenLifetime, Tokens
 from kvorum.messages.access import operator_secret
 from tests.cluster.harness.cluster import POLL_INTERVAL_S, pause
 from tests.gateways.etcd.in_process import Gateway, run
@@ -30,6 +30,7 @@ async def enable_and_disable(gateway: Gateway) -> None:
     assert await gateway.error(enable) == "root user does not have root role"
     await gateway.call(pb.AuthUserGrantRoleRequest(user="root", role="root"))
     assert await gateway.error(root) == "authentication is not enabled"
+    assert not (await gateway.call(pb.AuthRoleListRequest())).roles
 
     await gateway.call(pb.AuthUserAddRequest(name="ann", password="a"))
     writer = pb.AuthUserGrantRoleRequest(user="ann", role="writer")
@@ -51,6 +52,11 @@ async def enable_and_disable(gateway: Gateway) -> None:
     assert await gateway.error(pb.RangeRequest(key=b"a1"), ann) == "permission denied"
     assert await gateway.error(pb.PutRequest(key=b"b1"), ann) == "permission denied"
     assert await gateway.error(pb.AuthUserListRequest(), ann) == "permission denied"
+    with pytest.MonkeyPatch.context() as patch:
+        patch.delattr("bcrypt.hashpw")  # neither a denied call nor another login pays for a hash
+        await gateway.call(pb.AuthenticateRequest(name="ann", password="a"))
+        eve = pb.AuthUserAddRequest(name="eve", password="e")
+        assert await gateway.error(eve, ann) == "permission denied"
 
     await resist_interference(gateway, ann)
     await expire(gateway, ann)
@@ -162,6 +168,13 @@ def test_token_expires_only_when_idle_at_that_gateway():
     assert [other.use(token, IDLE_S * step) for step in (1, 2, 3)] == ["änn.01"] * 3
     assert [other.use(token, IDLE_S * 4 + late) for late in (1, 2)] == [None, None]
     assert issuer.use(token, IDLE_S + 1) is None
+
+
+def test_use_does_not_extend_a_fixed_lifetime():
+    issuer = Tokens(b"secret", lifetime=TokenLifetime(1, is_fixed=True))
+    token = issuer.issue("ann.01", 0.9)
+
+    assert [issuer.use(token, now_s) for now_s in (1, 1.8, 2)] == ["ann.01", "ann.01", None]
 
 
 def test_token_is_confidential_tamper_proof_and_bound_to_its_cluster():

@@ -6,13 +6,21 @@ import socket
 import ssl
 import subprocess
 from contextlib import suppress
+from datetime import UTC, datetime
 from pathlib import Path
 
 import pytest
 import uvloop
+from cryptography import x509
+from cryptography.hazmat.primitives.asymmetric import ec
+from cryptography.hazmat.primitives.hashes import SHA256
+from cryptography.hazmat.primitives.serialization import Encoding
 
 from kvorum.gateways.etcd.calls import Api
-from kvorum.gateways.etcd.transport.port import Port, tls_context
+from kvorum.gateways.etcd.transport.port import Port
+from kvorum.gateways.etcd.transport.tls import tls_context
+
+pytestmark = pytest.mark.skipif(shutil.which("openssl") is None, reason="requires openssl")
 
 REQUEST = b"GET /nothing HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n"
 
@@ -29,7 +37,81 @@ def certificate(directory: Path, name: str) -> tuple[Path, Path]:
     return paths
 
 
-@pytest.mark.skipif(shutil.which("openssl") is None, reason="requires openssl")
+def crl(*certificates: Path, encoding: Encoding = Encoding.DER) -> bytes:
+    """Return a list that is out of date and signed by a stranger, neither of which etcd minds."""
+    past = datetime(2020, 1, 1, tzinfo=UTC)
+    builder = x509.CertificateRevocationListBuilder(x509.Name([]), past, past)
+    for path in certificates:
+        serial = x509.load_pem_x509_certificate(path.read_bytes()).serial_number
+        builder = builder.add_revoked_certificate(
+            x509.RevokedCertificateBuilder(serial, past).build()
+        )
+    return builder.sign(ec.generate_private_key(ec.SECP256R1()), SHA256()).public_bytes(encoding)
+
+
+def connect(server: ssl.SSLContext, client: ssl.SSLContext, session=None) -> ssl.SSLObject | None:
+    """Return the client's end of a connection in memory, or None if the handshake fails."""
+    up, down = ssl.MemoryBIO(), ssl.MemoryBIO()
+    near = client.wrap_bio(down, up, server_hostname="127.0.0.1", session=session)
+    far = server.wrap_bio(up, down, server_side=True)
+    try:
+        for step in (near.do_handshake, far.do_handshake) * 3 + (near.read,):
+            with suppress(ssl.SSLWantReadError):
+                step()
+    except ssl.SSLError:
+        return None
+    return near
+
+
+@pytest.mark.parametrize("version", [ssl.TLSVersion.TLSv1_2, ssl.TLSVersion.TLSv1_3])
+def test_every_connection_is_checked_against_the_current_crl(tmp_path, version):
+    own, other = certificate(tmp_path, "own"), certificate(tmp_path, "other")
+    file, events = tmp_path / "crl", []
+    file.write_bytes(crl(other[0]))
+    server = tls_context(*own, own[0], file, report=lambda event, _: events.append(event))
+    client = ssl.create_default_context(cafile=own[0])
+    client.maximum_version = version
+    client.load_cert_chain(*own)
+    first = connect(server, client)
+    assert first
+    assert connect(server, client, first.session)
+
+    bundle = b"".join(crl(each[0], encoding=Encoding.PEM) for each in (other, own))
+    for contents in (crl(own[0]), bundle, bundle[:-40], b""):
+        file.write_bytes(contents)
+        assert not connect(server, client)
+        assert not connect(server, client, first.session)
+    assert [event.rpartition("_for_")[2] for event in events[::4]] == [
+        "revoked_certificates",
+        "unreadable_crl",
+    ]
+
+    file.write_bytes(crl(other[0]))
+    assert connect(server, client)
+    (tmp_path / "chain").write_bytes(own[0].read_bytes() + other[0].read_bytes())
+    client.load_cert_chain(tmp_path / "chain", own[1])
+    assert not connect(server, client)
+
+
+def test_cipher_suites_restrict_only_tls_1_2(tmp_path):
+    own = certificate(tmp_path, "own")
+
+    def accepted(*suites: str) -> list[bool]:
+        server, results = tls_context(*own, cipher_suites=suites), []
+        for cipher in ("CHACHA20", "AES128+AESGCM", None):
+            client = ssl.create_default_context(cafile=own[0])
+            if cipher:
+                client.maximum_version = ssl.TLSVersion.TLSv1_2
+                client.set_ciphers(cipher)
+            results.append(bool(connect(server, client)))
+        return results
+
+    assert accepted() == [True, True, True]
+    listed = "TLS_ECDHE_ECDSA_WITH_CHACHA20_POLY1305", "TLS_RSA_WITH_RC4_128_SHA"
+    assert accepted(*listed) == [True, False, True]
+    assert accepted("TLS_AES_128_GCM_SHA256") == [False, False, True]
+
+
 def test_clients_need_a_trusted_certificate_and_http1_is_preferred(tmp_path: Path):
     server, client = certificate(tmp_path, "server"), certificate(tmp_path, "client")
 

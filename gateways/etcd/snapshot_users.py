@@ -1,0 +1,61 @@
+"""Converts users and roles for an etcd snapshot, leaving out whatever etcd cannot express."""
+
+from collections.abc import Callable, Mapping
+from contextlib import suppress
+from typing import TypeVar
+
+from ...messages import access
+from ...messages.codec import CodecError
+from .bbolt import Pairs
+from .protobuf import snapshotpb_pb2 as pb
+from .services.auth import ROOT, listed, to_etcd
+from .services.passwords import is_bcrypt
+
+T = TypeVar("T")
+
+
+def etcd_access(records: Mapping[bytes, bytes]) -> tuple[Mapping[bytes, Pairs], list[str]]:
+    """Convert the records of the users space to buckets. Also return warnings for the operator.
+
+    No user is allowed more than in Kvorum.
+    """
+    is_enabled, warnings = access.AUTH_ENABLED in records, []
+    roles = _decode(records, access.ROLE_PREFIX, access.decode_role)
+    admin_roles = {name for name in roles if any(one.actions & access.ADMIN for one in roles[name])}
+    if ROOT not in admin_roles and roles.pop(ROOT, ()) != ():
+        warnings.append("the role root is left out, because in etcd it would allow everything")
+    users = {}
+    for name, user in _decode(records, access.USER_PREFIX, access.decode_user).items():
+        granted = {role for role in roles if role.encode() in user.roles}
+        if granted & admin_roles:
+            granted.add(ROOT)
+        # Without a hash, no password matches. The option `no_password` would forbid setting one.
+        hashed = next(filter(is_bcrypt, (user.etcd_hash, *user.digests)), b"")
+        users[name] = pb.User(name=name, password_hash=hashed, roles=sorted(granted))
+    if is_enabled and ROOT not in users:
+        users[ROOT] = pb.User(name=ROOT, roles=[ROOT])
+        warnings.append("etcd needs the administrator root, who is added without a password")
+    if is_enabled and ROOT not in users[ROOT].roles:
+        warnings.append("etcd cannot expire leases until the user root is granted the root role")
+    if is_enabled and not any(one.password_hash for one in users.values() if ROOT in one.roles):
+        warnings.append("no administrator can log in to etcd: run `etcdctl user passwd` and repeat")
+    if names := sorted(name for name, user in users.items() if not user.password_hash):
+        warnings.append(f"these users need a new password in etcd: {', '.join(names)}")
+    etcd_roles = [pb.Role(name=name, permissions=to_etcd(roles[name])) for name in listed(roles)]
+    buckets = {
+        bucket: sorted((each.name.encode(), each.SerializeToString()) for each in messages)
+        for bucket, messages in ((b"authUsers", [*users.values()]), (b"authRoles", etcd_roles))
+    }
+    buckets[b"auth"] = [(b"authEnabled", bytes([is_enabled]))]
+    return buckets, warnings
+
+
+def _decode(
+    records: Mapping[bytes, bytes], prefix: bytes, decode: Callable[[bytes], T]
+) -> dict[str, T]:
+    decoded = {}
+    for key, value in records.items():
+        if key.startswith(prefix) and key != prefix:
+            with suppress(CodecError, UnicodeError):  # a malformed record grants nothing
+                decoded[key.removeprefix(prefix).decode()] = decode(value)
+    return decoded
