@@ -268,19 +268,19 @@ class CheckWatches(NamedTuple):
 
 
 class WatchUpdate(NamedTuple):
-    """States which events a watch has between two positions in the history.
+    """States which events some watches have between two positions in the history.
 
     A position is a revision, and an offset into the next revision. A message can be lost, so the
-    client must check that the update starts at the position that it has reached.
+    client must check that the update starts at the position that each watch has reached.
     """
 
-    watch: Natural
+    watches: tuple[Natural, ...]  # their IDs
     from_revision: Natural
     from_offset: Natural
     revision: Natural
     offset: Natural
     page: Natural  # an index into `WatchEvents.pages`
-    code: Natural  # unless it is OK, the watch has ended with this error
+    code: Natural  # unless it is OK, the watches have ended with this error
     limit: Natural  # the number that belongs to the error code
 
 

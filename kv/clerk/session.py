@@ -403,8 +403,9 @@ class RegionSession:
         self.revision = max(self.revision, reply.revision)
         self._completed += self.watches.on_events(reply, self._now)
         refused = [update for update in reply.updates if update.code in REFUSALS]
-        for update in refused:  # this ignores the watches that have ended
-            self._on_error(endpoint, ErrorResponse(0, update.watch, update.code, ""))
+        for update in refused:
+            for watch_id in update.watches:  # this ignores the watches that have ended
+                self._on_error(endpoint, ErrorResponse(0, watch_id, update.code, ""))
         # Events must not postpone the resending of a lost request.
         is_waiting = self.writes.pending or self.reads.pending or self._handshake.is_logging_in
         if not (refused or is_waiting):

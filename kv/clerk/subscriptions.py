@@ -126,22 +126,25 @@ class Subscriptions:
         change_at = message.changes.__getitem__
         batches = [Batch(list(map(change_at, indexes)), size) for size, *indexes in message.pages]
         for update in message.updates:
-            subscription = self._open.get(update.watch)
-            if subscription is None:
-                if message.request_id:  # the message that closed it was lost
-                    self.closes.append(CloseWatch(update.watch, self._region))
-            elif subscription.stream.position != (update.from_revision, update.from_offset):
-                self.reopen(update.watch)
-            else:
-                batch, call = batches[update.page], subscription.call
-                subscription.stream.deliver(batch, update.revision, update.offset)
-                if not update.code:
+            watch_ids, from_revision, from_offset, revision, offset, page, code, _ = update
+            start, batch = (from_revision, from_offset), batches[page]
+            for watch_id in watch_ids:
+                subscription = self._open.get(watch_id)
+                if subscription is None:
+                    if message.request_id:  # the message that closed it was lost
+                        self.closes.append(CloseWatch(watch_id, self._region))
+                    continue
+                if subscription.stream.position != start:
+                    self.reopen(watch_id)
+                    continue
+                subscription.stream.deliver(batch, revision, offset)
+                if not code:
                     subscription.served_at = now
-                elif _is_final(update.code, now - subscription.served_at):
-                    completed.append((call.token, rejected(update.code, update.limit)))
-                    self.cancel(call)
+                elif _is_final(code, now - subscription.served_at):
+                    completed.append((subscription.call.token, rejected(code, update.limit)))
+                    self.cancel(subscription.call)
         if message.request_id:
-            unlisted = self._open.keys() - {update.watch for update in message.updates}
+            unlisted = set(self._open).difference(*[update.watches for update in message.updates])
             for watch_id in sorted(each for each in unlisted if each < message.request_id):
                 self.reopen(watch_id)
         return completed

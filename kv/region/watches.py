@@ -3,10 +3,15 @@
 The server keeps only a position and a credit for each watch, and reads its events from the history.
 It therefore buffers nothing for a slow client, and a client that reopens a watch on another node
 misses nothing.
+
+The identical watches of a connection form a *group*, which has one position, one job and one
+update. A watch starts in a group of its own, and leaves a shared one when it runs out of credit or
+asks for a report. Groups merge when they reach the same position.
 """
 
 from collections import Counter
-from dataclasses import dataclass, field
+from collections.abc import Hashable
+from dataclasses import dataclass, field, replace
 from enum import Enum, auto
 from itertools import islice
 
@@ -31,7 +36,7 @@ from ..state.txn import LAG_REVISIONS_MAX, ReadView
 from .host import Host
 from .range_index import RangeIndex
 from .replica import Replica
-from .scheduler import Job, Lane, Scheduler
+from .scheduler import JOB_STEPS, Job, Lane, Scheduler
 from .watch_pages import EMPTY_PAGE, EventPage, MessageBuilder, PageReader
 
 LISTED_PER_MS = 20
@@ -46,35 +51,37 @@ LEADERLESS_MS_MAX = 1_000
 The node may be partitioned from the cluster, in which case its watches would get no events.
 """
 
-UPDATE_BYTES = 32
-"""The approximate size of an update without its events."""
+UPDATE_BYTES, ID_BYTES = 32, 5
+"""The approximate size of an update without its events, and of each watch ID in it."""
+
+WATCHES_PER_STEP = 8
+"""Adding this many watches to an update, and charging their credit, is one step of work."""
 
 SAMPLED_MAX, RANGES_MAX = 10_000, 100
 """`top_ranges` examines at most SAMPLED_MAX watches and returns at most RANGES_MAX ranges."""
 
 
 class WatchState(Enum):
-    """What a watch is waiting for."""
+    """What a group is waiting for."""
 
     OPENING = auto()  # its first turn in the scheduler
     QUEUED = auto()  # a later turn
     IDLE = auto()  # a change to its range
-    BLOCKED = auto()  # credit
+    BLOCKED = auto()  # credit for its only watch
     CLOSED = auto()
 
 
 @dataclass(slots=True, eq=False)
-class ServedWatch:
-    """One open watch."""
+class WatchGroup:
+    """The watches of one connection that get the same updates."""
 
     client: bytes
-    id: int
-    user: bytes | None  # whose quota it counts against
+    credits: dict[int, int]  # by watch ID
+    user: bytes | None  # whose quota its watches count against
     account: bytes
-    size: int  # what that account is charged
+    size: int  # what that account is charged for each watch
     space: bytes
     command: Changes  # the range and options that it was opened with
-    credit: int
     position: tuple[int, int]  # the revision and offset up to which it has no unsent events
     sent: tuple[int, int]  # the position that the client knows of
     report_revision: int = 0  # if set, the client gets an update there even without events
@@ -85,6 +92,13 @@ class ServedWatch:
         """The range whose changes wake it. The empty key stands for every revision."""
         return (b"", b"") if self.report_revision else (self.command.start, self.command.end)
 
+    @property
+    def identity(self) -> Hashable:
+        """What two groups must have in common to merge."""
+        start, end, _, options, _, space = self.command
+        owner, keys = (self.client, self.user, self.account), (space, start, end)
+        return owner, keys, options | ESTABLISHED, self.position, self.sent, self.report_revision
+
 
 @dataclass(slots=True)
 class Watcher:
@@ -94,7 +108,11 @@ class Watcher:
     checked_ms: int
     next_list_ms: int = 0
     check_id: int = 0  # of the `CheckWatches` that waits for its turn
-    watches: dict[int, ServedWatch] = field(default_factory=dict)
+    watches: dict[int, WatchGroup] = field(default_factory=dict)  # by watch ID
+
+    def groups(self) -> list[WatchGroup]:
+        """Return each group once."""
+        return list(dict.fromkeys(self.watches.values()))
 
 
 @dataclass(slots=True)
@@ -102,7 +120,7 @@ class IdleWatches:
     """The watches of one space that have no unsent events up to `revision`."""
 
     revision: int
-    index: RangeIndex[ServedWatch] = field(default_factory=RangeIndex)
+    index: RangeIndex[WatchGroup] = field(default_factory=RangeIndex)
 
 
 class Watches:
@@ -126,6 +144,7 @@ class Watches:
         self._reader: PageReader | None = None
         self._views: dict[bytes, ReadView | None] = {}  # by connection
         self._messages: dict[bytes, list[MessageBuilder]] = {}
+        self._served: dict[Hashable, WatchGroup] = {}  # by the identity that they had then
 
     def open(self, client: bytes, request: OpenWatch) -> None:
         """Open a watch from a validated request, replacing any with the same ID."""
@@ -136,56 +155,47 @@ class Watches:
         space, start = command.space or b"", (command.after, command.offset)
         account = connection.account
         size = watch_bytes(command.start, command.end)
-        watch = ServedWatch(
-            client,
-            request.request_id,
-            user,
-            account,
-            size,
-            space,
-            command,
-            request.credit,
-            start,
-            start,
-        )
+        ids = {request.request_id: request.credit}
+        group = WatchGroup(client, ids, user, account, size, space, command, start, start)
         if command.offset:  # the client holds back the first part of that revision
-            watch.report_revision = command.after + 1
+            group.report_revision = command.after + 1
         has_room = self._host.watch_budget.allows(account, size)
         self._host.watch_budget.add(account, size)
-        connection.watches[watch.id] = watch
+        connection.watches[request.request_id] = group
         self.count += 1
         self._count_by_user[user] += 1
         quota = self._host.limits.watches_per_user
         if user != OPERATOR and 0 < quota < self._count_by_user[user]:
-            self._end(watch, ErrorCode.WATCH_QUOTA_EXCEEDED, quota)
+            self._end(group, ErrorCode.WATCH_QUOTA_EXCEEDED, quota)
         elif not has_room or len(connection.watches) > WATCHES_PER_CLIENT_MAX:
-            self._end(watch, ErrorCode.SHARE_EXCEEDED)
+            self._end(group, ErrorCode.SHARE_EXCEEDED)
         elif not self._host.job_budget.allows((Lane.WATCH, account), size):
-            self._end(watch, ErrorCode.OVERLOADED)  # closed watches keep their place in the queue
-        elif self._is_in_named_space(watch) or self._is_far_ahead(watch):
+            self._end(group, ErrorCode.OVERLOADED)  # closed watches keep their place in the queue
+        elif self._is_in_named_space(group) or self._is_far_ahead(group):
             # A lagging node may lack the space, still have an older one of the same name, or not
             # know that the region has merged with one whose revisions are much higher.
-            self._scheduler.add_linearizable(self._job(watch))
+            self._scheduler.add_linearizable(self._job(group))
         else:
-            self._scheduler.add(self._job(watch))
+            self._scheduler.add(self._job(group))
 
     def resume(self, client: bytes, request: ContinueWatch) -> None:
         """Give a watch more credit, or a revision to report."""
-        if watch := self._find(client, request.request_id):
-            watch.credit += request.credit
-            self._queue(watch)
-            watch.report_revision = request.report_revision or watch.report_revision
+        if group := self._find(client, request.request_id):
+            group.credits[request.request_id] += request.credit
+            if request.report_revision:
+                group = self._detach(group, request.request_id)
+            self._queue(group)
+            group.report_revision = request.report_revision or group.report_revision
 
     def close(self, client: bytes, watch_id: int) -> None:
         """Remove a watch if it is open, without telling its client."""
-        if watch := self._find(client, watch_id):
-            if watch.state is WatchState.IDLE:
-                self._idle[watch.space].index.remove(watch.trigger, watch)
-            watch.state = WatchState.CLOSED
-            del self.connections[client].watches[watch_id]
-            self._host.watch_budget.add(watch.account, -watch.size)
+        if group := self._find(client, watch_id):
+            del group.credits[watch_id], self.connections[client].watches[watch_id]
+            if not group.credits:
+                self._discard(group)
+            self._host.watch_budget.add(group.account, -group.size)
             self.count -= 1
-            self._count_by_user[watch.user] -= 1
+            self._count_by_user[group.user] -= 1
 
     def check(self, client: bytes, request: CheckWatches) -> None:
         """Keep a connection's watches alive, and queue a job that lists them."""
@@ -212,19 +222,19 @@ class Watches:
         for name, idle in self._idle.items():
             revision = self._revision_of(name)
             if revision != idle.revision or affects_all:
-                for watch in idle.index.all() if affects_all else self._affected(name, idle):
-                    self._queue(watch)
+                for group in idle.index.all() if affects_all else self._affected(name, idle):
+                    self._queue(group)
                 idle.revision = revision
         if machine.compacted != self._compacted:
             self._compacted = machine.compacted
-            for watch in self._all():  # each client needs a position at which it can reopen
-                if watch.sent < (machine.compacted, 0) and watch.space != USERS:
-                    self._queue(watch)
-                    watch.report_revision = watch.report_revision or machine.compacted
+            for group in self._all():  # each client needs a position at which it can reopen
+                if group.sent < (machine.compacted, 0) and group.space != USERS:
+                    self._queue(group)
+                    group.report_revision = group.report_revision or machine.compacted
 
     def send(self) -> None:
         """Send one message to each connection that has updates, or several if they are large."""
-        self._reader, self._views = None, {}
+        self._reader, self._views, self._served = None, {}, {}
         unsent, self._messages = self._messages, {}
         for client, messages in unsent.items():
             for message in messages:
@@ -252,20 +262,21 @@ class Watches:
 
     def redirect_all(self) -> None:
         """End all watches, so that their clients reopen them on another node."""
-        for watch in self._all():
-            self._end(watch, ErrorCode.NOT_LEADER)
+        for group in self._all():
+            self._end(group, ErrorCode.NOT_LEADER)
         self.send()
 
     def top_ranges(self) -> tuple[WatchedRange, ...]:
         """Return the most watched ranges, based on a sample if there are very many watches."""
-        sample = islice(self._all(), SAMPLED_MAX)
+        groups = (group for each in self.connections.values() for group in each.watches.values())
+        sample = islice(groups, SAMPLED_MAX)
         counts = Counter([(each.space, each.command.start, each.command.end) for each in sample])
         return tuple([WatchedRange(*key, count) for key, count in counts.most_common(RANGES_MAX)])
 
-    def _all(self) -> list[ServedWatch]:
-        return [watch for each in self.connections.values() for watch in each.watches.values()]
+    def _all(self) -> list[WatchGroup]:
+        return [group for each in self.connections.values() for group in each.groups()]
 
-    def _find(self, client: bytes, watch_id: int) -> ServedWatch | None:
+    def _find(self, client: bytes, watch_id: int) -> WatchGroup | None:
         connection = self.connections.get(client)
         return connection.watches.get(watch_id) if connection else None
 
@@ -277,19 +288,19 @@ class Watches:
         self.connections[client] = connection
         return connection
 
-    def _is_in_named_space(self, watch: ServedWatch) -> bool:
-        return bool(watch.space) and self._replica.id == SYSTEM_REGION
+    def _is_in_named_space(self, group: WatchGroup) -> bool:
+        return bool(group.space) and self._replica.id == SYSTEM_REGION
 
-    def _is_far_ahead(self, watch: ServedWatch) -> bool:
+    def _is_far_ahead(self, group: WatchGroup) -> bool:
         machine = self._replica.machine
         is_serving = machine.shard is not None and not machine.is_sealed
-        return is_serving and watch.command.after > machine.revision + LAG_REVISIONS_MAX
+        return is_serving and group.command.after > machine.revision + LAG_REVISIONS_MAX
 
     def _revision_of(self, space: bytes) -> int:
         machine = self._replica.machine
         return machine.users_revision if space == USERS else machine.revision
 
-    def _affected(self, name: bytes, idle: IdleWatches) -> list[ServedWatch]:
+    def _affected(self, name: bytes, idle: IdleWatches) -> list[WatchGroup]:
         machine = self._replica.machine
         space = machine.catalog.spaces.get(name)
         if space is None or not machine.has_events(space, idle.revision):
@@ -297,60 +308,101 @@ class Watches:
         keys = machine.keyspaces[space.database].changed_keys(position_of(idle.revision + 1, 0))
         return idle.index.all() if keys is None else idle.index.matching([b"", *keys])
 
-    def _job(self, watch: ServedWatch) -> Job:
-        return Job(
-            Lane.WATCH, watch.account, watch.client, watch.id, self._serve, watch, watch.size
-        )
+    def _job(self, group: WatchGroup) -> Job:
+        first = next(iter(group.credits))  # only a job that opens a watch is refused by its ID
+        return Job(Lane.WATCH, group.account, group.client, first, self._serve, group, group.size)
 
-    def _queue(self, watch: ServedWatch) -> None:
-        if watch.state is WatchState.IDLE:
-            idle = self._idle[watch.space]
-            idle.index.remove(watch.trigger, watch)
-            watch.position = max(watch.position, (idle.revision, 0))
-        elif watch.state is not WatchState.BLOCKED:
+    def _detach(self, group: WatchGroup, watch_id: int) -> WatchGroup:
+        """Return a group that has only one of a group's watches. A new one must be queued."""
+        if len(group.credits) == 1:
+            return group
+        credit = group.credits.pop(watch_id)
+        alone = replace(group, credits={watch_id: credit}, state=WatchState.BLOCKED)
+        if group.state is WatchState.IDLE:
+            alone.position = max(group.position, (self._idle[group.space].revision, 0))
+        self.connections[group.client].watches[watch_id] = alone
+        return alone
+
+    def _block(self, group: WatchGroup) -> int:
+        """Make a group's watches without credit wait, each on its own. Return the work done."""
+        exhausted = [watch_id for watch_id, credit in group.credits.items() if credit <= 0]
+        for watch_id in exhausted:
+            self._detach(group, watch_id).state = WatchState.BLOCKED
+        return JOB_STEPS * len(exhausted)
+
+    def _merge(self, group: WatchGroup) -> bool:
+        """Move a group's watches to an identical group of this turn, if there is one."""
+        watches = self.connections[group.client].watches
+        if len(watches) == len(group.credits):
+            return False
+        identity = group.identity
+        other = self._served.get(identity, group)
+        is_running = other.state in (WatchState.IDLE, WatchState.QUEUED)
+        if other is group or not is_running or other.identity != identity:
+            self._served[identity] = group
+            return False
+        other.credits |= group.credits
+        watches.update(dict.fromkeys(group.credits, other))
+        self._discard(group)
+        return True
+
+    def _discard(self, group: WatchGroup) -> None:
+        if group.state is WatchState.IDLE:
+            self._idle[group.space].index.remove(group.trigger, group)
+        group.state = WatchState.CLOSED
+
+    def _queue(self, group: WatchGroup) -> None:
+        if group.state is WatchState.IDLE:
+            idle = self._idle[group.space]
+            idle.index.remove(group.trigger, group)
+            group.position = max(group.position, (idle.revision, 0))
+        elif group.state is not WatchState.BLOCKED:
             return
-        watch.state = WatchState.QUEUED
-        self._scheduler.add(self._job(watch))
+        group.state = WatchState.QUEUED
+        self._scheduler.add(self._job(group))
 
-    def _serve(self, _client: bytes, watch: ServedWatch) -> int:
-        """Send a watch its next page, decide what it waits for next, and return the work done."""
-        if watch.state is WatchState.CLOSED:
+    def _serve(self, _client: bytes, group: WatchGroup) -> int:
+        """Send a group its next page, decide what it waits for next, and return the work done."""
+        if group.state is WatchState.CLOSED:
             return 0
         machine = self._replica.machine
         reader = self._reader = self._reader or PageReader(ReadView(machine, None, 0))
         reader.view.reset_steps()
         try:
-            page = self._read(watch, reader)
+            page = self._read(group, reader)
         except Rejected as rejected:
-            user = self._host.user_of(watch.client)
-            self._host.audit.on_rejected(watch.client, user, encode(watch.command), rejected.code)
-            self._end(watch, rejected.code, rejected.limit)
+            user = self._host.user_of(group.client)
+            self._host.audit.on_rejected(group.client, user, encode(group.command), rejected.code)
+            self._end(group, rejected.code, rejected.limit)
             return reader.view.steps
-        steps, revision = reader.view.steps, self._revision_of(watch.space)
-        if page.changes and watch.credit <= 0:
-            watch.state = WatchState.BLOCKED
-            return steps
-        watch.position = page.revision, page.offset
-        if is_reported := 0 < watch.report_revision <= page.revision:
-            watch.report_revision = 0
-        _, sent_offset = watch.sent
+        steps, revision = reader.view.steps, self._revision_of(group.space)
+        if page.changes and min(group.credits.values()) <= 0:
+            steps += self._block(group)
+            if group.state is WatchState.BLOCKED:
+                return steps
+        group.position = page.revision, page.offset
+        if is_reported := 0 < group.report_revision <= page.revision:
+            group.report_revision = 0
+        _, sent_offset = group.sent
         if page.changes or is_reported or (sent_offset and not page.offset):
-            steps += self._update(watch, page)
+            steps += self._update(group, page)
+        if self._merge(group):
+            return steps + len(group.credits) // WATCHES_PER_STEP
         if page.revision < revision or machine.is_sealed:
-            watch.state = WatchState.QUEUED
-            self._scheduler.add(self._job(watch))
+            group.state = WatchState.QUEUED
+            self._scheduler.add(self._job(group))
         else:
-            watch.state = WatchState.IDLE
-            if watch.space not in self._idle:
-                self._idle[watch.space] = IdleWatches(revision)
-            self._idle[watch.space].index.add(watch.trigger, watch)
+            group.state = WatchState.IDLE
+            if group.space not in self._idle:
+                self._idle[group.space] = IdleWatches(revision)
+            self._idle[group.space].index.add(group.trigger, group)
         return steps
 
-    def _read(self, watch: ServedWatch, reader: PageReader) -> EventPage:
-        """Return a watch's next page, or raise Rejected with the error that ends the watch."""
-        replica, client, is_new = self._replica, watch.client, watch.state is WatchState.OPENING
-        start, end, _, options, _, space = watch.command
-        after, offset = watch.position
+    def _read(self, group: WatchGroup, reader: PageReader) -> EventPage:
+        """Return a group's next page, or raise Rejected with the error that ends its watches."""
+        replica, client, is_new = self._replica, group.client, group.state is WatchState.OPENING
+        start, end, _, options, _, space = group.command
+        after, offset = group.position
         command = Changes(start, end, after, options | ESTABLISHED * (not is_new), offset, space)
         if client not in self._views:
             self._views[client] = replica.read_view(self._host.user_of(client))
@@ -359,15 +411,15 @@ class Watches:
         if replica.machine.shard and (code := replica.machine.read_error(encode(command))):
             raise Rejected(code)
         if view.guard is not None:
-            view.guard.check(READ, watch.space, start, end)
+            view.guard.check(READ, group.space, start, end)
         try:
             return reader.read(command)
         except Rejected as rejected:
             if rejected.code != ErrorCode.FUTURE_REVISION:
                 raise
-            if is_new and options & (ESTABLISHED | PINNED) and self._is_in_named_space(watch):
+            if is_new and options & (ESTABLISHED | PINNED) and self._is_in_named_space(group):
                 # This node is not lagging, so the revision is from a dropped sharded space.
-                oldest = replica.machine.oldest_retained(view.catalog.spaces[watch.space])
+                oldest = replica.machine.oldest_retained(view.catalog.spaces[group.space])
                 raise Rejected(ErrorCode.COMPACTED, oldest + 1) from None
             return EventPage(after, offset, (), 0)
 
@@ -376,45 +428,49 @@ class Watches:
         if self.connections.get(client) is not connection:
             return 0
         self._messages.setdefault(client, []).append(MessageBuilder(connection.check_id))
-        for watch in list(connection.watches.values()):
-            if watch.state is WatchState.BLOCKED:
+        for group in connection.groups():
+            if group.state is WatchState.BLOCKED:
                 # Its credit may have been lost, so have it reopened.
-                self.close(client, watch.id)
+                self.close(client, *group.credits)
                 continue
-            if watch.state is WatchState.IDLE:
-                watch.position = max(watch.position, (self._idle[watch.space].revision, 0))
-            self._update(watch, EMPTY_PAGE)
+            if group.state is WatchState.IDLE:
+                group.position = max(group.position, (self._idle[group.space].revision, 0))
+            self._update(group, EMPTY_PAGE)
+            if group.state is WatchState.IDLE:
+                self._merge(group)
         connection.check_id = 0
         connection.next_list_ms = (
             self._host.timers.now_ms + len(connection.watches) // LISTED_PER_MS
         )
         return 2 * len(connection.watches)
 
-    def _end(self, watch: ServedWatch, code: int, limit: int = 0) -> None:
-        self._update(watch, EMPTY_PAGE, code, limit)
-        self.close(watch.client, watch.id)
+    def _end(self, group: WatchGroup, code: int, limit: int = 0) -> None:
+        self._update(group, EMPTY_PAGE, code, limit)
+        for watch_id in list(group.credits):
+            self.close(group.client, watch_id)
 
-    def _update(self, watch: ServedWatch, page: EventPage, code: int = 0, limit: int = 0) -> int:
-        """Tell the client a watch's position and the events before it. Return the work done."""
-        messages = self._messages.setdefault(watch.client, [])
+    def _update(self, group: WatchGroup, page: EventPage, code: int = 0, limit: int = 0) -> int:
+        """Tell the client a group's position and the events before it. Return the work done."""
+        messages = self._messages.setdefault(group.client, [])
         if not (messages and messages[-1].has_room_for(page)):
             messages.append(MessageBuilder())
         message = messages[-1]
         steps_before, index = message.steps, message.index_of(page)
-        message.updates.append(
-            WatchUpdate(watch.id, *watch.sent, *watch.position, index, code, limit)
-        )
-        watch.sent = watch.position
-        watch.credit -= page.size
-        return message.steps - steps_before
+        ids = tuple(group.credits)
+        message.updates.append(WatchUpdate(ids, *group.sent, *group.position, index, code, limit))
+        message.size += UPDATE_BYTES + ID_BYTES * len(ids)
+        group.sent = group.position
+        for watch_id in ids:
+            group.credits[watch_id] -= page.size
+        return message.steps - steps_before + len(ids) // WATCHES_PER_STEP
 
     def _send(self, client: bytes, message: MessageBuilder) -> None:
-        budget = self._host.response_budget
-        size = message.size + UPDATE_BYTES * len(message.updates)
+        budget, size = self._host.response_budget, message.size
         if budget.has_capacity(client, size):
             events = message.build(self._replica.id, self._replica.machine.revision)
             self._host.outbox.replies.append((client, budget.reserve(client, events, size)))
             return
         for update in message.updates:
-            self.close(client, update.watch)
-            self._replica.refuse(client, 0, update.watch, ErrorCode.OVERLOADED)
+            for watch_id in update.watches:
+                self.close(client, watch_id)
+                self._replica.refuse(client, 0, watch_id, ErrorCode.OVERLOADED)

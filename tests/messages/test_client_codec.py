@@ -62,7 +62,7 @@ from kvorum.messages.client_codec import (
 from kvorum.messages.codec import INTEGER_MAX, CodecError
 from kvorum.messages.errors import ErrorCode
 
-UPDATE = WatchUpdate(4, 7, 0, 9, 0, 0, 0, 0)
+UPDATE = WatchUpdate((4, 5), 7, 0, 9, 0, 0, 0, 0)
 EVENTS = WatchEvents(0, 7, 9, (((b"k", 8, 8, 1, b"v", 0), None),), ((66, 0),), (UPDATE,))
 
 REQUESTS: list[ClientRequest] = [

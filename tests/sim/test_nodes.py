@@ -219,7 +219,7 @@ def test_detects_a_healthy_node_that_fails_the_hash_check(monkeypatch):
 def test_detects_a_watch_that_ignores_a_lost_update(monkeypatch):
     def trust(subscriptions, message, now):
         for update in message.updates:
-            if each := subscriptions._open.get(update.watch):
+            for each in filter(None, map(subscriptions._open.get, update.watches)):
                 each.stream.position = update.from_revision, update.from_offset
         return on_events(subscriptions, message, now)
 

@@ -7,7 +7,7 @@ import pytest
 from kvorum.kv.clerk.op import Event, WatchResponse
 from kvorum.kv.clerk.outcomes import NEVER
 from kvorum.kv.clerk.reads import ReadCall
-from kvorum.kv.clerk.stream import CREDIT_BYTES
+from kvorum.kv.clerk.stream import CREDIT_BYTES, Stream
 from kvorum.kv.clerk.subscriptions import CHECK_INTERVAL_S
 from kvorum.kv.clerk.watch import WatchLoop
 from kvorum.kv.commands import decode, encode
@@ -40,7 +40,7 @@ class Watching(Harness):
     def update(self, start, end, *revisions: int, size=1, code=0) -> None:
         changes = tuple(((b"k", 2, revision, 1, b"", 0), None) for revision in revisions)
         page = size, *range(len(changes))
-        update = WatchUpdate._make((self.id, *start, *end, 0, code, 0))
+        update = WatchUpdate._make(((self.id,), *start, *end, 0, code, 0))
         self.receive(self.server, WatchEvents(0, 0, 9, changes, (page,), (update,)))
 
     def consume(self) -> list[Event]:
@@ -83,6 +83,18 @@ def test_a_watch_reopens_inside_a_revision_and_delivers_it_whole(fault):
     client.id, client.server = opening.request_id, client.router.session().endpoint
     client.update((1, 5), (2, 0), 2)
     assert [event.revision for event in client.consume()] == [2, 2]
+
+
+def test_each_watch_of_a_shared_update_checks_its_own_position():
+    client, ahead = Watching(), Stream(2)
+    client.router.read(WAIT, ReadCall("ahead", client.call.operation, NEVER, 0, ahead))
+    (opening,) = client.sent()
+    update = WatchUpdate((opening.request_id, 99, client.id), 1, 0, 3, 0, 0, 0, 0)
+
+    client.receive(client.server, WatchEvents(0, 0, 9, (), ((0,),), (update,)))
+
+    assert (client.consume(), client.loop.revision, ahead.position) == ([], 3, (2, 0))
+    assert list(map(type, client.sent())) == [CloseWatch, OpenWatch]
 
 
 def test_a_watch_leaves_a_server_that_does_not_answer_its_check():

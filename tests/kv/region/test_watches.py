@@ -3,6 +3,7 @@
 from collections import Counter
 from random import Random
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 
@@ -22,6 +23,8 @@ from kvorum.kv.commands import encode
 from kvorum.kv.commands.watch import Changes
 from kvorum.kv.region import host, watch_pages, watches
 from kvorum.kv.region.range_index import RangeIndex
+from kvorum.kv.region.scheduler import Job
+from kvorum.kv.shares import watch_bytes
 from kvorum.messages.client import (
     CheckWatches,
     ClientsRequest,
@@ -69,20 +72,30 @@ def watch_jobs(number, after):
 def keys_of(replies):
     """Return (watch ID, key) for each event in the responses."""
     return [
-        (update.watch, reply.changes[index][0][0])
+        (watch_id, reply.changes[index][0][0])
         for _, reply in replies
         for update in reply.updates
+        for watch_id in update.watches
         for index in reply.pages[update.page][1:]
     ]
 
 
 def spans_of(replies):
     """Return (watch ID, old revision, new revision) for each update."""
-    return [(u.watch, u.from_revision, u.revision) for _, reply in replies for u in reply.updates]
+    return [(each, u.from_revision, u.revision) for u in updates_of(replies) for each in u.watches]
+
+
+def updates_of(replies):
+    return [update for _, reply in replies for update in reply.updates]
+
+
+def groups_of(replies):
+    """Return the watch IDs of each update."""
+    return sorted(sorted(update.watches) for update in updates_of(replies))
 
 
 def errors_of(replies):
-    return [update.code for _, reply in replies for update in reply.updates if update.code]
+    return [update.code for update in updates_of(replies) for _ in update.watches if update.code]
 
 
 def test_a_connection_gets_one_message_in_which_each_event_appears_once(node, writer):
@@ -101,7 +114,7 @@ def test_only_a_further_page_ends_a_full_message(node, writer, monkeypatch):
 
     replies = writer.do(txn(then=[put("a", ""), put("b", "")]))
 
-    assert [len(reply.updates) for _, reply in replies] == [2, 1]
+    assert [groups_of([each]) for each in replies] == [[[1, 2]], [[3]]]
 
 
 def test_reads_of_the_history_do_not_grow_with_the_number_of_watches(node, writer, monkeypatch):
@@ -117,6 +130,58 @@ def test_reads_of_the_history_do_not_grow_with_the_number_of_watches(node, write
     assert writer.do(put("unwatched", "")) == reads == []
     assert len(keys_of(writer.do(txn(then=[put(f"{n}/", "") for n in range(20)])))) == 60
     assert len(reads) == 2
+
+
+def test_identical_watches_share_one_job_and_one_update(node, writer, monkeypatch):
+    node.send(b"clerk", *map(watch, range(1, 301)), watch(301, puts=False), watch(302, "a"))
+    node.send(b"other", watch(1))
+    new_job = Mock(wraps=Job)
+    monkeypatch.setattr(watches, "Job", new_job)
+
+    assert groups_of(writer.do(put("a", ""))) == [[1], list(range(1, 301)), [302]]
+    assert new_job.call_count == 4
+
+
+def test_watches_merge_once_an_event_or_a_check_brings_them_to_one_position(node, writer):
+    node.send(b"clerk", watch(1, "a", "b"), watch(2, "x", "y"), watch(3, "a", "b", after=9))
+    writer.do(put("m", ""))
+    node.send(b"clerk", watch(4, "a", "b", after=2), watch(5, "x", "y", after=2))
+
+    assert spans_of(writer.do(put("a", ""))) == [(1, 1, 3), (4, 2, 3)]
+    assert groups_of(node.send(b"clerk", CheckWatches(6))) == [[1, 4], [2], [3], [5]]
+    assert groups_of(writer.do(put("x", ""))) == [[2, 5]]
+
+
+def test_a_watch_without_credit_leaves_its_group_until_it_has_caught_up(node, writer):
+    node.send(b"clerk", watch(1, credit=1), watch(2), watch(3), watch(4, credit=1))
+
+    assert groups_of(writer.do(put("a", ""))) == [[1, 2, 3, 4]]
+    assert groups_of(writer.do(put("b", ""))) == [[2, 3]]
+    assert keys_of(node.send(b"clerk", ContinueWatch(1, 10**6))) == [(1, b"b")]
+    assert groups_of(writer.do(put("c", ""))) == [[1], [2, 3]]
+    assert groups_of(node.send(b"clerk", CheckWatches(5))) == [[1, 2, 3]]
+
+
+def test_each_watch_of_a_group_has_its_own_report_and_is_closed_on_its_own(node, writer):
+    node.send(b"clerk", *[watch(number, "x", "y") for number in (1, 2, 3, 4)])
+    node.send(b"clerk", ContinueWatch(2, 0, 2), ContinueWatch(3, 0, 3), CloseWatch(1))
+
+    assert spans_of(writer.do(put("a", ""))) == [(2, 1, 2)]
+    assert spans_of(writer.do(put("a", ""))) == [(3, 1, 3)]
+    assert sorted(spans_of(writer.do(put("x", "")))) == [(2, 2, 4), (3, 3, 4), (4, 1, 4)]
+
+
+def test_each_watch_of_a_group_is_charged_until_an_error_ends_them_all(node, writer):
+    budget = node.region.watches._host.watch_budget
+    writer.do(create_space("jobs"))
+    node.send(b"clerk", watch_jobs(1, after=2), watch_jobs(2, after=2))
+    node.confirm_reads(node.machine.applied_index)
+    assert budget.total == 2 * watch_bytes(b"", b"")
+
+    (update,) = updates_of(writer.do(drop_space("jobs")))
+
+    assert (update.watches, update.code) == ((1, 2), ErrorCode.SPACE_NOT_FOUND)
+    assert (budget.total, node.region.watches.count) == (0, 0)
 
 
 def test_a_watch_without_credit_pauses_and_then_misses_nothing(node, writer):
@@ -224,14 +289,6 @@ def test_watches_continue_after_a_snapshot_is_installed(node, writer):
     behind.now_ms = behind.server.timers.due_ms
 
     assert keys_of(behind.turn()) == [(1, b"a"), (1, b"b"), (2, b"b")]
-
-
-def test_dropping_a_space_ends_its_watches(node, writer):
-    writer.do(create_space("jobs"))
-    node.send(b"clerk", watch_jobs(1, after=2))
-    node.confirm_reads(node.machine.applied_index)
-
-    assert errors_of(writer.do(drop_space("jobs"))) == [ErrorCode.SPACE_NOT_FOUND]
 
 
 def test_a_lagging_node_catches_up_before_it_looks_for_a_space(node, writer):

@@ -336,7 +336,9 @@ def test_the_state_of_shares_and_bans_survives_a_restart():
 def watch_codes(node, client: bytes, numbers, key: bytes) -> list[int]:
     changes = op.changes(key, key + b"\0", node.machine.revision)
     replies = node.send(client, *[open_watch(number, changes) for number in numbers])
-    return [update.code for _, events in replies for update in events.updates]
+    return [
+        update.code for _, events in replies for update in events.updates for _ in update.watches
+    ]
 
 
 def test_a_users_watches_are_charged_by_size_on_all_connections(monkeypatch):
@@ -381,7 +383,7 @@ def test_checking_watches_holds_nothing_for_a_stranger_and_has_a_rate_limit():
     assert (listing.request_id, listing.updates, node.region.watches.connections) == (1, (), {})
 
     watch_codes(node, b"ann", range(1, 101), b"a")
-    assert len(node.send(b"ann", CheckWatches(200))[0][1].updates) == 100
+    assert len(node.send(b"ann", CheckWatches(200))[0][1].updates[0].watches) == 100
     assert node.send(b"ann", CheckWatches(201))[0][1].code == OVERLOADED
 
 

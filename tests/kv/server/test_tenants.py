@@ -286,11 +286,15 @@ def test_a_user_cannot_make_a_new_leader_hold_all_writes_for_a_health_check():
     assert node.machine.applied_index == index
 
 
-def test_an_idle_watch_ends_when_its_permission_is_revoked():
+def test_idle_watches_end_when_their_permission_is_revoked_but_not_another_users_same_watch():
     node = Tenants()
-    assert node.send(b"ann", open_watch(1, op.changes("a", "b", node.machine.revision))) == []
+    request = op.changes("a", "b", node.machine.revision)
+    assert node.send(b"operator", open_watch(1, request)) == []
+    assert node.send(b"ann", open_watch(1, request), open_watch(2, request)) == []
     revocation = op.in_space(USERS, op.delete(ROLE_PREFIX + b"ann"))
 
     _, (client, events) = node.run(b"operator", node.request(b"operator", revocation))
 
-    assert (client, events.updates[0].code) == (b"ann", ErrorCode.PERMISSION_DENIED)
+    (update,) = events.updates
+    assert (client, update.watches, update.code) == (b"ann", (1, 2), ErrorCode.PERMISSION_DENIED)
+    assert node.region.watches.count == 1
