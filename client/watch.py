@@ -161,13 +161,16 @@ class _TaskCalls(_Calls):
     def __init__(self, transport: AsyncTransport, loop: WatchLoop, space: bytes) -> None:
         super().__init__(transport, loop, space)
         self.event_loop = asyncio.get_running_loop()
+        self.is_due = True  # whether `advance` may have anything to do
         self._wakeup: asyncio.Future[None] = self.event_loop.create_future()
         self._timer: asyncio.TimerHandle | None = None
 
     def wake(self, has_news: bool = True) -> None:  # noqa: FBT001, FBT002
         if not has_news:  # waking thousands of idle tasks would stall the event loop
             self._loop.skip_idle()
-        elif not (self._wakeup.done() or self.event_loop.is_closed()):
+            return
+        self.is_due = True
+        if not (self._wakeup.done() or self.event_loop.is_closed()):
             self._wakeup.set_result(None)
 
     def sleep(self, deadline: float) -> asyncio.Future[None]:
@@ -549,7 +552,9 @@ class AsyncWatch(BaseWatch[V]):
             self._calls.close_soon()
             self._loop.rewind(self._loop.positions)
             self._connect()
-        self._calls.advance()
+        if self._calls.is_due:  # otherwise each event would cost a second pass, before the sleep
+            self._calls.advance()
+            self._calls.is_due = self._calls.error is not None or self._loop.has_deferred_work
 
     def _connect(self) -> None:
         self._calls = _TaskCalls(self._transport, self._loop, self._space)

@@ -114,6 +114,12 @@ class WatchLoop:
         return all(segment.after != NOW for segment in self._segments)
 
     @property
+    def has_deferred_work(self) -> bool:
+        """Whether `receive` may have more to do once `events` is empty, even if nothing arrives."""
+        has_progress = bool(self._requested) or self._progress_s < math.inf
+        return has_progress or not self._allows_large_revisions
+
+    @property
     def revision(self) -> int:
         """The revision up to which all events have been consumed; 0 if there is none."""
         after = self._segments[0].after

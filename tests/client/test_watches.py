@@ -290,6 +290,19 @@ def test_a_watch_that_always_has_events_still_reports_progress(cluster):
     assert asyncio.run(main())
 
 
+def test_a_progress_request_that_waits_behind_another_is_answered(cluster):
+
+    async def main():
+        async with asyncio.timeout(DEADLINE_S), cluster.async_clerk(DEADLINE_S) as clerk:
+            watch = await clerk.watch(key="quiet")
+            watch.request_progress()
+            assert await watch.poll(0) is None
+            watch.request_progress()
+            return [(await anext(watch)).is_progress for _ in range(2)]
+
+    assert asyncio.run(main()) == [True, True]
+
+
 def test_an_interrupted_poll_loses_no_event(clerk, monkeypatch):
     def interrupt(_):
         raise KeyboardInterrupt
