@@ -50,6 +50,12 @@ STALLED_S = 60.0
 WRITE_BYTES = 262_144
 """The maximum size of one socket write."""
 
+EARLY_WRITE_BYTES = 8_192
+"""A stream writes at once when it has queued this much.
+
+When one event goes to many streams, their clients then read while the others are still served.
+"""
+
 SLICE_BYTES = 8_192
 """How much input a connection processes at once. The rest waits for its turn in the scheduler."""
 
@@ -382,8 +388,10 @@ class GrpcConnection(asyncio.Protocol):
                         self._http2.send_body(call.stream, framed(response))
                         self._flush_soon()
                     del response  # an idle stream must not keep its spooled data alive
-                    if self._http2.unsent_bytes(call.stream) > UNSENT_BYTES_MAX:
+                    if (unsent_bytes := self._http2.unsent_bytes(call.stream)) > UNSENT_BYTES_MAX:
                         await self._pause(call.stream)
+                    elif unsent_bytes >= EARLY_WRITE_BYTES:
+                        self._flush()
 
     @contextmanager
     def _responding(self, call: OpenCall) -> Iterator[None]:

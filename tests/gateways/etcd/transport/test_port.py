@@ -25,6 +25,7 @@ from kvorum.gateways.etcd.calls import (
 from kvorum.gateways.etcd.composite import Response
 from kvorum.gateways.etcd.spool import Spool
 from kvorum.gateways.etcd.transport import connection as grpc_connection
+from kvorum.gateways.etcd.transport.call_metrics import CallMetrics
 from kvorum.gateways.etcd.transport.connection import UNSENT_BYTES_MAX, GrpcConnection
 from kvorum.gateways.etcd.transport.grpc import framed
 from kvorum.gateways.etcd.transport.port import Port
@@ -207,6 +208,18 @@ def test_a_stream_delivers_its_responses_before_its_error():
         assert await client.result(stream) == (responses, b"11", b"negative")
 
     run_scenario(scenario)
+
+
+def test_a_burst_of_responses_is_written_before_its_handler_waits(monkeypatch):
+    count, sent_at_writes = grpc_connection.EARLY_WRITE_BYTES // 2, set()
+
+    async def scenario(service: Service, _: Port, client: GrpcClient) -> None:
+        monkeypatch.setattr(CallMetrics, "on_sent", lambda *_: sent_at_writes.add(service.sent))
+        await client.result(client.start_call("Count", Int64Value(value=count)))
+
+    run_scenario(scenario)
+
+    assert 0 < len(sent_at_writes - {0, count}) < 10
 
 
 def test_a_handler_is_cancelled_on_deadline_reset_and_disconnect():
