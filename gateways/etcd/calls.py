@@ -10,15 +10,13 @@ from collections.abc import (
     Sequence,
 )
 from enum import IntEnum
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import Any, NamedTuple
 
 from google.protobuf.message import Message
 from prometheus_client.core import Metric
 
 from ...messages.client import VALUE_BYTES_LIMIT
-
-if TYPE_CHECKING:
-    from .composite import Response
+from .composite import Response
 
 
 class StatusCode(IntEnum):
@@ -66,13 +64,13 @@ class Context(NamedTuple):
     """Whether the gateway makes the call itself, for a health check."""
 
 
-Unary = Callable[[Message, Context], Coroutine[Any, Any, "Response"]]
+Unary = Callable[[Message, Context], Coroutine[Any, Any, Response]]
 """The handler of a unary RPC.
 
 The call is cancelled if the client cancels, disconnects or exceeds its deadline.
 """
 
-Stream = Callable[[AsyncIterator[Message], Context], AsyncGenerator["Response", None]]
+Stream = Callable[[AsyncIterator[Message], Context], AsyncGenerator[Response, None]]
 """The handler of a streaming RPC: an async generator that yields responses.
 
 It is paused while the client reads too slowly, and closed when the client disconnects.

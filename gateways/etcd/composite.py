@@ -7,12 +7,11 @@ of the same events.
 
 from collections.abc import Iterable, Iterator, Sequence
 from functools import lru_cache
-from typing import Any, Generic, TypeGuard, TypeVar
+from typing import Any, Generic, Protocol, TypeGuard, TypeVar
 
 from google.protobuf.message import Message
 
 from ...client import Event, Item
-from .spool import Chunk
 
 M = TypeVar("M", bound=Message)
 
@@ -36,6 +35,13 @@ class _Varints(dict[int, bytes]):
 
 _LOW_BITS = [bytes([low & 0x7F | 0x80, low >> 7 | 0x80]) for low in range(_CACHED_VARINTS)]
 VARINTS = _Varints()
+
+
+class Spooled(Protocol):
+    """Bytes that may be on disk, such as a chunk of the `Spool`. Slicing loads them."""
+
+    def __len__(self) -> int: ...
+    def __getitem__(self, part: slice) -> bytes: ...
 
 
 class Composite(Generic[M]):
@@ -96,7 +102,7 @@ class Composite(Generic[M]):
         return field_tag(self.message_type, self.field) + VARINTS[len(nested)]
 
 
-Part = bytes | Chunk | Composite[Any]
+Part = bytes | Spooled | Composite[Any]
 Response = Message | Composite[Any]
 
 
