@@ -116,8 +116,7 @@ class WatchLoop:
     @property
     def has_deferred_work(self) -> bool:
         """Whether `receive` may have more to do once `events` is empty, even if nothing arrives."""
-        has_progress = bool(self._requested) or self._progress_s < math.inf
-        return has_progress or not self._allows_large_revisions
+        return bool(self._requested) or self._progress_s < math.inf
 
     @property
     def revision(self) -> int:

@@ -1,13 +1,11 @@
 """Commands for backups, restores and recoveries."""
 
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
 from ...messages.errors import ErrorCode
 from ...messages.meta import BackupRecord
 from .command import Bound, Rejected, Sliced, SpaceName, Txn, View
-
-if TYPE_CHECKING:
-    from ..state.txn import WriteTxn
+from .internal import InternalTxn
 
 SKIP_MAX = 2**53
 """The most revisions or IDs that a recovery may skip on request."""
@@ -76,7 +74,7 @@ class RestoreLease(NamedTuple):
     ttl_ms: int
     original: int = 0
 
-    def apply(self, txn: "WriteTxn") -> Sliced[bool]:
+    def apply(self, txn: Txn) -> Sliced[bool]:
         txn.admin()
         if not self.lease:
             raise Rejected(ErrorCode.BAD_REQUEST)
@@ -90,7 +88,7 @@ class SkipIds(NamedTuple):
 
     amount: int
 
-    def apply(self, txn: "WriteTxn") -> bool:
+    def apply(self, txn: Txn) -> bool:
         if self.amount > SKIP_MAX:
             raise Rejected(ErrorCode.FUTURE_REVISION, SKIP_MAX)
         txn.admin().skip_ids(self.amount)
@@ -100,7 +98,7 @@ class SkipIds(NamedTuple):
 class ReissueLeases(NamedTuple):
     """Give every lease a new ID. A lost write may have ended it, and made another client owner."""
 
-    def apply(self, txn: "WriteTxn") -> Sliced[bool]:
+    def apply(self, txn: InternalTxn) -> Sliced[bool]:
         txn.admin()
         for lease in sorted(lease for lease, _ in txn.machine.leases.items()):
             yield from txn.leases().reissue(lease, recreate_keys=True)

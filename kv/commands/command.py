@@ -10,16 +10,13 @@ each chunk. The node can then do other work before it resumes the command (decis
 from collections.abc import Callable, Generator, Iterator, Mapping
 from contextlib import AbstractContextManager
 from types import GeneratorType
-from typing import TYPE_CHECKING, Any, NamedTuple, NewType, Protocol, TypeVar
+from typing import Any, NamedTuple, NewType, Protocol, TypeVar
 
 from ...messages.errors import ErrorCode
 from ...messages.history import KEY, Chunk, EventChunk, KeyRange, Record, rows_bytes
 from ...messages.meta import Alarm, BackupRecord, Space
 from ...messages.regions import RegionCatalog, ShardedSpace
-
-if TYPE_CHECKING:
-    from ..state.members import MemberEditor
-    from ..state.regions import CatalogEditor
+from .editors import CatalogEditor, Importer, MemberEditor
 
 T = TypeVar("T")
 
@@ -188,6 +185,15 @@ class Leases(Protocol):
     def revoke(self, lease: int) -> Sliced[bool]:
         """Revoke a lease and delete its keys. Return False if it does not exist."""
 
+    def pin(self, lease: int, space: bytes, key: bytes) -> int:
+        """Record that a lease may get a sharded key. Return its pin, or 0 if it does not exist."""
+
+    def restore(self, lease: int, ttl_ms: int) -> None:
+        """Create a lease without an owner, or restart an existing one with another TTL."""
+
+    def reissue(self, lease: int, *, recreate_keys: bool = False) -> Sliced[None]:
+        """Move a lease's keys to a new lease with the full TTL, so that its holder loses it."""
+
 
 class AdminActions(Protocol):
     """The state machine operations that a command may use only if its user is an administrator."""
@@ -201,7 +207,7 @@ class AdminActions(Protocol):
         Its first revision is at least `revision_min`.
         """
 
-    def edit_regions(self) -> AbstractContextManager["CatalogEditor"]:
+    def edit_regions(self) -> AbstractContextManager[CatalogEditor]:
         """Return a context manager in which the catalog of regions can be changed."""
 
     def seal(self) -> None:
@@ -219,7 +225,7 @@ class AdminActions(Protocol):
         Return False, and change nothing, if the current revision is already at least `revision`.
         """
 
-    def edit_members(self) -> AbstractContextManager["MemberEditor"]:
+    def edit_members(self) -> AbstractContextManager[MemberEditor]:
         """Return a context manager in which the desired membership can be changed."""
 
     def transfer_leadership(self, node: int) -> None:
@@ -233,6 +239,12 @@ class AdminActions(Protocol):
 
         `fingerprint` identifies the backup, and `revision` is the cluster's revision at that point.
         """
+
+    def skip_ids(self, count: int) -> None:
+        """Skip this many lease IDs, epochs and revisions of sharded spaces."""
+
+    def importer(self) -> Importer:
+        """Return the interface for importing another store's data."""
 
     def set_alarm(self, alarm: Alarm, *, active: bool) -> bool:
         """Raise or disarm an alarm. Return False if it was already in that state."""

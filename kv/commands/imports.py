@@ -5,15 +5,13 @@ lease expires. These commands cannot be part of a transaction (decision 0081).
 """
 
 from hashlib import sha256
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
 from msgspec import msgpack
 
 from ...messages.history import Record, Row
-from .command import Key, Sliced, Value
-
-if TYPE_CHECKING:
-    from ..state.txn import ReadView, WriteTxn
+from .command import Key, Sliced, Txn, Value
+from .internal import InternalView
 
 
 class BeginImport(NamedTuple):
@@ -25,7 +23,7 @@ class BeginImport(NamedTuple):
     fingerprint: int
     revision: int
 
-    def apply(self, txn: "WriteTxn") -> bool:
+    def apply(self, txn: Txn) -> bool:
         txn.admin().importer().begin(self.fingerprint, self.revision)
         return True
 
@@ -36,7 +34,7 @@ class ImportLease(NamedTuple):
     lease: int
     ttl_ms: int
 
-    def apply(self, txn: "WriteTxn") -> bool:
+    def apply(self, txn: Txn) -> bool:
         return txn.admin().importer().add_lease(self.lease, self.ttl_ms)
 
 
@@ -50,7 +48,7 @@ class ImportKey(NamedTuple):
     value: Value
     lease: int
 
-    def apply(self, txn: "WriteTxn") -> bool:
+    def apply(self, txn: Txn) -> bool:
         record = Record(
             self.create_revision, self.mod_revision, self.version, self.value, self.lease
         )
@@ -66,14 +64,14 @@ class ImportEvent(NamedTuple):
     key: Key
     offset: int
 
-    def apply(self, txn: "WriteTxn") -> bool:
+    def apply(self, txn: Txn) -> bool:
         return txn.admin().importer().add_event(self.key, self.offset)
 
 
 class HashImport(NamedTuple):
     """Read all leases and keys back, and return their `ImportHash`."""
 
-    def apply(self, view: "ReadView") -> Sliced[bytes]:
+    def apply(self, view: InternalView) -> Sliced[bytes]:
         return view.import_hash()
 
 
@@ -85,7 +83,7 @@ class FinishImport(NamedTuple):
 
     event_count: int = 0  # 0 if the events are unknown
 
-    def apply(self, txn: "WriteTxn") -> bool:
+    def apply(self, txn: Txn) -> bool:
         txn.admin().importer().finish(self.event_count)
         return True
 

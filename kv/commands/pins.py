@@ -4,14 +4,12 @@ A *pin* is a number that the system region gives to a lease before its first suc
 grant of a lease ID from another, and whether a replica of the system region has seen that grant.
 """
 
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
 from ...messages.errors import ErrorCode
 from .command import Bound, Key, Name, Rejected, Sliced, SpaceName, Txn, Value
+from .internal import InternalTxn, InternalView
 from .put import PutWithOptions
-
-if TYPE_CHECKING:
-    from ..state.txn import ReadView, WriteTxn
 
 
 class PinLease(NamedTuple):
@@ -21,7 +19,7 @@ class PinLease(NamedTuple):
     key: Key
     name: Name  # of the key's space
 
-    def apply(self, txn: "WriteTxn") -> int:
+    def apply(self, txn: Txn) -> int:
         return txn.leases().pin(self.lease, self.name, self.key)
 
 
@@ -53,7 +51,7 @@ class DeletePinned(NamedTuple):
     successor: int = 0
     successor_pin: int = 0
 
-    def apply(self, txn: "WriteTxn") -> Sliced[None]:
+    def apply(self, txn: InternalTxn) -> Sliced[None]:
         txn.admin()
         return txn.machine.pinned.delete(self, txn)
 
@@ -70,6 +68,6 @@ class ListPinned(NamedTuple):
     pin: int
     space: SpaceName = None
 
-    def apply(self, view: "ReadView") -> Sliced[tuple[tuple[bytes, ...], bytes]]:
+    def apply(self, view: InternalView) -> Sliced[tuple[tuple[bytes, ...], bytes]]:
         view.keys(self.space)  # the system region must respond that the space is sharded
         return view.machine.pinned.page(self, view)

@@ -7,7 +7,7 @@ only records a decision in the catalog. Each node then applies that decision to 
 REGION_BUSY if the record has a different version. Operators pass 0, which skips this check.
 """
 
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import Any, NamedTuple
 
 from ...messages.errors import ErrorCode
 from ...messages.regions import (
@@ -20,12 +20,7 @@ from ...messages.regions import (
     intersection,
 )
 from .command import Bound, Key, Name, Rejected, Signed, Sliced, Txn, View
-
-if TYPE_CHECKING:
-    from ..state.txn import WriteTxn
-
-if TYPE_CHECKING:
-    from ..state.txn import WriteTxn
+from .internal import InternalTxn
 
 PAGE_REGIONS, PAGE_BYTES = 1_000, 524_288
 """The limits of one ListRegions page: its regions, and the bytes of their start and end keys."""
@@ -182,7 +177,7 @@ class RecoverRegion(NamedTuple):
     is_copy: int = 0  # 1 if the node runs on a copy of its data, made by `kvorum recover`
     skip: int = 0  # revisions to skip, in addition to the usual gap
 
-    def apply(self, txn: "WriteTxn") -> Sliced[int]:
+    def apply(self, txn: InternalTxn) -> Sliced[int]:
         (region, node, is_empty, is_copy, skip), before = self, txn.regions
         with txn.admin().edit_regions() as catalog:
             successor = catalog.recover(
@@ -271,7 +266,7 @@ class SetClosed(NamedTuple):
     generation: int
     is_closed: int
 
-    def apply(self, txn: "WriteTxn") -> None:
+    def apply(self, txn: InternalTxn) -> None:
         txn.admin()
         if txn.machine.shard is None:
             raise Rejected(ErrorCode.WRONG_REGION)

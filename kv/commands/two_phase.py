@@ -5,13 +5,11 @@ a part runs its `then` commands if exactly the compares at the indexes `failing`
 `otherwise` commands never run, but the user needs permission for them.
 """
 
-from typing import TYPE_CHECKING, Any, NamedTuple, NewType
+from typing import Any, NamedTuple, NewType
 
 from .command import Sliced
+from .internal import InternalTxn, InternalView
 from .transaction import Transaction
-
-if TYPE_CHECKING:
-    from ..state.txn import ReadView, WriteTxn
 
 RegionIds = NewType("RegionIds", tuple[int, ...])
 """A list that may be longer than others, because a backup involves all regions."""
@@ -40,7 +38,7 @@ class Prepare(NamedTuple):
     failing: tuple[int, ...]
     part: Transaction
 
-    def apply(self, txn: "WriteTxn") -> Sliced[Vote]:
+    def apply(self, txn: InternalTxn) -> Sliced[Vote]:
         return txn.machine.transactions.prepare(self, txn)
 
 
@@ -56,7 +54,7 @@ class Decide(NamedTuple):
     failing: tuple[int, ...]
     part: Transaction
 
-    def apply(self, txn: "WriteTxn") -> Sliced[Vote]:
+    def apply(self, txn: InternalTxn) -> Sliced[Vote]:
         return txn.machine.transactions.decide(self, txn)
 
 
@@ -69,7 +67,7 @@ class Finish(NamedTuple):
     transaction: int
     is_committed: int
 
-    def apply(self, txn: "WriteTxn") -> Sliced[Any]:
+    def apply(self, txn: InternalTxn) -> Sliced[Any]:
         return txn.machine.transactions.finish(self, txn)
 
 
@@ -81,7 +79,7 @@ class HandleNotice(NamedTuple):
     source: int
     epoch: int
 
-    def apply(self, txn: "WriteTxn") -> Sliced[None]:
+    def apply(self, txn: InternalTxn) -> Sliced[None]:
         txn.admin()
         return txn.machine.transactions.on_notice(self, txn)
 
@@ -89,7 +87,7 @@ class HandleNotice(NamedTuple):
 class GetEpoch(NamedTuple):
     """Return the epoch that a transaction must name for this region to decide it."""
 
-    def apply(self, view: "ReadView") -> int:
+    def apply(self, view: InternalView) -> int:
         return view.machine.transactions.epoch
 
 
@@ -98,5 +96,5 @@ class GetFinished(NamedTuple):
 
     transaction: int
 
-    def apply(self, view: "ReadView") -> Any:  # noqa: ANN401 - any transaction's result
+    def apply(self, view: InternalView) -> Any:  # noqa: ANN401 - any transaction's result
         return view.machine.transactions.result_of(self.transaction)

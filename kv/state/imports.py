@@ -1,6 +1,6 @@
 """Executes the commands of kv/commands/imports.py."""
 
-from typing import TYPE_CHECKING
+from typing import Protocol
 
 from ...messages.access import USERS
 from ...messages.errors import ErrorCode
@@ -9,18 +9,29 @@ from ...messages.meta import DEFAULT_SPACE, INDEX_DATABASE, INITIAL_REVISION, ex
 from ..commands.command import Rejected, Sliced, complete
 from ..commands.compact import REVISION_MAX
 from ..commands.imports import ImportHash
+from ..commands.internal import InternalTxn
 from . import index
+from .interface import Machine
 from .leases import Lease, encode_lease
+from .system import Catalog
 
-if TYPE_CHECKING:
-    from .machine import StateMachine
-    from .txn import WriteTxn
+
+class ImportTxn(InternalTxn, Protocol):
+    """What an import needs from a `WriteTxn`."""
+
+    catalog: Catalog
+    machine: Machine
+
+    def lease(self, lease: int) -> Lease | None: ...
+    def check_quota(self) -> None: ...
+    def update_catalog(self, catalog: Catalog) -> None: ...
+    def write_index(self, key: bytes, value: bytes | None) -> None: ...
 
 
 class Importer:
     """Writes imported data. It cannot be rolled back, so each method checks before it writes."""
 
-    def __init__(self, txn: "WriteTxn") -> None:
+    def __init__(self, txn: ImportTxn) -> None:
         self._txn = txn
         self._machine = txn.machine
         self._keyspace = txn.machine.keyspaces[DEFAULT_SPACE.database]
@@ -104,7 +115,7 @@ class Importer:
         return offset + 1 if revision else 0
 
 
-def hash_import(machine: "StateMachine") -> Sliced[bytes]:
+def hash_import(machine: Machine) -> Sliced[bytes]:
     """Return the `ImportHash` of the stored leases and keys."""
     stored = ImportHash()
     rest: KeyRange | None = index.LEASES

@@ -13,7 +13,6 @@ from msgspec import Struct, field
 
 from ...messages.access import OPERATOR, USERS, WRITE
 from ...messages.client import (
-    VALUE_BYTES_LIMIT,
     BatchResult,
     ErrorResponse,
     Operation,
@@ -37,15 +36,11 @@ from ...messages.meta import (
     expiry_key,
 )
 from ...messages.payload import (
-    NO_QUOTAS,
     AuditedWrite,
     Payload,
-    PeerFlags,
-    Quotas,
     SessionOpen,
     SessionWrite,
     UnsupportedFeatureLevel,
-    Voters,
     decode_payload,
 )
 from ...messages.peer import COMMAND, MEMBERSHIP, NOOP, Entry, Membership, Snapshot
@@ -62,6 +57,7 @@ from ..commands.watch import Changes
 from . import index
 from .hash import SCRUB_INTERVAL_MS, HashChain
 from .headroom import Headroom
+from .interface import LeaderSettings
 from .keyspace import Keyspaces
 from .leases import LeaseTable, encode_lease
 from .pinned import PinnedKeys
@@ -112,19 +108,6 @@ Clients resend the skipped operations.
 
 _KEYS, _USERS, _INDEX = Revisions  # looking up an enum member would slow down a put
 _OK = ErrorCode.OK
-
-
-class LeaderSettings(Struct, frozen=True):
-    """The leader's configured limits, and which voters it considers healthy.
-
-    The leader writes these into the log entry, so that all replicas apply it with the same values.
-    """
-
-    value_bytes_max: int = VALUE_BYTES_LIMIT
-    quotas: Quotas = NO_QUOTAS
-    voters: Voters = ()
-    peer_flags: PeerFlags = ()
-    full: int = 0
 
 
 class StateMachine:

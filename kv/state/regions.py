@@ -6,7 +6,7 @@ space always cover each key exactly once.
 
 from collections import Counter
 from collections.abc import Collection, Iterable, Sequence
-from typing import TYPE_CHECKING, Any
+from typing import Any
 from zlib import crc32
 
 from ...messages.errors import ErrorCode
@@ -32,11 +32,9 @@ from ...messages.regions import (
 from ..commands.backups import SKIP_MAX
 from ..commands.command import Rejected
 from ..commands.compact import REVISION_MAX
+from .interface import Machine
 from .leases import NO_LEASES
 from .sessions import empty_sessions
-
-if TYPE_CHECKING:
-    from .machine import StateMachine
 
 SPACE_REVISIONS = 2**40
 """Each new sharded space starts this many revisions above the previously created one.
@@ -54,7 +52,7 @@ PENDING, ACTIVE, SPLITTING, SEALING, SEALED = RegionState
 
 
 def align_clocks(
-    catalog: RegionCatalog, child: RegionRecord, parents: Sequence["StateMachine"]
+    catalog: RegionCatalog, child: RegionRecord, parents: Sequence[Machine]
 ) -> tuple[int, list[int]]:
     """Return a child's first clock value, and how far to shift each sealed parent's deadlines.
 
@@ -82,7 +80,7 @@ def planned_shifts(catalog: RegionCatalog, child: RegionRecord) -> list[int]:
 
 
 def initial_state(
-    catalog: RegionCatalog, record: RegionRecord, parents: Sequence["StateMachine"]
+    catalog: RegionCatalog, record: RegionRecord, parents: Sequence[Machine]
 ) -> InitialState:
     """Return a new region's initial metadata, which is identical on all of its replicas.
 

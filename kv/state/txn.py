@@ -8,7 +8,6 @@ never sees a partial write, even if it runs between the steps of a long one.
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from functools import partial
-from typing import TYPE_CHECKING
 
 from msgspec import msgpack
 from msgspec.structs import replace
@@ -47,14 +46,12 @@ from ..commands.when_full import deletes_keys, may_run_when_full
 from . import index
 from .headroom import BRIEF_TTL_MS, Loan
 from .imports import Importer, hash_import
+from .interface import Machine
 from .keyspace import Keyspace
 from .leases import LEASE_BYTES, Lease, encode_lease
 from .members import MemberEditor
 from .regions import CatalogEditor
 from .system import Catalog, Revisions
-
-if TYPE_CHECKING:
-    from .machine import StateMachine
 
 UNDO_STEPS = 1_000
 """Undoing one batch of changes costs as much as visiting this many keys."""
@@ -84,7 +81,7 @@ class ReadView:
 
     def __init__(
         self,
-        machine: "StateMachine",
+        machine: Machine,
         guard: Guard | None,
         now_ms: int,
         wall_clock: Callable[[], float] = float,
@@ -315,7 +312,7 @@ class WriteTxn(ReadView):
 
     def __init__(
         self,
-        machine: "StateMachine",
+        machine: Machine,
         guard: Guard | None,
         now_ms: int,
         user: bytes | None = None,
@@ -735,7 +732,6 @@ class LeaseWriter:
         return lease
 
     def restore(self, lease: int, ttl_ms: int) -> None:
-        """Create a lease without an owner, or restart an existing one with another TTL."""
         state = self._txn.lease(lease) or Lease(0, 0, None)
         self._store(lease, replace(state, ttl_ms=max(1, ttl_ms), renewed_ms=self._txn.now_ms))
 
@@ -773,7 +769,6 @@ class LeaseWriter:
         return state.ttl_ms
 
     def pin(self, lease: int, space: bytes, key: bytes) -> int:
-        """Record that a lease may get a sharded key. Return its pin, or 0 if it does not exist."""
         txn = self._txn
         if txn.guard is not None:
             txn.guard.check_key(WRITE, space, key)
