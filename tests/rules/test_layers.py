@@ -139,9 +139,16 @@ def test_integrations_use_only_the_public_client():
     assert {each.name for each in imports("contrib") if each.package == "client"} <= public
 
 
-def test_client_modules_have_no_import_cycle():
+def test_commands_do_not_import_the_state_machine():
+    own = ("kvorum.kv.commands.", "kvorum.messages.")
+    used = [each for each in imports("kv/commands") if each.package]
+    assert used and [each for each in used if not each.name.startswith(own)] == []
+
+
+def test_modules_have_no_import_cycle():
     graph = TopologicalSorter[str]()
-    modules = {_module(file).removesuffix(".__init__"): file for file in files("client")}
+    sources = files("__init__", "launcher", "bench", *MAY_IMPORT)
+    modules = {_module(file).removesuffix(".__init__"): file for file in sources}
     for module, file in modules.items():
         for each in _imports_of(file):
             graph.add(module, each.name if each.name in modules else each.name.rpartition(".")[0])
@@ -262,7 +269,7 @@ def files(*packages: str) -> list[Path]:
 
 
 def imports(*packages: str) -> list[Import]:
-    """Return all imports of these packages, including those inside functions."""
+    """Return all imports of these packages, including those for typing or inside functions."""
     return [each for file in files(*packages) for each in _imports_of(file)]
 
 
