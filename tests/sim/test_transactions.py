@@ -109,11 +109,20 @@ def test_a_transaction_gets_its_results_after_a_split(scenario, monkeypatch, ste
 
 
 def test_a_decision_is_kept_for_a_participant_that_is_down(scenario):
+    def decisions(region):
+        replicas = (node.server.regions.get(region) for node in scenario.cluster.servers.values())
+        leaders = [each.replica.machine for each in replicas if each and each.replica.is_leader]
+        return [
+            one.participants for each in leaders for one in each.transactions.decisions.values()
+        ]
+
     scenario.split(b"c/")
     scenario.stop_before(Finish, op.put_many({"a/n": "1", "b/n": "1", "c/n": "1"}))
     scenario.user.restart(gracefully=False)
-    heal = scenario.cut_off(max(scenario.invariants.records))
-    scenario.timeline.run(60 * TICK)
+    (decider,) = [region for region in scenario.invariants.records if decisions(region)]
+    heal = scenario.cut_off(max(decisions(decider)[0]))
+    scenario.healing.wait("one reply", lambda: sum(map(len, decisions(decider))) < 2)
+    assert decisions(decider)
     heal()
 
     assert scenario.balances() == (b"1", b"1")
