@@ -32,9 +32,9 @@ from .commands.backups import Cut
 from .commands.command import Bound, Command, Rejected
 from .commands.delete import DeleteRange
 from .commands.increment import Increment
-from .commands.move import MoveFirst
 from .commands.pins import ListPinned, PinLease
 from .commands.scan import Count, Scan
+from .commands.sequences import SEQUENCE_COMMANDS
 from .commands.transaction import Transaction
 from .commands.ttl import Expire
 from .commands.two_phase import Decide, Prepare
@@ -99,10 +99,12 @@ class Guard:
             command = command._replace(start=Bound(b""), end=Bound(b""))
         if isinstance(command, DeleteRange | Scan | Count | Cut | ListPinned):
             return self.allows(action, command.space or b"", command.start, command.end)
-        if type(command) is MoveFirst:
-            source = command.space or b"", command.start, command.end
-            may_take = self.allows(READ, *source) and self.allows(WRITE, *source)
-            return may_take and self.allows_key(WRITE, command.space or b"", command.target)
+        if isinstance(command, SEQUENCE_COMMANDS):
+            return all(
+                self.allows(WRITE, command.space or b"", *keys)
+                and (not is_read or self.allows(READ, command.space or b"", *keys))
+                for keys, is_read in command.accesses
+            )
         if isinstance(command, Prepare | Decide):
             return self.allows_command(command.part)
         if not spec.single_key:

@@ -103,3 +103,9 @@ class EventChunk(NamedTuple):
 
 class CorruptRecord(Exception):  # noqa: N818 - names the condition
     """Stored rows fail their checksum, or some are missing or out of order."""
+
+
+def prefix_end(prefix: bytes) -> bytes:
+    """Return the end of the range of the keys that start with `prefix`."""
+    stem = prefix.rstrip(b"\xff")
+    return stem[:-1] + bytes([stem[-1] + 1]) if stem else b""

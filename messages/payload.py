@@ -111,6 +111,7 @@ class Payload(_Array, frozen=True):
     peer_flags: PeerFlags = ()  # only if the entry changes members
     first_id: int = 0  # where a new cluster starts its lease IDs and epochs; ignored afterwards
     full: int = 0  # if the leader found the region full, the error code that says why
+    wall_ms: int = 0  # the leader's Unix time
 
 
 class UnsupportedFeatureLevel(Exception):  # noqa: N818 - mirrors ErrorCode.UNSUPPORTED

@@ -6,7 +6,7 @@ from ...messages.history import KeyRange
 from ...messages.regions import Sharding
 from ..commands import encode
 from ..commands.command import Command
-from ..commands.move import MoveFirst
+from ..commands.sequences import MoveFirst
 from ..commands.spans import spans_of
 from ..commands.watch import Changes
 

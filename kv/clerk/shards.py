@@ -37,7 +37,6 @@ from ...messages.regions import (
 from ..commands import OPCODE, SPACE, TRANSACTION, decode, encode
 from ..commands.command import Command, Name
 from ..commands.delete import DeleteRange
-from ..commands.move import MoveFirst
 from ..commands.pins import PinLease
 from ..commands.regions import ListRegions
 from ..commands.scan import (
@@ -48,17 +47,17 @@ from ..commands.scan import (
     Count,
     Scan,
 )
+from ..commands.sequences import SEQUENCE_COMMANDS
 from ..commands.spans import (
     COMPACT,
     LIST_PINNED,
-    MOVE_FIRST,
     RANGE_OPCODES,
+    SEQUENCE_OPCODES,
     SINGLE_KEY_OPCODES,
     sharding_error,
     spans_of,
 )
-from ..commands.transaction import PINNED_RELATION, UNCHANGED, Transaction
-from ..commands.ttl import WallClock
+from ..commands.transaction import COUNT, PINNED_RELATION, UNCHANGED, Transaction
 from ..commands.watch import Changes
 from .coordinator import Coordinator, ShardKey, StepToken
 from .fan_out import combine_results, for_each_region
@@ -67,7 +66,6 @@ from .pins import ATTACHING_OPCODES, pins_for, with_pins
 from .reads import ReadCall
 from .routes import Route, RoutedCall, Routes
 from .two_phase import TURN_S, Send, find_sharded, sleep
-from .txn_plan import commands_in
 
 LIST_INTERVAL_S, LIST_TIMEOUT_S = 0.02, 5.0
 """The pause before a space's regions are listed again, and the timeout of one listing."""
@@ -81,7 +79,7 @@ LOCKED_READS_MAX = 3
 _REROUTED = {ErrorCode.SHARDED, ErrorCode.REGION_SEALED, ErrorCode.REGION_GONE}
 _MISROUTED = {ErrorCode.WRONG_REGION, ErrorCode.CROSS_SHARD}
 _TRANSIENT = {ErrorCode.UNAVAILABLE, ErrorCode.OVERLOADED, ErrorCode.QUEUE_FULL}
-_SPACE_OPCODES = RANGE_OPCODES | SINGLE_KEY_OPCODES | {COMPACT, MOVE_FIRST, LIST_PINNED}
+_SPACE_OPCODES = RANGE_OPCODES | SINGLE_KEY_OPCODES | SEQUENCE_OPCODES | {COMPACT, LIST_PINNED}
 _SPACE = itemgetter(SPACE)
 _REVISION_SORTS = SORT_OPTIONS["create_revision"] | SORT_OPTIONS["mod_revision"]
 
@@ -376,12 +374,14 @@ class ShardRouter:
         """Return whether a transaction over several shard keys contains what needs a single one."""
         if type(command) is Transaction:
             return any(
-                compare.target == UNCHANGED
-                and compare.relation != PINNED_RELATION
+                (
+                    compare.target == COUNT
+                    or (compare.target == UNCHANGED and compare.relation != PINNED_RELATION)
+                )
                 and self.is_cross_shard([(compare.space or b"", (compare.start, compare.end))])
                 for compare in command.compares
             ) or any(map(self._misuses_revisions, (*command.then, *command.otherwise)))
-        if type(command) is MoveFirst or (
+        if isinstance(command, SEQUENCE_COMMANDS) or (
             type(command) is Scan and _needs_common_revision(command)
         ):
             spans = spans_of(encode(command))
@@ -415,8 +415,7 @@ class ShardRouter:
         call.times_locked += 1
         operation = _with_range(call.operation, call.scope) if call.scope else call.operation
         transaction = Transaction((), (decode(operation),), ())
-        can_be_logged = not any(type(each) is WallClock for each in commands_in(transaction.then))
-        if call.times_locked < LOCKED_READS_MAX or not can_be_logged:
+        if call.times_locked < LOCKED_READS_MAX:
             pause = sleep(TURN_S * call.times_locked)
             self.coordinator.run(call, pause, lambda _: self._dispatch(call))
             return

@@ -91,9 +91,14 @@ class TxnBuffer:
         self._ranges: list[Compare] = []  # that each scanned range is unchanged
         self._has_wide_scan = False  # over several shard keys
         self._writes: list[tuple[bytes, Write]] = []
+        self._included: list[Request[Any]] = []
 
     def write(self, command: Write, space: bytes = b"") -> None:
         self._writes.append((space, command))
+
+    def include(self, request: Request[Any]) -> None:
+        """Add a request to the commit. Reads do not see its effect."""
+        self._included.append(request)
 
     def get(self, key: bytes, space: bytes = b"") -> Steps[bytes | None]:
         """Read a key's value, including the effect of buffered writes.
@@ -140,7 +145,7 @@ class TxnBuffer:
         Return False, and write nothing, if data that the transaction read has changed since.
         """
         self.close()
-        if self._writes:
+        if self._writes or self._included:
             self.committed = (yield self._commit_request()).succeeded
         else:
             self.committed = yield from self.check_reads()
@@ -168,7 +173,7 @@ class TxnBuffer:
         ]
         compares += self._ranges
         writes = [_in_space(space, Request[Any](command)) for space, command in self._writes]
-        return op.txn(compares, writes, timeout=self._timeout)
+        return op.txn(compares, writes + self._included, timeout=self._timeout)
 
     def _on_scanned(self, space: bytes, keys: KeyRange, revision: int) -> None:
         compare = op.unchanged(revision, start=keys[0], end=keys[1])

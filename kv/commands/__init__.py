@@ -29,7 +29,6 @@ from .imports import BeginImport, FinishImport, HashImport, ImportEvent, ImportK
 from .increment import Increment
 from .leases import Grant, ListLeases, Renew, Revoke, TimeToLive
 from .members import MoveLeader, RemoveMember, SetLearner, SetMember, SetOutage
-from .move import MoveFirst
 from .pins import DeletePinned, ListPinned, PinLease, PutPinned
 from .put import Append, Put, PutWithOptions
 from .regions import (
@@ -51,6 +50,7 @@ from .regions import (
     StartMerge,
 )
 from .scan import Count, Scan
+from .sequences import DeleteFirst, MoveFirst, PutStamped
 from .spaces import CreateSpace, DropSpace, ListSpaces
 from .transaction import UNCHANGED, Compare, Transaction
 from .ttl import Clock, Expire, Ttl, WallClock
@@ -161,6 +161,8 @@ COMMANDS: dict[int, Spec] = {
     54: Spec(HashImport, Kind.READ, Cost.HEAVY, on_full_disk=True, needs_admin=True),
     55: Spec(FinishImport, Kind.WRITE, needs_admin=True),
     56: Spec(ImportEvent, Kind.WRITE, adds_data=True, needs_admin=True),
+    57: Spec(PutStamped, Kind.WRITE, Cost.HEAVY, adds_data=True),
+    58: Spec(DeleteFirst, Kind.WRITE, Cost.HEAVY, on_full_disk=True),
     62: Spec(RecordExport, Kind.WRITE, Cost.HEAVY, on_full_disk=True),
     63: Spec(RecordRegionRestore, Kind.WRITE),
     64: Spec(RecordRecovery, Kind.WRITE, needs_admin=True),

@@ -7,7 +7,7 @@ A command that may visit any number of keys implements `apply` as a generator, w
 each chunk. The node can then do other work before it resumes the command (decision 0050).
 """
 
-from collections.abc import Callable, Generator, Iterator, Mapping
+from collections.abc import Generator, Iterator, Mapping
 from contextlib import AbstractContextManager
 from types import GeneratorType
 from typing import Any, NamedTuple, NewType, Protocol, TypeVar
@@ -166,8 +166,8 @@ class Keys(KeyReader, Protocol):
     def delete(self, key: bytes) -> bool:
         """Delete a key, and return whether it existed."""
 
-    def delete_chunk(self, keys: KeyRange) -> Chunk:
-        """Delete a bounded number of keys from the start of a range.
+    def delete_chunk(self, keys: KeyRange, limit: int = 0) -> Chunk:
+        """Delete a bounded number of keys from the start of a range, at most a nonzero `limit`.
 
         The result lists the deleted keys without their values, and the range that remains.
         """
@@ -260,9 +260,6 @@ class View(Protocol):
     replicas. The costs that a command yields when it pauses may differ between replicas.
     """
 
-    wall_clock: Callable[[], float]
-    """Returns this node's Unix time. It differs between replicas, so a write must not call it."""
-
     @property
     def revision(self) -> int:
         """The revision of the last committed change."""
@@ -289,6 +286,9 @@ class View(Protocol):
     @property
     def regions(self) -> RegionCatalog:
         """The catalog of regions."""
+
+    def wall_ms(self) -> int:
+        """Return the Unix time: of this node for a read, and of its log entry for a write."""
 
     def sharded_spaces(self, name: bytes) -> Mapping[bytes, ShardedSpace]:
         """Return the sharded spaces that the user may access. A non-empty `name` selects one."""

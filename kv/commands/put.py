@@ -11,6 +11,9 @@ KEEP_VALUE, KEEP_LEASE, MUST_EXIST = 1, 2, 4
 NO_HEADROOM = 8
 """An option bit of PutWithOptions and Grant: a full store refuses the write, as etcd does."""
 
+KEEP_EARLIER = 16
+"""An option bit of PutWithOptions: the key keeps a TTL that ends before the new one."""
+
 
 class Put(NamedTuple):
     """Set a key's value and clear its lease or TTL."""
@@ -47,6 +50,8 @@ class PutWithOptions(NamedTuple):
             txn.steps += len(value) // REWRITTEN_BYTES_PER_STEP
         if record is not None and options & KEEP_LEASE:
             expiry, pin = record.expiry, 0
+        if record is not None and options & KEEP_EARLIER and expiry < record.expiry < 0:
+            expiry = record.expiry
         keys.put(key, value, expiry, pin)
 
 

@@ -12,17 +12,18 @@ from .backups import Cut
 from .command import Noop
 from .compact import Compact
 from .delete import DeleteRange
-from .move import MoveFirst
 from .pins import ListPinned
 from .put import PutWithOptions
 from .scan import Count, Scan
+from .sequences import SEQUENCE_COMMANDS
 from .ttl import Clock, WallClock
 from .two_phase import Finish, GetEpoch, GetFinished
 from .watch import Changes
 
 RANGE_OPCODES = frozenset(OPCODES[command] for command in (DeleteRange, Scan, Count, Changes, Cut))
 SINGLE_KEY_OPCODES = frozenset(opcode for opcode, spec in COMMANDS.items() if spec.single_key)
-COMPACT, MOVE_FIRST, LIST_PINNED = OPCODES[Compact], OPCODES[MoveFirst], OPCODES[ListPinned]
+SEQUENCE_OPCODES = frozenset(OPCODES[command] for command in SEQUENCE_COMMANDS)
+COMPACT, LIST_PINNED = OPCODES[Compact], OPCODES[ListPinned]
 
 _KEYLESS_OPCODES = {
     OPCODES[each] for each in (Noop, Clock, WallClock, Finish, GetEpoch, GetFinished)
@@ -58,9 +59,8 @@ def spans_of(operation: Operation) -> Iterator[Span]:
         yield Span(command.space or b"", (command.key, command.key + b"\0"), has_lease)
     elif opcode in RANGE_OPCODES:
         yield Span(command.space or b"", (command.start, command.end))
-    elif opcode == MOVE_FIRST:
-        yield Span(command.space or b"", (command.start, command.end))
-        yield Span(command.space or b"", (command.target, command.target + b"\0"))
+    elif opcode in SEQUENCE_OPCODES:
+        yield from [Span(command.space or b"", keys) for keys, _ in command.accesses]
     elif opcode == LIST_PINNED:
         yield Span(command.space or b"", (command.start, command.start + b"\0"))
     elif opcode == COMPACT:
@@ -72,11 +72,11 @@ def spans_of(operation: Operation) -> Iterator[Span]:
 def sharding_error(operation: Operation, space: bytes, sharding: Sharding) -> ErrorCode | None:
     """Return the error code if an operation is not allowed in a sharded space, or else None.
 
-    A lease needs a pin, and all keys of a compaction or a move must have the same shard key.
+    A lease needs a pin, and all keys of a compaction or a sequence must have the same shard key.
     Being in the same region is not enough, because a later split could separate them.
     """
     shard: KeyRange | None = None
-    needs_one_shard = operation[OPCODE] in (COMPACT, MOVE_FIRST)
+    needs_one_shard = operation[OPCODE] == COMPACT or operation[OPCODE] in SEQUENCE_OPCODES
     for span in spans_of(operation):
         if span.has_lease:
             return ErrorCode.LEASE_NOT_PINNED

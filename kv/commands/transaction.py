@@ -21,6 +21,7 @@ from .get import Get, Lookup
 from .pins import PutPinned
 from .put import Append, Put, PutWithOptions
 from .scan import Scan
+from .sequences import first_rows
 
 RESULT_BYTES_MAX = 262_144
 """Once a transaction's results reach this size, it omits the results of further large reads.
@@ -34,8 +35,11 @@ SMALL_RESULT_BYTES = 64
 REVISIONS_PER_STEP = 10
 """How many revisions an UNCHANGED compare can check for the cost of visiting one key."""
 
-VALUE, VERSION, CREATE_REVISION, MOD_REVISION, LEASE, UNCHANGED = range(6)
-"""Compare targets. UNCHANGED holds if no key in the range changed after revision `operand`."""
+VALUE, VERSION, CREATE_REVISION, MOD_REVISION, LEASE, UNCHANGED, COUNT = range(7)
+"""Compare targets. UNCHANGED holds if no key in the range changed after revision `operand`.
+
+COUNT compares the number of keys in a range of one shard key with an `operand` below PAGE_KEYS.
+"""
 
 PINNED_RELATION = 1
 """UNCHANGED has no operator. Clients use this one like the option PINNED of a scan."""
@@ -86,6 +90,11 @@ class Compare(NamedTuple):
             assert isinstance(operand, int)
             txn.steps += max(0, keys.revision - operand) // REVISIONS_PER_STEP
             return (yield from _is_unchanged(keys, (start, end), operand))
+        if target == COUNT:
+            assert isinstance(operand, int)
+            count = len((yield from first_rows(keys, (start, end), operand + 1)))
+            txn.steps += count
+            return RELATIONS[self.relation](count, operand)
         if end != start + b"\0":
             return (yield from self._holds_for_range(txn, keys))
         record = keys.record(start, value=target == VALUE)

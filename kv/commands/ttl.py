@@ -54,7 +54,7 @@ class Clock(NamedTuple):
 
 
 class WallClock(NamedTuple):
-    """Return the serving node's Unix time in milliseconds. It can never be part of a log entry."""
+    """Return the Unix time in milliseconds. In a write, it is when the leader logged it."""
 
     def apply(self, view: View) -> int:
-        return int(view.wall_clock() * 1000)
+        return view.wall_ms()

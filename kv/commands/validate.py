@@ -38,8 +38,9 @@ from .command import (
 from .imports import IMPORT_COMMANDS
 from .leases import LeaseIds
 from .members import RemoveMember, SetLearner, SetMember, SetOutage
-from .transaction import RELATIONS, UNCHANGED, VALUE, Compare, Transaction
-from .ttl import WallClock
+from .scan import PAGE_KEYS
+from .sequences import STAMP_BYTES, PutStamped, StampedEntries
+from .transaction import COUNT, RELATIONS, UNCHANGED, VALUE, Compare, Transaction
 from .two_phase import RegionIds
 
 LIST_LENGTH_MAX = 1_024
@@ -55,7 +56,7 @@ _WRITES = {opcode for opcode, spec in COMMANDS.items() if spec.kind is Kind.WRIT
 _READS = {TRANSACTION} | (COMMANDS.keys() - _WRITES)
 _WATCHES = {opcode for opcode, spec in COMMANDS.items() if spec.kind is Kind.WATCH}
 _IMPORTS = {OPCODES[each] for each in IMPORT_COMMANDS}
-_DETERMINISTIC = COMMANDS.keys() - {OPCODES[WallClock]}
+_COMPOUND = {TRANSACTION, OPCODES[PutStamped], *PART_OPCODES}
 _NO_TEXT = (bytes,)  # otherwise msgspec accepts base64 text in place of bytes
 
 
@@ -102,6 +103,8 @@ def _schema(opcode: int, limits: SizeLimits | None) -> type[Struct]:
         tuple[Compare, ...]: sized(tuple, LIST_LENGTH_MAX),
         tuple[Command, ...]: sized(tuple, LIST_LENGTH_MAX),
     }
+    entry = tuple[bytes, bytes, types[Value], types[int]]  # type: ignore[valid-type]
+    types[StampedEntries] = sized(tuple[entry, ...], ARRAY_LENGTH_MAX)
     command = COMMANDS[opcode].command
     fields: Any = [(name, types[hint]) for name, hint in command.__annotations__.items()]
     return defstruct(
@@ -129,7 +132,7 @@ class Validator:
         self._txn_bytes_max = request_bytes_max(limits.value_bytes_max) - REQUEST_HEADER_BYTES
         self._allowed = _READS if reads else _WRITES
         self._nestable = (
-            (_READS if reads else _DETERMINISTIC) - _WATCHES - _IMPORTS - TWO_PHASE_OPCODES
+            (_READS if reads else COMMANDS.keys()) - _WATCHES - _IMPORTS - TWO_PHASE_OPCODES
         )
 
     def first_too_large(self, operations: tuple[Operation, ...], depth: int = 0) -> int | None:
@@ -158,9 +161,7 @@ class Validator:
             except ValidationError:
                 _check_shape(operation)
                 return index
-            if opcode == TRANSACTION and not self._transaction_fits(operation, index, depth + 1):
-                return index
-            if opcode in PART_OPCODES and not self._part_fits(operation[PART], index):
+            if opcode in _COMPOUND and not self._parts_fit(operation, index, depth):
                 return index
             if opcode in _MEMBER_CHANGES:
                 self.changes_members = True
@@ -175,11 +176,22 @@ class Validator:
         if opcode in COMMANDS:
             raise CodecError(
                 f"opcode {opcode} is misplaced: reads and writes need separate requests,"
-                " a transaction cannot contain a watch or an import,"
-                " and only a read-only one can read the time"
+                " and a transaction cannot contain a watch or an import"
             )
         if not self._reads:
             raise UnknownOperation(opcode, index)
+
+    def _parts_fit(self, operation: Operation, index: int, depth: int) -> bool:
+        if operation[OPCODE] == TRANSACTION:
+            return self._transaction_fits(operation, index, depth + 1)
+        if operation[OPCODE] in PART_OPCODES:
+            return self._part_fits(operation[PART], index)
+        _, prefix, entries, _, _ = operation
+        longest = max([len(head) + len(tail) for head, tail, _, _ in entries], default=0)
+        # Each key repeats the prefix, so a small request could otherwise write far more.
+        size = approximate_size(entries) + len(entries) * len(prefix)
+        key_fits = len(prefix) + STAMP_BYTES + longest <= self._limits.key_bytes_max
+        return key_fits and size <= self._txn_bytes_max
 
     def _part_fits(self, part: Operation, index: int) -> bool:
         if type(part[OPCODE]) is not int or part[OPCODE] != TRANSACTION:
@@ -233,7 +245,7 @@ def _compare_fits(compare: object) -> bool:
     target, relation, start, end, operand, space = compare
     if space is not None and not (type(space) is bytes and len(space) <= NAME_BYTES_MAX):
         raise CodecError("a compare has an invalid keyspace name")
-    if type(target) is not int or not 0 <= target <= UNCHANGED:
+    if type(target) is not int or not 0 <= target <= COUNT:
         raise CodecError("a compare has an unknown target")
     if type(relation) is not int or not 0 <= relation < len(RELATIONS):
         raise CodecError("a compare has an unknown relation")
@@ -241,6 +253,8 @@ def _compare_fits(compare: object) -> bool:
         raise CodecError("a compare has an invalid key range")
     if target == VALUE:
         is_valid = type(operand) is bytes and len(operand) <= VALUE_BYTES_LIMIT
+    elif target == COUNT:
+        is_valid = type(operand) is int and 0 <= operand < PAGE_KEYS
     else:
         minimum = 0 if target == UNCHANGED else -INTEGER_MAX - 1
         is_valid = type(operand) is int and minimum <= operand <= INTEGER_MAX

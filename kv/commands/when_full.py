@@ -6,9 +6,9 @@ from ...messages.client import Operation
 from . import COMMANDS, OPCODE, decode, operations_in, specs_in
 from .delete import Delete, DeleteRange
 from .leases import Grant, Revoke
-from .move import MoveFirst
 from .pins import PinLease, PutPinned
 from .put import KEEP_LEASE, NO_HEADROOM, PutWithOptions
+from .sequences import MoveFirst
 
 
 def may_run_when_full(operation: Operation) -> bool:

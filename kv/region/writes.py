@@ -217,6 +217,7 @@ class Writes:
             peer_flags=self._host.system.peer_flags() if changes_members else (),
             first_id=int(self._host.wall_clock() * 1e6) if is_new else 0,
             full=fullness.code,
+            wall_ms=int(self._host.wall_clock() * 1000),
         )
         if self._internal:
             self._internal, self._internal_proposal = (), number

@@ -30,6 +30,7 @@ class LeaderSettings(Struct, frozen=True):
     voters: Voters = ()
     peer_flags: PeerFlags = ()
     full: int = 0
+    wall_ms: int = 0
 
 
 class Machine(MachineParts, Protocol):

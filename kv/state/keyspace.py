@@ -107,8 +107,8 @@ class Keyspace(Protocol):
     def delete(self, revision: int, key: bytes) -> int | None:
         """Delete a key and return its expiry, or return None if it does not exist."""
 
-    def delete_chunk(self, revision: int, start: bytes, end: bytes) -> Chunk:
-        """Delete a bounded number of keys from the start of `[start, end)`.
+    def delete_chunk(self, revision: int, start: bytes, end: bytes, limit: int = 0) -> Chunk:
+        """Delete a bounded number of keys from the start of a range, at most a nonzero `limit`.
 
         The result lists the deleted keys without their values, and the range that remains.
         """

@@ -435,6 +435,7 @@ class StateMachine:
             payload.voters,
             payload.peer_flags,
             payload.full,
+            payload.wall_ms,
         )
         yield from self.advance_clock(payload.elapsed_ms, payload.lease_grace_ms, payload.renewed)
         self._apply_flags(payload)

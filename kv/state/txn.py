@@ -89,7 +89,7 @@ class ReadView:
         self.machine = machine
         self.guard = guard
         self.now_ms = now_ms
-        self.wall_clock = wall_clock
+        self._wall_clock = wall_clock
         self.catalog = machine.catalog
         self.revision = machine.revision
         self.users_revision = machine.users_revision
@@ -122,6 +122,9 @@ class ReadView:
         so the pins that it has lost count as ended, and are not used again.
         """
         return self.machine.revision + self.machine.index_revision + 1
+
+    def wall_ms(self) -> int:
+        return int(self._wall_clock() * 1000)
 
     def sharded_spaces(self, name: bytes) -> Mapping[bytes, ShardedSpace]:
         guard = self.guard
@@ -325,6 +328,9 @@ class WriteTxn(ReadView):
         self.operation = operation
         self.leased: dict[bytes, int | None] = {}
         self.written: dict[Keyspace, Revisions] = {}
+
+    def wall_ms(self) -> int:
+        return self.machine.settings.wall_ms
 
     def keys(self, space: bytes | None) -> "SpaceWriter":
         return SpaceWriter(self, self._space(space))
@@ -658,10 +664,10 @@ class SpaceWriter(SpaceReader):
             self._reindex(key, expiry, 0)
         return True
 
-    def delete_chunk(self, keys: KeyRange) -> Chunk:
+    def delete_chunk(self, keys: KeyRange, limit: int = 0) -> Chunk:
         self._check_range(WRITE, keys)
-        rows, rest, work = self._keyspace.delete_chunk(self.revision + 1, *keys)
-        self._txn.machine.deletes_executed += rest is None
+        rows, rest, work = self._keyspace.delete_chunk(self.revision + 1, *keys, limit)
+        self._txn.machine.deletes_executed += rest is None and not limit
         if rows:
             self._on_written()
         expiring = [row for row in rows if row[EXPIRY]]

@@ -80,7 +80,7 @@ class Model:
         self.revision = 1
         self.compacted = self.history_start = 0
         self.enforces_retention = True
-        self.wall_clock: Callable[[], float] = float
+        self.entry_wall_ms = 0
         self.value_bytes_max = VALUE_BYTES_LIMIT
         self.quotas = NO_QUOTAS
         self.full = 0  # as in the current log entry
@@ -263,6 +263,9 @@ class Model:
 
     def sharded_spaces(self, name: bytes) -> Mapping[bytes, ShardedSpace]:
         return {key: each for key, each in self.regions.spaces.items() if name in (b"", key)}
+
+    def wall_ms(self) -> int:
+        return self.entry_wall_ms
 
     def keys(self, space: bytes | None = None) -> "ModelKeys":
         if (sharded := self.regions.spaces.get(space or b"")) and not sharded.is_dropping:
@@ -551,8 +554,8 @@ class ModelKeys:
         self._model.contents.changes += ((self._space.id, key, None),)
         return True
 
-    def delete_chunk(self, keys: KeyRange) -> Chunk:
-        chunk = self.scan(keys, values=False)
+    def delete_chunk(self, keys: KeyRange, limit: int = 0) -> Chunk:
+        chunk = Chunk(self.scan(keys, values=False).rows[: limit or None], None, 1)
         for key, *_ in chunk.rows:
             self.delete(key)
         return chunk

@@ -172,7 +172,7 @@ class ReferenceMachine(StateMachine):
                 payload.elapsed_ms, payload.lease_grace_ms, payload.renewed
             )
             model.discard_history(payload.compact)
-            model.value_bytes_max = payload.value_bytes_max
+            model.value_bytes_max, model.entry_wall_ms = payload.value_bytes_max, payload.wall_ms
             model.quotas, model.voters, model.full = payload.quotas, payload.voters, payload.full
             model.membership, model.peer_flags = self.membership, payload.peer_flags
         members = self.catalog.members

@@ -37,7 +37,16 @@ from ...kv.commands.pins import PinLease
 from ...kv.commands.put import Append, Put
 from ...kv.commands.regions import ListRegions
 from ...kv.commands.scan import Scan
-from ...kv.commands.transaction import MOD_REVISION, UNCHANGED, VALUE, VERSION, Compare, Transaction
+from ...kv.commands.sequences import StampedEntries
+from ...kv.commands.transaction import (
+    COUNT,
+    MOD_REVISION,
+    UNCHANGED,
+    VALUE,
+    VERSION,
+    Compare,
+    Transaction,
+)
 from ...kv.commands.ttl import Clock, Ttl, WallClock
 from ...kv.commands.two_phase import Prepare
 from ...kv.commands.watch import Changes
@@ -108,7 +117,7 @@ READ_COMMANDS = [
 TRANSACTION_COMMANDS = [
     spec.command
     for spec in UNSHARDED_COMMANDS
-    if spec.command not in (Noop, Transaction, Changes, WallClock, *OPERATOR_COMMANDS)
+    if spec.command not in (Noop, Transaction, Changes, *OPERATOR_COMMANDS)
 ]
 SINGLE_KEY_COMMANDS = [spec.command for spec in UNSHARDED_COMMANDS if spec.single_key]
 """The commands that access one key. Clients batch a transaction that uses only these commands."""
@@ -184,8 +193,11 @@ class CommandGenerator:
             return random.choice((0, 0, random.randint(0, 9), large))
         if kind == SpaceName:
             return None
-        assert kind == LeaseIds
-        return (random.randint(1, 9),)
+        assert kind in (LeaseIds, StampedEntries)
+        number = random.randint(1, 9)
+        return (
+            number if kind == LeaseIds else (b"", b"", self._field("", Value, key), number % 2),
+        )
 
     def _recent_revision(self) -> int:
         return max(0, self._model.revision - self._random.randint(0, 5))
@@ -210,6 +222,7 @@ class CommandGenerator:
             Compare(UNCHANGED, 0, random.choice((b"", key)), b"", recent),
             Compare(VERSION, random.randrange(4), key, key + b"\0", random.randint(0, 3)),
             Compare(MOD_REVISION, random.randrange(4), b"", b"", recent),
+            Compare(COUNT, random.randrange(4), key, b"", random.randint(0, 3)),
             Compare(VALUE, random.randrange(4), key, key + b"\0", b"v"),
             Compare(VERSION, 0, key, key + b"\0", 1, random.choice(SPACES)),
         )

@@ -205,12 +205,14 @@ class Keyspace:
         expiry: int = head[EXPIRY]
         return expiry
 
-    def delete_chunk(self, revision: int, start: bytes, end: bytes) -> Chunk:
-        """Delete a bounded number of keys from the start of `[start, end)`.
+    def delete_chunk(self, revision: int, start: bytes, end: bytes, limit: int = 0) -> Chunk:
+        """Delete a bounded number of keys from the start of a range, at most a nonzero `limit`.
 
         The result lists the deleted keys without their values, and the range that remains.
         """
         heads, rest, work = self._heads(start, end, LATEST, reverse=False)
+        if 0 < limit < len(heads):
+            heads, rest = heads[:limit], (heads[limit][KEY], end)
         self._delete_all(revision, heads)
         return Chunk(_without_values(heads), rest, work + 2 * len(heads))
 

@@ -649,10 +649,9 @@ def test_get_renews_the_ttl_of_an_existing_key_only(clerk):
     assert not clerk.exists("sliding/missing")
 
 
-def test_the_wall_clock_cannot_enter_the_log_and_a_read_cannot_write(clerk):
-    for request in (
-        op.txn(then=[op.wall_clock()]),
-        op.txn(then=[op.delete("k")], consistency="stale"),
-    ):
-        with pytest.raises(InvalidRequest):
-            clerk.call(request)
+def test_a_write_sees_when_it_was_logged_and_a_read_cannot_write(clerk):
+    before = clerk.call(op.wall_clock())
+    logged_ms, _ = clerk.txn(then=[op.wall_clock(), op.delete("k")]).results
+    assert before <= logged_ms <= clerk.call(op.wall_clock())
+    with pytest.raises(InvalidRequest):
+        clerk.call(op.txn(then=[op.delete("k")], consistency="stale"))

@@ -18,10 +18,16 @@ FEATURE_LEVEL = 3
 PUT = (1, b"k", b"v")
 
 GOLDEN = [
-    (Payload(FEATURE_LEVEL, 0, 0, ()), "9f030000 90 ce01000000 c2 c2 00 93000000 90909090 00 00"),
+    (
+        Payload(FEATURE_LEVEL, 0, 0, ()),
+        "dc0010030000 90 ce01000000 c2 c2 00 93000000 90909090 00 00 00",
+    ),
     (
         Payload(FEATURE_LEVEL, 60_000, 300, (SessionOpen(INTEGER_MAX, 9),)),
-        "9f03cdea60cd012c919501cf7fffffffffffffff09c0c400 ce01000000 c2c200 93000000909090900000",
+        (
+            "dc001003cdea60cd012c919501cf7fffffffffffffff09c0c400 ce01000000 c2c200"
+            " 93000000909090900000 00"
+        ),
     ),
     (
         Payload(
@@ -38,10 +44,11 @@ GOLDEN = [
             voters=((1, True),),
             peer_flags=((7, 1),),
             full=3,
+            wall_ms=4,
         ),
         (
-            "9f030500919602070201929301c4016bc401769100c40175 09c3c204 93010203 9108 91912b"
-            " 919201c3 91920701 00 03"
+            "dc0010030500919602070201929301c4016bc401769100c40175 09c3c204 93010203 9108 91912b"
+            " 919201c3 91920701 00 03 04"
         ),
     ),
 ]

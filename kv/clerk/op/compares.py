@@ -33,6 +33,19 @@ class ValueCompare(Compare):
         return instance
 
 
+class AllOf(Compare):
+    """A compare that holds only if `others` do too. Each of them must name its space."""
+
+    others: tuple[Compare, ...]
+
+    @classmethod
+    def of(cls, first: Compare, *others: Compare) -> "AllOf":
+        """Combine compares into one."""
+        instance = cls(*first)
+        instance.others = others
+        return instance
+
+
 def recode_compare(compare: Compare, codec: Codec[Any]) -> Compare:
     if isinstance(compare, ValueCompare):
         return Compare(*compare)._replace(operand=codec.encode(compare.value))

@@ -15,13 +15,12 @@ from ...commands.delete import Delete, DeleteRange
 from ...commands.get import Get, Lookup
 from ...commands.increment import Increment
 from ...commands.leases import UNSHARDED_KEYS, Grant, ListLeases, Renew, Revoke, TimeToLive
-from ...commands.move import MoveFirst
 from ...commands.put import KEEP_LEASE, KEEP_VALUE, MUST_EXIST, Append, Put, PutWithOptions
 from ...commands.scan import KEYS_ONLY, PAGE_KEYS, REVERSE, SORT_OPTIONS, Count, Scan, SortOrder
 from ...commands.transaction import VALUE, Compare, Transaction
 from ...commands.ttl import Clock, Expire, Ttl, WallClock
 from ...commands.watch import NO_DELETES, NO_PUTS, NOW, PREVIOUS, Changes
-from .compares import EQUAL, NOT_EQUAL, ValueCompare, missing, recode_compare
+from .compares import EQUAL, NOT_EQUAL, AllOf, ValueCompare, missing, recode_compare
 from .results import (
     Item,
     LeaseInfo,
@@ -353,17 +352,6 @@ def delete_prefix(prefix: Text, *, timeout: float | None = None) -> Request[int]
     return delete_range(*key_range(to_bytes(prefix)), timeout=timeout)
 
 
-def move_first(
-    start: Text, end: Text, target: Text, *, timeout: float | None = None
-) -> Request[bytes]:
-    """Rename the first key in `[start, end)` to `target`, which then has no TTL or lease.
-
-    The result is the old name, or `b""` if the range is empty.
-    """
-    command = MoveFirst(Bound(to_bytes(start)), Bound(to_bytes(end)), encode_key(target))
-    return Request(command, timeout)
-
-
 # TTLs
 
 
@@ -407,8 +395,7 @@ def wall_clock(
 ) -> Request[int]:
     """Read the serving node's Unix time, in milliseconds. That node is normally the leader.
 
-    Unlike `clock`, it keeps running while the cluster is down, and it may jump. A transaction can
-    contain this request only if it is sent as a read.
+    Unlike `clock`, it keeps running while the cluster is down, and it may jump.
     """
     return Request(WallClock(), timeout, consistency_code(consistency))
 
@@ -435,6 +422,8 @@ def txn(
     for compare in compares:
         if not isinstance(compare, Compare):
             raise TypeError(f"`when` takes compares such as op.exists(key), not {compare!r}")
+        if type(compare) is AllOf:
+            compares += compare.others
     for request in branches[0] + branches[1]:
         check_request(request)
         if request.wants_revision:
@@ -605,7 +594,7 @@ def in_space(name: Text, request: Request[T] | Compare) -> Request[T] | Compare:
     if isinstance(request, Compare):
         if isinstance(request, ValueCompare):
             return ValueCompare.of(_set_space(request, space), request.value)
-        compare: Compare = _set_space(request, space)
+        compare: Compare = _set_space(request, space)  # which keeps an `AllOf` as it is
         return compare
     recode = request.recode
     return request._replace(

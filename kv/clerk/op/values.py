@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any, Generic, Literal, NamedTuple
 
 from ....messages.client import LEASE as LEASE_READ
 from ....messages.client import LINEARIZABLE, STALE
+from ....messages.history import prefix_end
 from ...commands.command import NAME_BYTES_MAX, Key, Name, Value
 
 if TYPE_CHECKING:
@@ -92,8 +93,7 @@ def key_range(prefix: Text | None, start: Text = b"", end: Text = b"") -> tuple[
     if start or end:
         raise ValueError("pass either a prefix or start and end, not both")
     start = to_bytes(prefix)
-    stem = start.rstrip(b"\xff")
-    return start, stem[:-1] + bytes([stem[-1] + 1]) if stem else b""
+    return start, prefix_end(start)
 
 
 def to_seconds(duration: Duration, name: str) -> float:

@@ -17,6 +17,7 @@ from kvorum.kv.commands import (
 )
 from kvorum.kv.commands.backups import Cut, ReissueLeases, RestoreLease, SkipIds
 from kvorum.kv.commands.command import Bound, Key, Name, Noop, Signed, Value
+from kvorum.kv.commands.sequences import DeleteFirst, MoveFirst, PutStamped
 from kvorum.kv.commands.transaction import Transaction
 from kvorum.kv.commands.validate import SizeLimits, UnknownOperation, Validator
 from kvorum.messages.client import Operation
@@ -31,6 +32,7 @@ FILTERS = {
 }
 
 PART, REGIONS = Transaction((), (), ()), two_phase.RegionIds((3,))
+ENTRY = Bound(b"head"), Bound(b"tail"), Value(b"v"), 5
 
 GOLDEN = [
     (op.Request(Noop()), (0,)),
@@ -38,7 +40,12 @@ GOLDEN = [
     (op.in_space("s", op.put("k", "v")), (1, b"k", b"v", b"s")),
     (op.append("k", "v"), (2, b"k", b"v", None)),
     (op.delete("k"), (3, b"k", None)),
-    (op.move_first("a", "b", "k"), (49, b"a", b"b", b"k", None)),
+    (
+        op.Request(MoveFirst(Bound(b"a"), Bound(b"b"), Key(b"k"), 2)),
+        (49, b"a", b"b", b"k", 2, 0, None),
+    ),
+    (op.Request(PutStamped(Key(b"q"), (ENTRY,), Bound(b""))), (57, b"q", (ENTRY,), b"", None)),
+    (op.Request(DeleteFirst(Bound(b"a"), Bound(b"b"), 2)), (58, b"a", b"b", 2, None)),
     (op.wall_clock(), (50,)),
     (op.increment("k", -5, ttl=1), (4, b"k", -5, 1_000, None)),
     (op.compact(7), (5, 7, None)),

@@ -14,6 +14,7 @@ from kvorum.kv.clerk.op import Request
 from kvorum.kv.commands import encode
 from kvorum.kv.commands.command import Key, Name
 from kvorum.kv.commands.pins import PinLease
+from kvorum.kv.commands.sequences import DeleteFirst, MoveFirst, PutStamped
 from kvorum.kv.state.machine import StateMachine
 from kvorum.messages.access import (
     ADMIN,
@@ -77,6 +78,10 @@ def cluster(machine):
 DENIED = ErrorCode.PERMISSION_DENIED
 
 
+def sequence(command, *fields: object):
+    return Request(command(*fields))
+
+
 @pytest.mark.parametrize(
     ("request_", "allowed"),
     [
@@ -86,9 +91,13 @@ DENIED = ErrorCode.PERMISSION_DENIED
         pytest.param(op.delete("a/1"), {b"walt", b"both"}, id="delete"),
         pytest.param(op.delete_prefix("a/"), {b"walt", b"both"}, id="a range"),
         pytest.param(op.delete_prefix(""), set(), id="a wider range"),
-        pytest.param(op.move_first("a", "b", "a/2"), {b"both"}, id="move"),
-        pytest.param(op.move_first("c", "d", "a/2"), set(), id="move from elsewhere"),
-        pytest.param(op.move_first("a", "b", "c/2"), set(), id="move to elsewhere"),
+        pytest.param(sequence(MoveFirst, b"a", b"b", b"a/2", 1), {b"both"}, id="move"),
+        pytest.param(sequence(MoveFirst, b"c", b"d", b"a/2", 1), set(), id="move from elsewhere"),
+        pytest.param(sequence(MoveFirst, b"a", b"b", b"c/2", 1), set(), id="move to elsewhere"),
+        pytest.param(sequence(DeleteFirst, b"a", b"b", 1), {b"walt", b"both"}, id="the first"),
+        pytest.param(sequence(PutStamped, b"a/", (), b""), {b"walt", b"both"}, id="stamped"),
+        pytest.param(sequence(PutStamped, b"a/", (), b"1"), {b"both"}, id="stamped unless"),
+        pytest.param(sequence(PutStamped, b"c/", (), b""), set(), id="stamped elsewhere"),
         pytest.param(op.increment("a/n"), {b"both"}, id="increment"),
         pytest.param(op.put("a/1", "v", ttl=9), {b"walt", b"both"}, id="with a TTL"),
         pytest.param(op.txn(then=[op.get("a/1")]), {b"rita", b"both"}, id="a read inside"),

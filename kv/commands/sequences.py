@@ -1,0 +1,142 @@
+"""Commands that use a range of keys as a sequence, which clients share without competing.
+
+All keys of such a command must have the same shard key.
+"""
+
+from typing import NamedTuple
+
+from ...messages.history import KEY, VALUE, KeyRange, Row, prefix_end
+from .command import (
+    REWRITTEN_BYTES_PER_STEP,
+    Bound,
+    Key,
+    KeyReader,
+    Sliced,
+    SpaceName,
+    Txn,
+    Value,
+)
+from .scan import PAGE_KEYS
+
+STAMP = b"%012x%016x%012x"
+"""When a key is due or 0, the revision that wrote it, and when that was. Times are in Unix ms."""
+
+STAMP_BYTES, TIME_MS_MAX = 40, 16**12 - 1
+
+MOVED_BYTES_MAX = 131_072
+
+StampedEntries = tuple[tuple[Bound, Bound, Value, int], ...]
+"""For each key: what precedes its stamp, what follows it, its value, and its delay in ms."""
+
+Access = tuple[KeyRange, bool]
+"""A range of keys that a command writes, and whether it also reads them."""
+
+
+class PutStamped(NamedTuple):
+    """Put keys below `prefix` whose names contain a `STAMP`. Returns whether it did.
+
+    Keys with the same head sort in the order of their writes, and the delayed ones follow in the
+    order in which they are due.
+    """
+
+    prefix: Key
+    entries: StampedEntries
+    unless: Bound  # if not empty, do nothing while a key starts with `prefix + unless`
+    space: SpaceName = None
+
+    @property
+    def accesses(self) -> tuple[Access, ...]:
+        return (((self.prefix, prefix_end(self.prefix)), bool(self.unless)),)
+
+    def apply(self, txn: Txn) -> Sliced[bool]:
+        txn.authorize(self)
+        keys, guard, now_ms = txn.keys(self.space), self.prefix + self.unless, txn.wall_ms()
+        if self.unless and (yield from first_rows(keys, (guard, prefix_end(guard)), 1)):
+            return False
+        for head, tail, value, delay_ms in self.entries:
+            due_ms = min(now_ms + delay_ms, TIME_MS_MAX) if delay_ms else 0
+            keys.put(self.prefix + head + STAMP % (due_ms, keys.revision + 1, now_ms) + tail, value)
+            txn.steps += 1
+            yield 1
+        return True
+
+
+class MoveFirst(NamedTuple):
+    """Rename the first `limit` keys in `[start, end)`, by overwriting their start with `target`.
+
+    The new keys have no TTL or lease. It moves at most PAGE_KEYS keys and MOVED_BYTES_MAX bytes,
+    but at least one key. Returns `(new key, value)` for each. The value is None if it is larger
+    than that, or if `with_values` is 0.
+    """
+
+    start: Bound
+    end: Bound
+    target: Key
+    limit: int
+    with_values: int = 0
+    space: SpaceName = None
+
+    @property
+    def accesses(self) -> tuple[Access, ...]:
+        targets = self.target, prefix_end(self.target)
+        return ((self.start, self.end), True), (targets, False)
+
+    def apply(self, txn: Txn) -> Sliced[tuple[tuple[bytes, bytes | None], ...]]:
+        txn.authorize(self)
+        keys, size = txn.keys(self.space), 0
+        moved: list[tuple[bytes, bytes | None]] = []
+        for row in (yield from first_rows(keys, (self.start, self.end), self.limit, values=True)):
+            key, value = self.target + row[KEY][len(self.target) :], row[VALUE]
+            size += len(key) + len(value)
+            if moved and size > MOVED_BYTES_MAX:
+                break
+            txn.steps += 2 + len(value) // REWRITTEN_BYTES_PER_STEP
+            keys.delete(row[KEY])
+            keys.put(key, value)
+            moved.append((key, value if self.with_values and size <= MOVED_BYTES_MAX else None))
+        return tuple(moved)
+
+
+class DeleteFirst(NamedTuple):
+    """Delete the first `limit` keys in `[start, end)`, and return how many there were."""
+
+    start: Bound
+    end: Bound
+    limit: int
+    space: SpaceName = None
+
+    @property
+    def accesses(self) -> tuple[Access, ...]:
+        return (((self.start, self.end), False),)
+
+    def apply(self, txn: Txn) -> Sliced[int]:
+        txn.authorize(self)
+        keys, count = txn.keys(self.space), 0
+        rest: KeyRange | None = self.start, self.end
+        while rest is not None and count < self.limit:
+            rows, rest, work = keys.delete_chunk(rest, self.limit - count)
+            count += len(rows)
+            yield work
+        txn.steps += count
+        return count
+
+
+SEQUENCE_COMMANDS = PutStamped, MoveFirst, DeleteFirst
+
+
+def first_rows(
+    keys: KeyReader, key_range: KeyRange, limit: int, *, values: bool = False
+) -> Sliced[list[Row]]:
+    """Read the first `limit` keys of a range, but at most PAGE_KEYS.
+
+    With `values`, it may stop once they exceed MOVED_BYTES_MAX.
+    """
+    found: list[Row] = []
+    limit, size = min(limit, PAGE_KEYS), 0
+    rest: KeyRange | None = key_range
+    while rest is not None and len(found) < limit and size <= MOVED_BYTES_MAX:
+        rows, rest, work = keys.scan(rest, values=values, limit=limit - len(found))
+        found += rows
+        size += sum([len(row[VALUE]) for row in rows])
+        yield work
+    return found[:limit]
