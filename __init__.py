@@ -66,18 +66,22 @@ if TYPE_CHECKING:
     )
     from .client.recipes.async_cache import AsyncCache
     from .client.recipes.async_election import AsyncElection
+    from .client.recipes.async_job import AsyncJob
     from .client.recipes.async_job_runner import AsyncRun
     from .client.recipes.async_lock import AsyncLock, AsyncSemaphore
-    from .client.recipes.async_queue import AsyncJob, AsyncQueue
+    from .client.recipes.async_queue import AsyncQueue
     from .client.recipes.async_scheduler import AsyncScheduler
+    from .client.recipes.async_worker import AsyncWorker
     from .client.recipes.cache import Cache
     from .client.recipes.election import Election
     from .client.recipes.firings import Attempt, ScheduledJob
+    from .client.recipes.job import Job
     from .client.recipes.job_runner import Run
     from .client.recipes.lock import Lock, Semaphore
-    from .client.recipes.queue import Job, Queue
+    from .client.recipes.queue import Queue
     from .client.recipes.scheduler import Scheduler
     from .client.recipes.tickets import DeadLetter, QueueCounts
+    from .client.recipes.worker import Worker
     from .cluster.embedded.api import open as open  # noqa: A004
     from .cluster.embedded.api import open_async
     from .cluster.embedded.errors import (
@@ -113,6 +117,7 @@ __all__ = [
     "AsyncSemaphore",
     "AsyncTransaction",
     "AsyncWatch",
+    "AsyncWorker",
     "Attempt",
     "BatchFailed",
     "Cache",
@@ -172,6 +177,7 @@ __all__ = [
     "UnsupportedPlatform",
     "UsageError",
     "Watch",
+    "Worker",
     "WrongKey",
     "WrongVersion",
     "op",
@@ -181,7 +187,8 @@ __all__ = [
 _MODULES = {
     "AsyncCache": ".client.recipes.async_cache",
     "AsyncElection": ".client.recipes.async_election",
-    "AsyncJob": ".client.recipes.async_queue",
+    "AsyncJob": ".client.recipes.async_job",
+    "AsyncWorker": ".client.recipes.async_worker",
     "AsyncLock": ".client.recipes.async_lock",
     "AsyncQueue": ".client.recipes.async_queue",
     "AsyncRun": ".client.recipes.async_job_runner",
@@ -198,7 +205,8 @@ _MODULES = {
     "DirectoryUnwritable": ".cluster.embedded.errors",
     "Election": ".client.recipes.election",
     "ForeignDirectory": ".cluster.embedded.errors",
-    "Job": ".client.recipes.queue",
+    "Job": ".client.recipes.job",
+    "Worker": ".client.recipes.worker",
     "Lock": ".client.recipes.lock",
     "OpenError": ".cluster.embedded.errors",
     "Queue": ".client.recipes.queue",

@@ -15,7 +15,7 @@ from itertools import cycle, islice, product
 
 from .. import AsyncQueue, Cluster
 
-PRODUCERS = 200
+BATCH = 1_000
 TIMEOUT_S = 60.0
 
 Step = Callable[[AsyncQueue[bytes]], Awaitable[object]]
@@ -43,10 +43,10 @@ async def _compare(cluster: Cluster, backlogs: list[int], workers: list[int], ro
         ]
         queues = {size: [clerk.queue(str(size)) for clerk in clerks] for size in backlogs}
         for size in backlogs:
-            await _repeat(_put, size, queues[size], PRODUCERS)
+            await _fill(queues[size][0], size)
         for size, count in list(rates) * rounds:
             rates[size, count].append(await _repeat(_complete, jobs, queues[size], count))
-            await _repeat(_put, jobs, queues[size], PRODUCERS)
+            await _fill(queues[size][0], jobs)
     for (size, count), samples in rates.items():
         print(f"{size:,} waiting, {count} workers: {statistics.median(samples):,.0f} jobs/s")
 
@@ -63,8 +63,9 @@ async def _repeat(step: Step, times: int, queues: list[AsyncQueue[bytes]], tasks
     return times / (time.perf_counter() - started)
 
 
-async def _put(queue: AsyncQueue[bytes]) -> None:
-    await queue.put(bytes(100))
+async def _fill(queue: AsyncQueue[bytes], jobs: int) -> None:
+    for done in range(0, jobs, BATCH):
+        await queue.put_many([bytes(100)] * min(BATCH, jobs - done))
 
 
 async def _complete(queue: AsyncQueue[bytes]) -> None:

@@ -1131,9 +1131,7 @@ class AsyncClerk(AsyncLinked, hints.ClerkHints, Generic[V]):
 
         Example:
             >>> await db.queue("mails").put("to Ann")
-            >>> async for job in db.queue("mails"):
-            ...     async with job:
-            ...         await send(job.value)
+            >>> await db.queue("mails").work(send_mail, concurrency=8)
 
         Args:
             name: The queue's name. The queue stores its keys under the prefix `name//`.

@@ -1128,9 +1128,7 @@ class Clerk(Linked, hints.ClerkHints, Generic[V]):
 
         Example:
             >>> db.queue("mails").put("to Ann")
-            >>> for job in db.queue("mails"):
-            ...     with job:
-            ...         send(job.value)
+            >>> db.queue("mails").work(send_mail, concurrency=8)
 
         Args:
             name: The queue's name. The queue stores its keys under the prefix `name//`.

@@ -86,6 +86,11 @@ class BaseLease(AttributeHints, ProcessLocal):
             raise LeaseExpired(f"lease {self.id} has expired or could not be renewed in time")
 
     @property
+    def _terms(self) -> Terms:
+        """The terms under which a keeper can hold this lease again, without a time limit."""
+        return Terms(self.ttl, self._valid_until - self.ttl, math.inf)
+
+    @property
     def _is_held(self) -> bool:
         return not self._is_invalidated and self._process == os.getpid()
 
@@ -136,6 +141,9 @@ class RenewalSchedule:
     def due(self, now: float) -> tuple[list[BaseLease], op.Request[list[bool]]]:
         """Return the leases to renew now, and the request that renews them."""
         leases = [lease for lease, at in self._renew_at.items() if at <= now][:RENEWAL_BATCH_MAX]
+        for lease in [each for each in leases if not each._is_held]:  # noqa: SLF001
+            leases.remove(lease)  # a finalizer has invalidated it, and could not take the lock
+            del self._renew_at[lease]
         timeout = min((lease.ttl for lease in leases), default=0.0) / RENEWALS_PER_TTL
         return leases, op.keep_alive(*leases, timeout=timeout)
 
@@ -211,7 +219,7 @@ class Lease(BaseLease):
 
         Use this to let the lease expire, or after a transaction has already revoked the lease.
         """
-        if self._is_held:  # a forked child must not wait for its parent's lock
+        if self._process == os.getpid():  # a forked child must not wait for its parent's lock
             self._keeper.forget(self)
 
     def __enter__(self) -> Self:

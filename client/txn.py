@@ -170,6 +170,10 @@ class Transaction(ProcessLocal, Generic[V]):
         except Compacted:
             return False
 
+    def _include(self, request: op.Request[Any]) -> None:
+        self._check_open()
+        self._buffer.include(request)
+
     def _write(self, request: op.Request[Any]) -> None:
         self._check_open()
         command: Any = op.bind(request, b"", self._codec).command

@@ -1,16 +1,17 @@
 """Background tasks that survive the death of a worker.
 
 python job_queue.py add resize picture=cat.png width=200
-python job_queue.py work    # on any number of hosts
+python job_queue.py work    # on any number of hosts, until Ctrl-C
+clerk queue dead tasks      # the tasks that have failed three times
 """
 
 import sys
-from contextlib import suppress
+from typing import Any
 
-from kvorum import Clerk, LeaseExpired, op
+from kvorum import Clerk, Job
 
 db = Clerk(codec="json")
-queue = db.queue("tasks", ttl=10)
+queue = db.queue("tasks", ttl=10, max_attempts=3)
 
 
 def resize(picture: str, width: str) -> None:
@@ -25,15 +26,9 @@ def add(task: str, *arguments: str) -> None:
     queue.put([task, dict(argument.split("=", 1) for argument in arguments)])
 
 
-def work() -> None:
-    """Run jobs one at a time, and store each task's latest failure under `failed/<task>`."""
-    for job in queue:
-        with suppress(LeaseExpired), job:  # the lease expires if this worker pauses for too long
-            task, kwargs = job.value
-            try:
-                TASKS[task](**kwargs)
-            except Exception as error:  # noqa: BLE001 - one task must not stop the worker
-                job.done(op.put(f"failed/{task}", {"arguments": kwargs, "error": repr(error)}))
+def run_task(job: Job[Any]) -> None:
+    task, kwargs = job.value
+    TASKS[task](**kwargs)
 
 
 if __name__ == "__main__":
@@ -41,4 +36,4 @@ if __name__ == "__main__":
         if sys.argv[1] == "add":
             add(*sys.argv[2:])
         else:
-            work()
+            queue.work(run_task, concurrency=4)

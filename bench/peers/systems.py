@@ -123,28 +123,19 @@ class Kvorum(Peer):
         return partial(self._db.lock, name)
 
     def producer(self, queue: str) -> Producer:
-        run = asyncio.new_event_loop().run_until_complete
-        jobs = run(api.open_async(self.directory, timeout=TIMEOUT_S)).queue(queue)
-
-        async def put_many(values: list[bytes]) -> None:
-            await asyncio.gather(*map(jobs.put, values))
-
-        return Producer(self._db.queue(queue).put, lambda values: run(put_many(values)))
+        jobs = self._db.queue(queue)
+        return Producer(jobs.put, jobs.put_many)
 
     def work(self, queue: str) -> None:
-        for job in self._db.queue(queue):
-            with job:
-                run_job(job.value)
+        self._db.queue(queue).work(lambda job: run_job(job.value))
 
     def work_concurrently(self, queue: str) -> None:
-        async def work(jobs: Any) -> None:  # noqa: ANN401 - an AsyncQueue
-            async for job in jobs:
-                async with job:
-                    run_job(job.value)
+        async def handle(job: Any) -> None:  # noqa: ANN401 - an AsyncJob
+            run_job(job.value)
 
         async def main() -> None:
             async with api.open_async(self.directory, timeout=TIMEOUT_S) as db:
-                await asyncio.gather(*(work(db.queue(queue)) for _ in range(TASKS)))
+                await db.queue(queue).work(handle, concurrency=TASKS)
 
         asyncio.run(main())
 

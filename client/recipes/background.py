@@ -3,17 +3,25 @@
 import asyncio
 import inspect
 import os
+import signal
 import threading
 import time
-from collections.abc import Awaitable, Callable, Coroutine
+from collections.abc import Awaitable, Callable, Coroutine, Iterator
 from concurrent.futures import Future
+from contextlib import contextmanager, suppress
 from contextvars import copy_context
+from queue import Empty
 from typing import Any
 
-from ...actors.clerk.threads import daemon
+from ...actors.clerk.threads import daemon, new_wakeups, park_if_forked
 
 _tasks: set[asyncio.Task[None]] = set()
 """Keeps tasks alive, because an event loop holds only weak references."""
+
+_stoppers: list[tuple[int, Callable[[], None]]] = []
+"""The callbacks of `stopping_on_signals`, each with its process."""
+
+_replaced_handlers: dict[int, Any] = {}
 
 
 class AsyncGroup:
@@ -35,6 +43,14 @@ class AsyncGroup:
                 return False
             await asyncio.wait(others, timeout=deadline - time.monotonic())
         return True
+
+    @property
+    def has_caller(self) -> bool:
+        return asyncio.current_task() in self._running
+
+    def cancel(self) -> None:
+        for task in self._running:
+            task.cancel()
 
     @staticmethod
     async def call(function: Callable[[], object]) -> None:
@@ -89,11 +105,87 @@ class Group:
                 lambda: self._running <= {threading.current_thread()}, timeout
             )
 
+    @property
+    def has_caller(self) -> bool:
+        return threading.current_thread() in self._running
+
+    def cancel(self) -> None:
+        """Do nothing, because a thread cannot be interrupted."""
+
     @staticmethod
     def call(function: Callable[[], object]) -> None:
         """Call a blocking function, or run a coroutine function on an event loop of its own."""
         if inspect.isawaitable(result := function()):
             asyncio.run(_await(result))
+
+
+class AsyncWakeups:
+    """Wakes waiting tasks. Any thread or signal handler may call `wake`."""
+
+    def __init__(self) -> None:
+        self._loop = asyncio.get_running_loop()
+        self._tokens = asyncio.Queue[None]()
+
+    def wake(self, count: int = 1) -> None:
+        """End `count` waits, which may be later ones."""
+        with suppress(RuntimeError):  # the event loop is closed
+            self._loop.call_soon_threadsafe(_top_up, self._tokens, count)
+
+    async def wait(self, timeout: float | None = None) -> None:
+        with suppress(TimeoutError):
+            async with asyncio.timeout(timeout):
+                await self._tokens.get()
+
+
+class Wakeups:
+    """Wakes waiting threads. Any thread or signal handler may call `wake`."""
+
+    def __init__(self) -> None:
+        self._tokens = new_wakeups()
+
+    def wake(self, count: int = 1) -> None:
+        """End `count` waits, which may be later ones."""
+        _top_up(self._tokens, count)
+
+    def wait(self, timeout: float | None = None) -> None:
+        with suppress(Empty):
+            self._tokens.get(timeout=timeout)
+        park_if_forked()
+
+
+@contextmanager
+def stopping_on_signals(stop: Callable[[], None]) -> Iterator[None]:
+    """Call `stop` on SIGTERM and Ctrl-C, provided that the main thread is in such a block."""
+    stopper, is_main = (os.getpid(), stop), threading.current_thread() is threading.main_thread()
+    _stoppers.append(stopper)
+    if is_main and not _replaced_handlers:
+        for number in signal.SIGTERM, signal.SIGINT:
+            _replaced_handlers[number] = signal.signal(number, _on_signal) or signal.SIG_DFL
+    try:
+        yield
+    finally:
+        _stoppers.remove(stopper)
+        if is_main and not _stoppers:
+            _restore_handlers()
+
+
+def _on_signal(number: int, _frame: object) -> None:
+    stoppers = [stop for process, stop in _stoppers if process == os.getpid()]
+    for stop in stoppers:
+        stop()
+    if not stoppers:  # as in a child that a job has forked
+        _restore_handlers()
+        signal.raise_signal(number)
+
+
+def _restore_handlers() -> None:
+    while _replaced_handlers:
+        signal.signal(*_replaced_handlers.popitem())
+
+
+def _top_up(tokens: Any, count: int) -> None:  # noqa: ANN401 - either kind of queue
+    for _ in range(count - tokens.qsize()):
+        tokens.put_nowait(None)
 
 
 async def _await(awaitable: Awaitable[object]) -> object:

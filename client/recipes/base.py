@@ -2,6 +2,7 @@
 """The base class and the helper functions that the recipes share."""
 
 import math
+import secrets
 import time
 from collections.abc import Iterable
 from contextlib import suppress
@@ -24,6 +25,8 @@ T = TypeVar("T")
 
 ERROR_CHARACTERS_MAX = 500
 
+RANDOM_LEASE_BITS = 62
+
 CLOCK_CHECK_S = 10.0
 """The wall clock may jump, for example when a laptop wakes up, so no wait for it is longer."""
 
@@ -42,6 +45,7 @@ class ClerkLike(Protocol[V]):
     def _sharding_of(self, space: bytes) -> Sharding | None: ...
     def with_codec(self, codec: Literal["bytes"]) -> "ClerkLike[bytes]": ...
     def call(self, request: Request[T]) -> T: ...
+    def batch(self, requests: Iterable[Request[Any]]) -> list[Any]: ...
     def txn(
         self, when: Iterable[Compare] = (), then: Iterable[Request[Any]] = ()
     ) -> op.TxnResult: ...
@@ -59,7 +63,7 @@ class ClerkLike(Protocol[V]):
 
 
 class LeaseHolder(ProcessLocal):
-    """The base class of locks and claimed jobs.
+    """The base class of locks and scheduled runs.
 
     An instance owns one key, which is attached to a lease that is renewed in the background.
 
@@ -141,6 +145,11 @@ def key_prefix(name: Text, kind: bytes) -> bytes:
     return b"%s//%s/" % (encoded, kind)
 
 
+def random_lease_id() -> int:
+    """Choose a lease ID, above those that the cluster allocates, so that one write can use it."""
+    return 1 << RANDOM_LEASE_BITS | secrets.randbits(RANDOM_LEASE_BITS)
+
+
 def check_count(count: int, name: str) -> int:
     """Return an argument, or raise ValueError unless it is a positive integer."""
     if type(count) is not int or count < 1:
@@ -219,7 +228,7 @@ def abandon(lease: Lease) -> None:
 
 
 class Claim(LeaseHolder):
-    """The base class of claimed jobs, which end in a transaction.
+    """The base class of scheduled runs, which end in a transaction.
 
     In a sharded space, that transaction only deletes the key, and the lease is revoked afterwards.
     It would otherwise span regions, and lock keys that all other workers read.

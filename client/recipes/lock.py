@@ -26,12 +26,10 @@ from .base import (
     deadline_after,
     is_sharded,
     key_prefix,
+    random_lease_id,
     read_together,
     wait_for_change,
 )
-
-RANDOM_LEASE_BITS = 62
-"""A lock chooses its lease ID at random, above those that the cluster allocates."""
 
 
 class Lock(LeaseHolder):
@@ -158,7 +156,7 @@ class Lock(LeaseHolder):
         if space and not ((router := link.transport.router) and router.shards.has_used(space)):
             self._clerk.call(op.contains(key))  # reveals whether the space is sharded
         if not is_sharded(self._clerk):
-            lease_id = 1 << RANDOM_LEASE_BITS | secrets.randbits(RANDOM_LEASE_BITS)
+            lease_id = random_lease_id()
             terms, may_exist = Terms.starting_now(self._ttl, None), True
             try:
                 return self._enqueue(key, lease_id, op.grant(terms.ttl, lease=lease_id))

@@ -1,212 +1,61 @@
 # Generated from client/recipes/async_queue.py by `python -m tests.unasync`. Do not edit.
 """A durable job queue with at-least-once delivery. tickets.py describes its keys."""
 
+import inspect
+import logging
 import math
-import os
 import secrets
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
-from typing import Any, Generic, NamedTuple, Self
-
-from msgspec.structs import replace
+from typing import Any, Generic, Literal, Self, overload
 
 from ...kv.clerk import op
-from ...kv.clerk.op import Request, Text, V
-from ..errors import (
-    Compacted,
-    DecodeError,
-    DiskFull,
-    KvorumError,
-    LeaseExpired,
-    NotApplied,
-    OutcomeUnknown,
-    UsageError,
-)
+from ...kv.clerk.op import Item, Request, Text, V
+from ...kv.commands.command import Bound
+from ...kv.commands.sequences import DeleteFirst
+from ..errors import DecodeError, LeaseExpired, OutcomeUnknown, Overloaded, Unavailable
 from ..hints import AttributeHints
-from ..lease import Lease
+from ..txn import Transaction
 from .base import (
-    Claim,
     ClerkLike,
-    abandon,
     check_clerk,
+    check_count,
     check_limits,
     deadline_after,
-    describe_error,
     key_prefix,
     read_clock,
     read_together,
-    seconds_until,
-    wait_for_change,
 )
+from .claimer import BATCH_MAX, Claimer
+from .job import Job
+from .schedules import to_datetime
 from .tickets import (
     Backoff,
     DeadLetter,
-    Move,
+    ListedJob,
     QueueCounts,
+    Step,
     Ticket,
     Tickets,
     default_backoff,
     delay_ms,
+    encode_id,
 )
+from .worker import Worker
 
-RECOVERED_MAX = 100
-"""How many tickets one request repairs, after workers have died or the clock has gone back."""
-
-CLAIM_EXPIRED = "the worker died, lost its lease or exceeded the time limit"
+logger = logging.getLogger("kvorum")
 
 QUEUE_METHODS = {
     **dict.fromkeys(("get", "pop"), "use take(), read job.value, and then call job.done()"),
     **dict.fromkeys(("qsize", "size", "empty"), "use length()"),
     "get_nowait": "use take(timeout=0)",
     **dict.fromkeys(("put_nowait", "push", "enqueue"), "use put(value)"),
+    "enqueue_many": "use put_many(values)",
+    "clear": "use purge()",
     "task_done": "call done() on the job that take() returned",
 }
 """Maps method names from other queue libraries to the hint shown in the `AttributeError`."""
-
-
-class Job(Claim, Generic[V]):
-    """A job that this worker has claimed from a queue.
-
-    Use it in a `with` block. The job is completed if the block ends normally. The attempt
-    has failed if the block raises an exception, or its own call of `done` has failed. After a
-    cancellation or Ctrl-C, the job is requeued.
-
-    Attributes:
-        id: The job's ID, which is the same in all attempts.
-        attempt: 1, plus the number of attempts that have failed.
-    """
-
-    def __init__(
-        self,
-        clerk: ClerkLike[V],
-        tickets: Tickets,
-        ticket: Ticket,
-        value: bytes,
-        claim: bytes,
-        lease: Lease,
-    ) -> None:
-        super().__init__(clerk, claim, lease)
-        self.id = ticket.id
-        self.attempt = ticket.failures + 1
-        self._tickets = tickets
-        self._ticket = ticket
-        self._codec = clerk.codec
-        self._process = os.getpid()
-        self._job_key = tickets.value_key(ticket.id)
-        self._value = value
-        self._is_finished = False
-        self._was_done_called = False
-        self._unconfirmed_completions = 0
-
-    @property
-    def value(self) -> V:
-        """The job's value, decoded by the clerk's codec."""
-        return op.decode_value(self._codec, self._job_key, self._value)
-
-    def done(self, *writes: Request[Any]) -> None:
-        """Remove the job from the queue, and apply `writes` in the same transaction.
-
-        The writes therefore happen exactly once per job, however many workers attempt it.
-
-        Raises:
-            LeaseExpired: The claim was lost, so nothing was written and the attempt has failed.
-            OutcomeUnknown: This call, or an earlier one, may have completed the job. It is safe to
-                call `done` again.
-            UsageError: The job was already completed or requeued.
-        """
-        self._check_unfinished()
-        finish = [op.delete(self._job_key), *self._tickets.unlist(self._ticket), *self._end_claim()]
-        self._was_done_called = True
-        self._unconfirmed_completions += 1
-        try:
-            result = self._clerk.txn(when=[self.fence], then=[*writes, *finish])
-        except NotApplied:
-            self._unconfirmed_completions -= 1
-            raise
-        self._unconfirmed_completions -= 1
-        if not result.succeeded and self._unconfirmed_completions:
-            raise OutcomeUnknown("an earlier call may have completed the job", key=self._job_key)
-        if not result.succeeded:
-            raise LeaseExpired("the claim on the job has expired", key=self._job_key)
-        self._is_finished = True
-        self._on_ended()
-
-    def requeue(self, *, delay: op.Duration = 0) -> None:
-        """Return the job to the queue without counting this attempt.
-
-        Any worker can take it after `delay`, in seconds or as a timedelta. If the claim has been
-        lost, this does nothing.
-
-        Raises:
-            UsageError: The job was already completed or requeued.
-        """
-        wait_ms = delay_ms(delay)
-        self._release(lambda now_ms: self._tickets.enqueue(self._ticket, now_ms, wait_ms))
-
-    def fail(self, error: Exception | str = "") -> None:
-        """End this attempt. The job is retried after the backoff, or becomes a dead letter.
-
-        Raises:
-            UsageError: The job was already completed or requeued.
-        """
-        reason = describe_error(error)
-        self._release(lambda now_ms: self._tickets.fail(self._ticket, now_ms, reason))
-
-    def __enter__(self) -> Self:
-        return self
-
-    def __exit__(self, _type: object, error: BaseException | None, *_: object) -> None:
-        if self._process != os.getpid():  # a forked child is exiting, and its parent has the job
-            return
-        try:
-            # After a failed `done`, completing the job here would lose that call's writes.
-            if error is None and not (self._is_finished or self._was_done_called):
-                self.done()
-        finally:
-            if not self._is_finished:
-                with suppress(KvorumError):  # the claim expires instead
-                    if error is None or isinstance(error, Exception | SystemExit):
-                        self.fail(describe_error(error or "its completion failed"))
-                    else:
-                        self.requeue()
-
-    def __repr__(self) -> str:
-        state = "finished" if self._is_finished else "lost" if self.is_lost else "claimed"
-        return f"<{type(self).__name__} {self._job_key!r} {state}>"
-
-    def _release(self, move_at: Callable[[int], Move]) -> None:
-        self._check_unfinished()
-        self._is_finished = True
-        try:
-            _, now_ms = read_clock(self._clerk, self._key)
-            move, end = move_at(now_ms), self._end_claim()
-            try:
-                self._clerk.txn([self.fence], [*self._tickets.store(move), *end])
-            except DiskFull:
-                short = self._tickets.store(move, shortens_error=True)
-                self._clerk.txn([self.fence], [*short, *end])
-            self._on_ended()
-        finally:
-            self.lease.forget()
-
-    def _end_claim(self) -> list[Request[Any]]:
-        return [op.delete(self._tickets.taken_key(self._key)), self._end()]
-
-    def _check_unfinished(self) -> None:
-        if self._is_finished:
-            raise UsageError(f"{self!r} was already completed or requeued")
-
-
-class _Survey(NamedTuple):
-    """What a worker can do with a queue at one revision."""
-
-    revision: int
-    now_ms: int
-    has_orphans: bool  # some taken jobs have lost their claims
-    has_future_starts: bool  # some jobs were delayed while the clock was ahead
-    source: tuple[bytes, bytes] | None  # the range whose first ticket has been due the longest
-    next_due_ms: float
 
 
 class Queue(AttributeHints, Generic[V]):
@@ -231,31 +80,69 @@ class Queue(AttributeHints, Generic[V]):
         check_limits(ttl, max_attempts, time_limit)
         self._clerk = clerk
         self._raw_clerk = clerk.with_codec("bytes")
-        self._is_sharded: bool | None = None
         self._name = name
         self._tickets = Tickets(key_prefix(name, b"queue"), max_attempts, backoff)
-        self._ttl = ttl
-        self._time_limit = time_limit
+        self._time_limit = math.inf if time_limit is None else op.to_seconds(time_limit, "")
+        self._ttl = min(op.to_milliseconds(ttl) / 1000, self._time_limit)
 
-    def put(self, value: V | Text, *, delay: op.Duration = 0) -> str:
+    def put(
+        self,
+        value: V | Text,
+        *,
+        delay: op.Duration = 0,
+        id: str | None = None,  # noqa: A002 - as in `job.id`
+        txn: Transaction[Any] | None = None,
+    ) -> str:
         """Add a job after all jobs that were added before this call, and return its ID.
 
-        No worker gets it before `delay` has passed, in seconds or as a timedelta.
+        Args:
+            value: What the worker gets as `job.value`.
+            delay: No worker gets the job before this has passed, in seconds or as a timedelta.
+            id: The job's ID, of up to 200 bytes. The call does nothing while a job with this ID is
+                waiting, running or a dead letter. It can therefore be repeated after an error.
+            txn: Add the job only if and when this transaction commits.
 
         Raises:
             TooLarge: The value exceeds the cluster's limit.
         """
-        tickets, wait_ms = self._tickets, delay_ms(delay)
-        if self._is_sharded is None:
-            self._is_sharded = self._clerk.admin.is_sharded(self._clerk.target.space)
-        if self._is_sharded:
-            revision, now_ms = read_clock(self._clerk, tickets.live)
-        else:  # this needs no permission to read the queue
-            revision, now_ms = self._clerk.call(op.with_revision(op.wall_clock()))
-        job = f"{revision:016x}-{secrets.token_hex(8)}"
-        enqueue = tickets.store(tickets.enqueue(Ticket(job, now_ms), now_ms, wait_ms))
-        self._clerk.txn(then=[op.put(tickets.value_key(job), value), *enqueue])
-        return job
+        (job_id,), request = self._add([value], delay, id)
+        self._send(request, txn)
+        return job_id
+
+    def put_many(
+        self,
+        values: Iterable[V | Text],
+        *,
+        delay: op.Duration = 0,
+        txn: Transaction[Any] | None = None,
+    ) -> list[str]:
+        """Add a job for each value, all or none, and return their IDs. See `put`.
+
+        Raises:
+            TooLarge: The request exceeds its size limit, by default 2 MiB. Each job takes about
+                250 bytes more than its value, so add up to a few thousand at a time.
+        """
+        if isinstance(values, str | bytes | Mapping):
+            raise TypeError(f"put_many takes a list of values, not {type(values).__name__}")
+        ids, request = self._add(list(values), delay, None)
+        if ids:
+            self._send(request, txn)
+        return ids
+
+    def put_request(
+        self,
+        value: V | Text,
+        *,
+        delay: op.Duration = 0,
+        id: str | None = None,  # noqa: A002 - as in `job.id`
+    ) -> Request[str]:
+        """Build the request that `put` would send, for `txn` or `job.done`. Its result is the ID.
+
+        Example:
+            >>> db.txn(then=[op.put("user/7", "Ann"), queue.put_request("welcome 7")])
+        """
+        (job_id,), request = self._add([value], delay, id)
+        return Request(request.command, parse=lambda *_: job_id)
 
     def take(self, *, timeout: float | None = None) -> Job[V]:
         """Wait for an available job, and claim the oldest one.
@@ -267,27 +154,94 @@ class Queue(AttributeHints, Generic[V]):
             QuotaExceeded: The user owns too many leases.
             DiskFull: The store is full, and this clerk has used its share of the headroom.
         """
-        deadline, live = deadline_after(timeout), op.key_range(self._tickets.live)
-        while True:
-            survey = None
-            with suppress(Compacted):  # a slow read has outlasted the history
-                survey = self._survey()
-                if survey.has_future_starts:
-                    self._restart_delays(survey.now_ms)
-                if survey.has_orphans:
-                    self._recover(survey.now_ms)
-                    survey = self._survey()
-            if survey and survey.source:
-                with suppress(LeaseExpired):  # this process was paused
-                    if job := self._claim(survey.source, survey.now_ms):
-                        return job
-            elif survey and not (survey.has_orphans or survey.has_future_starts):
-                due = deadline_after(seconds_until(survey.next_due_ms, survey.now_ms))
-                wait_for_change(self._raw_clerk, live, survey.revision, min(due, deadline))
-            if time.monotonic() >= deadline:
+        deadline, claimer, job = deadline_after(timeout), self._claimer(), None
+        try:
+            while time.monotonic() < deadline:
+                if job := self._claim(claimer, is_waiting=True):
+                    return job
+                if claimer.may_sleep:
+                    claimer.sleep(deadline)
+            if not (claimer.look.next and (job := self._claim(claimer, is_waiting=False))):
+                claimer.survey()
+                job = self._claim(claimer, is_waiting=False) if claimer.look.next else None
+            if job is None:
                 raise TimeoutError(
                     f"could not claim a job from {self._name!r} within {timeout:g} s"
                 )
+            return job
+        finally:
+            if job is None:
+                try:
+                    claimer.leave()
+                finally:
+                    claimer.close(is_reusable=True)
+
+    @overload
+    def work(
+        self,
+        handler: Callable[[Job[V]], object],
+        *,
+        concurrency: int = 1,
+        grace: op.Duration = 25.0,
+        background: Literal[False] = False,
+    ) -> None: ...
+    @overload
+    def work(
+        self,
+        handler: Callable[[Job[V]], object],
+        *,
+        concurrency: int = 1,
+        grace: op.Duration = 25.0,
+        background: Literal[True],
+    ) -> Worker: ...
+    def work(
+        self,
+        handler: Callable[[Job[V]], object],
+        *,
+        concurrency: int = 1,
+        grace: op.Duration = 25.0,
+        background: bool = False,
+    ) -> Worker | None:
+        """Call `handler(job)` for each job, until SIGTERM or Ctrl-C, or until the clerk is closed.
+
+        A job is completed when the handler returns, unless it has called `done`, `fail` or
+        `requeue` itself. An exception is logged, and fails the attempt. While the cluster is
+        unavailable, the worker logs warnings and keeps trying.
+
+        Args:
+            handler: A function or a coroutine function. A blocking one runs on another thread.
+            concurrency: How many jobs may run at the same time.
+            grace: After a signal, running jobs get this long to finish, and then go back to the
+                queue. A second signal ends the grace period.
+            background: Return the running worker at once, and leave the signals alone.
+
+        Raises:
+            PermissionDenied: The user cannot read and write the queue's keys.
+        """
+        check_count(concurrency, "concurrency")
+        if inspect.isgeneratorfunction(handler) or inspect.isasyncgenfunction(handler):
+            raise TypeError(f"a handler cannot be a generator function: {handler!r}")
+        with suppress(ValueError):  # some built-in functions have no signature
+            inspect.signature(handler).bind(None)
+        grace_s, (start, end) = delay_ms(grace, "grace") / 1000, op.key_range(self._tickets.root)
+        try:
+            nothing = Request[int](DeleteFirst(Bound(start), Bound(end), limit=0))
+            self._clerk.txn(then=[nothing, op.sort(start=start, end=end, limit=0)])
+        except (OutcomeUnknown, Overloaded, Unavailable) as error:
+            logger.warning("the worker is waiting for the cluster: %s", error)
+        worker = Worker(
+            self._clerk,
+            self._claimer(),
+            handler,
+            concurrency=concurrency,
+            grace=grace_s,
+            time_limit=self._time_limit,
+        )
+        if not background:
+            worker._run_until_signal()  # noqa: SLF001
+            return None
+        worker._start()  # noqa: SLF001
+        return worker
 
     def length(self) -> int:
         """Return how many jobs are waiting, including delayed ones. See also `counts`."""
@@ -297,35 +251,50 @@ class Queue(AttributeHints, Generic[V]):
     def counts(self) -> QueueCounts:
         """Return the number of jobs in each state, all at one revision."""
         tickets = self._tickets
-        _, now_ms = read_clock(self._clerk, tickets.live)
-        start, end = tickets.due_range(now_ms)
-        prefixes = tickets.ready, tickets.delayed, tickets.taken, tickets.claims, tickets.dead
-        _, counts = read_together(
-            self._raw_clerk, op.count(start=start, end=end), *map(op.count, prefixes)
+        _, now_ms = read_clock(self._clerk, tickets.timer)
+        _, (due, waiting, dead, taken, workers) = read_together(
+            self._raw_clerk,
+            op.count(start=tickets.waiting, end=tickets.due_before(now_ms)),
+            *map(op.count, (tickets.waiting, tickets.dead)),
+            *(op.sort(prefix, keys_only=True) for prefix in (tickets.taken, tickets.workers)),
         )
-        due, ready, delayed, taken, claims, dead = counts
-        return QueueCounts(ready + due + taken - claims, delayed - due, claims, dead)
+        lost = sum(map(len, tickets.orphans(taken, workers)))
+        return QueueCounts(due + lost, waiting - due, len(taken) - lost, dead)
+
+    def cancel(self, job_id: str) -> bool:
+        """Delete a waiting job. Return False if it is running, dead or does not exist."""
+        return self._change(job_id, self._tickets.waiting, lambda _: None)
+
+    def purge(self) -> int:
+        """Delete the waiting jobs and the dead letters, and return how many there were.
+
+        Running jobs are not affected. This is not atomic, and spares jobs that are added meanwhile.
+        """
+        tickets, count = self._tickets, 0
+        revision, _ = read_clock(self._clerk, tickets.timer)
+        for prefix in tickets.waiting, tickets.dead:
+            for items in self._pages(prefix, keys_only=True):
+                keys = [item.key for item in items]
+                old = [key for key in keys if tickets.ticket_of(key).revision <= revision]
+                result = self._raw_clerk.txn(then=[tickets.apply(Step(k, None)) for k in old])
+                count += sum(each.succeeded for each in result.results)
+        return count
 
     def dead_letters(self) -> Iterator[DeadLetter[V]]:
         """Iterate over the jobs that have used up their attempts, in the order of `put`."""
-        rest: tuple[bytes, bytes] | None = op.key_range(self._tickets.dead)
-        while rest is not None:
-            _, items, rest, _ = self._raw_clerk.call(op.page(*rest))
-            for ticket in (Ticket.decode(item.value) for item in items):
-                key = self._tickets.value_key(ticket.id)
-                if (value := self._raw_clerk.call(op.get(key, None))) is not None:
-                    with suppress(DecodeError):  # which may be why the job has failed
-                        value = op.decode_value(self._clerk.codec, key, value)
-                    yield DeadLetter(ticket.id, value, ticket.failures, ticket.error)
+        for job in self._jobs(dead=True):
+            value: Any = job.value
+            with suppress(DecodeError):  # which may be why the job has failed
+                value = op.decode_value(self._clerk.codec, job.id.encode(), value)
+            yield DeadLetter(job.id, value, job.failures, job.error)
 
     def retry(self, job_id: str) -> bool:
         """Return a dead letter to the queue with new attempts. Return False if there is none."""
-        move = self._tickets.enqueue(Ticket(job_id, due_ms=0))
-        return self._remove_dead(job_id, *self._tickets.store(move))
+        return self._change(job_id, self._tickets.dead, lambda old: old._replace(failures=0))
 
     def discard(self, job_id: str) -> bool:
         """Delete a dead letter. Return False if there is none with this ID."""
-        return self._remove_dead(job_id, op.delete(self._tickets.value_key(job_id)))
+        return self._change(job_id, self._tickets.dead, lambda _: None)
 
     def __len__(self) -> int:
         return self.length()
@@ -342,108 +311,73 @@ class Queue(AttributeHints, Generic[V]):
     def __repr__(self) -> str:
         return f"<{type(self).__name__} {self._name!r}>"
 
-    def _survey(self) -> _Survey:
+    def _claimer(self) -> Claimer:
+        return Claimer(self._raw_clerk, self._tickets, self._ttl)
+
+    def _add(
+        self, values: Sequence[object], delay: op.Duration, job_id: str | None
+    ) -> tuple[list[str], Request[Any]]:
+        ids = [secrets.token_hex(10) for _ in values] if job_id is None else [job_id]
+        encode: Callable[[Any], bytes] = self._clerk.codec.encode
+        jobs = list(zip(map(encode_id, ids), map(encode, values), strict=True))
+        requests = self._tickets.add(jobs, delay_ms(delay), is_unique=job_id is not None)
+        return ids, Request(op.in_space(self._clerk.target.space, op.txn(then=requests)).command)
+
+    def _send(self, request: Request[Any], txn: Transaction[Any] | None) -> None:
+        if txn is None:
+            self._clerk.call(request)
+        elif isinstance(txn, Transaction):
+            txn._include(request)  # noqa: SLF001
+        else:
+            raise TypeError(f"txn must be an Transaction, not {type(txn).__name__}")
+
+    def _claim(self, claimer: Claimer, *, is_waiting: bool) -> Job[V] | None:
+        with suppress(LeaseExpired):  # this process was paused after a separate grant
+            for claim in claimer.claim(1, free=int(is_waiting)):
+                limited = claimer.limit(claim, self._time_limit)
+                return Job(self._clerk, claimer, limited, self._time_limit, owns_lease=True)
+        return None
+
+    def _change(
+        self, job_id: str, prefix: bytes, change: Callable[[Ticket], Ticket | None]
+    ) -> bool:
+        """Change or remove the job with an ID, if it is under `prefix`."""
+        tickets, encoded = self._tickets, encode_id(job_id)
+        finder = tickets.id_prefix(encoded)
+        while found := self._raw_clerk.call(op.sort(finder, limit=1, keys_only=True)):
+            name = found[0].key.removeprefix(finder) + encoded
+            new = change(Ticket.parse(name))
+            wake = tickets.wake(1, is_full=True) if new else []
+            steps = [tickets.apply(Step(prefix + name, new)), *wake]
+            result = self._raw_clerk.txn([op.exists(found[0].key)], steps)
+            if result.succeeded:  # otherwise the job has another ticket by now
+                return bool(result.results[0].succeeded)
+        return False
+
+    def _pages(self, prefix: bytes, *, keys_only: bool = False) -> Iterator[list[Item]]:
+        rest: tuple[bytes, bytes] | None = op.key_range(prefix)
+        while rest is not None:
+            page = op.page(*rest, limit=BATCH_MAX, keys_only=keys_only)
+            _, items, rest, _ = self._raw_clerk.call(page)
+            if items:
+                yield items
+
+    def _jobs(self, *, dead: bool) -> Iterator[ListedJob]:
+        """Iterate over the dead letters, or else the other jobs. One that moves may be missed."""
         tickets = self._tickets
-        revision, (now_ms, taken, claims, latest, *heads) = read_together(
-            self._raw_clerk,
-            op.wall_clock(),
-            op.count(tickets.taken),
-            op.count(tickets.claims),
-            op.sort(tickets.starts, limit=1, reverse=True),
-            op.sort(tickets.ready, limit=1),
-            op.sort(tickets.delayed, limit=1),
-        )
-        ready_ms, delayed_ms = (
-            Ticket.decode(head[0].value).due_ms if head else math.inf for head in heads
-        )
-        if heads[1] and heads[1][0].key.startswith(tickets.delayed + b"-"):  # see `_claim`
-            delayed_ms = -1
-        future, _ = tickets.future_starts(now_ms)
-        source = None
-        if delayed_ms < min(now_ms, ready_ms):
-            source = tickets.due_range(now_ms)
-        elif ready_ms != math.inf:
-            source = op.key_range(tickets.ready)
-        has_future_starts = bool(latest) and latest[0].key >= future
-        return _Survey(revision, now_ms, taken > claims, has_future_starts, source, delayed_ms)
-
-    def _restart_delays(self, now_ms: int) -> None:
-        """Restart delays that begin in the future. Other workers may be doing the same."""
-        tickets, (start, end) = self._tickets, self._tickets.future_starts(now_ms)
-        starts = self._raw_clerk.call(op.sort(start=start, end=end, limit=RECOVERED_MAX))
-        keys = [tickets.listed_by(item.key) for item in starts]
-        _, values = read_together(
-            self._raw_clerk, op.contains(start), *(op.get(key, None) for key in keys)
-        )
-        steps: list[Request[Any]] = []
-        for item, key, value in zip(starts, keys, values[1:], strict=True):
-            if value is None:  # the job has been claimed
-                steps.append(op.delete(item.key))
-            else:
-                ticket = Ticket.decode(value)
-                store = tickets.store(Move(ticket, ticket.restarted(now_ms)), shortens_error=True)
-                steps.append(op.txn([op.value(key) == value], [op.delete(key), *store]))
-        self._raw_clerk.txn(then=steps)
-
-    def _recover(self, now_ms: int) -> None:
-        """Fail the attempts whose claims have expired. Other workers may be doing the same."""
-        tickets = self._tickets
-        _, (taken, claims) = read_together(
-            self._raw_clerk, op.sort(tickets.taken), op.sort(tickets.claims)
-        )
-        claimed = {tickets.taken_key(claim.key) for claim in claims}
-        orphans = [item for item in taken if item.key not in claimed]
-        self._raw_clerk.txn(
-            then=[
-                op.txn(
-                    [op.mod_revision(item.key) == item.mod_revision],
-                    [
-                        op.delete(item.key),
-                        *tickets.store(
-                            tickets.fail(Ticket.decode(item.value), now_ms, CLAIM_EXPIRED)
-                        ),
-                    ],
-                )
-                for item in orphans[:RECOVERED_MAX]
-            ]
-        )
-
-    def _claim(self, source: tuple[bytes, bytes], now_ms: int) -> Job[V] | None:
-        """Claim whichever job is first in a range by now. Return None if there is none left."""
-        tickets, (start, end), job = self._tickets, source, None
-        lease = self._clerk.lease(self._ttl, time_limit=self._time_limit)
-        name = tickets.claim_name(start, secrets.token_hex(8))
-        taken, claim = tickets.taken + name, tickets.claims + name
-        steps: list[Request[Any]] = [
-            op.move_first(start, end, taken),
-            op.put(claim, b"", lease=lease),
-            op.get(taken),
-        ]
-        try:
-            request = op.txn(when=[op.missing(start=start, end=end)], otherwise=steps)
-            was_empty, results = self._raw_clerk.call(request)
-            if not was_empty:
-                ticket = Ticket.decode(results[-1])
-                value = self._raw_clerk.call(op.get(tickets.value_key(ticket.id), None))
-                if ticket.is_early(now_ms):
-                    move = Move(ticket, replace(ticket, due_ms=ticket.asked_ms, asked_ms=0))
-                    undo = [op.delete(taken), op.delete(claim), *tickets.store(move)]
-                    self._raw_clerk.txn([op.exists(taken)], undo)
-                elif value is not None:  # or another worker completed it while this one was paused
-                    job = Job(self._clerk, tickets, ticket, value, claim, lease)
-        except BaseException:
-            # The application never got the job, so this must not count as an attempt.
-            first = (start + b"-" + name)[: len(taken)]  # it sorts first, and is no longer
-            undo = [op.move_first(taken, taken + b"\0", first), op.delete(claim)]
-            with suppress(KvorumError):
-                self._raw_clerk.txn(then=undo)
-            raise
-        finally:
-            if job is None:
-                abandon(lease)
-        return job
-
-    def _remove_dead(self, job_id: str, request: Request[Any]) -> bool:
-        key = self._tickets.dead_key(job_id)
-        result = self._raw_clerk.txn(when=[op.exists(key)], then=[op.delete(key), request])
-        return result.succeeded
+        _, now_ms = read_clock(self._clerk, tickets.timer)
+        live = ("running", tickets.taken), ("ready", tickets.waiting)
+        for state, prefix in [("dead", tickets.dead)] if dead else live:
+            for items in self._pages(prefix):
+                found = [tickets.ticket_of(item.key) for item in items]
+                reads = [op.get(tickets.id_key(ticket.name), b"") for ticket in found]
+                errors = self._raw_clerk.batch(reads)
+                for item, ticket, error in zip(items, found, errors, strict=True):
+                    yield ListedJob(
+                        ticket.id.decode(),
+                        "delayed" if ticket.due_ms >= now_ms else state,
+                        to_datetime(ticket.due_ms or ticket.since_ms),
+                        ticket.failures,
+                        error.decode(errors="ignore").rstrip(),
+                        item.value,
+                    )

@@ -1,31 +1,44 @@
 """How a queue stores its jobs, and when it retries them. This module sends no requests.
 
-A job's value stays under `job/ID`. Its *ticket* holds the rest, and moves between these keys:
+A job is one key, whose value is the job's and whose name ends with its *ticket*:
 
-    ticket/ready/ID           in the order of `put`
-    ticket/delayed/TIME-ID    in the order in which they become due
-    ticket/taken/CLAIM        with `ticket/claim/CLAIM`, which expires with the worker's lease
-    dead/ID                   after its last attempt
+    waiting/TICKET        first the ready jobs in the order of `put`, then the delayed ones
+    taken/CLAIM/TICKET    CLAIM is a worker's lease, and a number for each of its claims
+    dead/TICKET           after its last attempt
 
-`start/START-TIME-ID` lists each delayed ticket by when its delay began, until its next attempt
-ends. A start in the future reveals that the clock was wrong.
+These prefixes are padded to one length, so a job keeps its size and a full store can move it.
+Other keys help to find jobs and workers:
 
-A ticket is padded, so that it has the same size in every state unless its error is long. A full
-store then accepts every step after `put`.
+    id/ID TICKET          the job's last error, or room for a short one
+    start/TICKET          lists a delay by when it began; one in the future reveals a wrong clock
+    wake/idle/TIME        an idle worker, newest first; a new job deletes one, which wakes it
+    wake/timer            expires when a job has waited too long, which wakes all idle workers
+    wake/worker/LEASE     expires with a worker's lease, which wakes them too
 
 Each step reads only the head of a range, so its cost does not depend on the length of the queue.
 Times are Unix milliseconds on the cluster's wall clock.
 """
 
 import logging
-from collections.abc import Callable
+from collections.abc import Callable, Iterable, Sequence
+from datetime import datetime
+from itertools import count
+from traceback import format_exception
 from typing import Any, Generic, NamedTuple, Self
 
-from msgspec import Struct, json
-from msgspec.structs import replace
-
 from ...kv.clerk import op
-from ...kv.clerk.op import Duration, Request, V
+from ...kv.clerk.op import Duration, Item, Request, V
+from ...kv.commands.command import Bound, Key, Value
+from ...kv.commands.put import KEEP_EARLIER, PutWithOptions
+from ...kv.commands.sequences import (
+    STAMP,
+    STAMP_BYTES,
+    TIME_MS_MAX,
+    DeleteFirst,
+    MoveFirst,
+    PutStamped,
+)
+from ...kv.commands.validate import LIST_LENGTH_MAX
 from .schedules import CLOCK_ERROR_MS
 
 logger = logging.getLogger("kvorum")
@@ -33,10 +46,19 @@ logger = logging.getLogger("kvorum")
 BACKOFF_S_MAX = 3_600
 """A backoff stops doubling when it reaches this."""
 
-TICKET_BYTES = 384
-"""The size of a ticket with its keys, not counting their common prefix."""
+TIMER_MS = 500
+"""How long a job waits for the worker that was woken, before all idle workers look."""
 
-TIME_BYTES, ID_BYTES = 17, 33
+ID_BYTES_MAX = 200
+
+ERROR_BYTES_MAX, SHORT_ERROR_BYTES = 4_000, 48
+"""How much of an error is stored, and how much of it on a full store."""
+
+_TAKEN, _FIELDS = b"taken/%016x%06x/", b"%08x%06x%x%012x"
+_PREFIX_BYTES, _FIELDS_BYTES = len(_TAKEN % (0, 0)), len(_FIELDS % (0, 0, 0, 0))
+_ORDERS, _FAILURES_MAX = 16**8, 16**6 - 1
+_NO_ERROR = b" " * SHORT_ERROR_BYTES
+_orders = count()
 
 Backoff = Duration | Callable[[int], Duration]
 
@@ -64,7 +86,7 @@ class DeadLetter(NamedTuple, Generic[V]):
         id: The job's ID, for `Queue.retry` and `Queue.discard`.
         value: The job's value, or its bytes if the clerk's codec cannot decode them.
         attempts: How often it failed.
-        error: Why its last attempt failed.
+        error: Why its last attempt failed. For an exception, this is the traceback.
     """
 
     id: str
@@ -73,39 +95,59 @@ class DeadLetter(NamedTuple, Generic[V]):
     error: str
 
 
-class Ticket(Struct, frozen=True, omit_defaults=True):
-    """A job without its value.
-
-    Attributes:
-        wait_ms: The length of its delay, or 0.
-        asked_ms: When the delay was to end, if it has been restarted because the clock went back.
-    """
+class ListedJob(NamedTuple):
+    """A job in any state, as `clerk queue` shows it."""
 
     id: str
-    due_ms: int
-    failures: int = 0
-    error: str = ""
-    wait_ms: int = 0
-    asked_ms: int = 0
+    state: str
+    due_at: datetime
+    failures: int
+    error: str
+    value: bytes
 
-    def restarted(self, now_ms: int) -> Self:
-        """Return the ticket with its whole delay from now on, so that it cannot be early."""
-        return replace(self, due_ms=now_ms + self.wait_ms, asked_ms=self.due_ms)
+
+class Ticket(NamedTuple):
+    """A job without its value. The first three fields are a `STAMP`."""
+
+    due_ms: int  # 0 without a delay
+    revision: int
+    since_ms: int  # when it was added, or when its delay began
+    order: int  # among the jobs of one revision
+    failures: int
+    is_solo: bool  # it was lost together with other jobs, so it must run alone
+    asked_ms: int  # when its delay was to end, if that was restarted because the clock went back
+    id: bytes
+
+    @classmethod
+    def parse(cls, name: bytes) -> Self:
+        stamp = int(name[:12], 16), int(name[12:28], 16), int(name[28:40], 16)
+        order, failures, asked_ms = int(name[40:48], 16), int(name[48:54], 16), int(name[55:67], 16)
+        return cls(*stamp, order, failures, name[54:55] == b"1", asked_ms, name[67:])
+
+    @property
+    def name(self) -> bytes:
+        return (STAMP + _FIELDS + b"%s") % self
+
+    @property
+    def wait_ms(self) -> int:
+        return self.due_ms - self.since_ms if self.due_ms else 0
+
+    def delayed(self, since_ms: int, wait_ms: int, asked_ms: int = 0) -> Self:
+        due_ms = min(since_ms + wait_ms, TIME_MS_MAX)
+        return self._replace(due_ms=due_ms, since_ms=since_ms, asked_ms=asked_ms)
 
     def is_early(self, now_ms: int) -> bool:
         """Return whether the clock has returned to the delay as it was before it was restarted."""
         return self.asked_ms - self.wait_ms - CLOCK_ERROR_MS <= now_ms < self.asked_ms
 
-    @classmethod
-    def decode(cls, value: bytes) -> Self:
-        return json.decode(value, type=cls)
 
+class Step(NamedTuple):
+    """What happens to the job under `key`."""
 
-class Move(NamedTuple):
-    """A ticket before and after a step."""
-
-    old: Ticket
-    new: Ticket
+    key: bytes
+    new: Ticket | None  # None removes the job
+    wait_ms: int = 0  # a delay that begins when the step is sent
+    error: str | None = None  # None keeps the last one
     is_dead: bool = False
 
 
@@ -119,84 +161,154 @@ def delay_ms(delay: Duration, name: str = "delay") -> int:
     return op.to_milliseconds(delay, name) if op.to_seconds(delay, name) else 0
 
 
+def encode_id(job_id: str) -> bytes:
+    """Check a job's ID, and convert it to bytes."""
+    if not isinstance(job_id, str):
+        raise TypeError(f"a job ID must be a str, not {type(job_id).__name__}")
+    if not 0 < len(encoded := job_id.encode()) <= ID_BYTES_MAX or b"\0" in encoded:
+        raise ValueError(f"a job ID needs 1 to {ID_BYTES_MAX} bytes, and no NUL: {job_id!r}")
+    return encoded
+
+
+def describe_failure(error: BaseException | str) -> str:
+    """Return the text of a failure, with an exception's traceback, in at most ERROR_BYTES_MAX."""
+    text = error if isinstance(error, str) else "".join(format_exception(error))
+    data, half = text.strip().encode(errors="replace"), ERROR_BYTES_MAX // 2
+    if len(data) > ERROR_BYTES_MAX:
+        data = data[: half - 5] + b"\n...\n" + data[-half:]
+    return data.decode(errors="ignore")
+
+
+def together(requests: Sequence[Request[Any]]) -> Sequence[Request[Any]]:
+    """Nest requests in transactions if they are too many for one branch."""
+    size = LIST_LENGTH_MAX // 2
+    if len(requests) <= size:
+        return requests
+    return [op.txn(then=requests[start : start + size]) for start in range(0, len(requests), size)]
+
+
 class Tickets:
-    """Names the keys of one queue, and builds the requests that store its tickets."""
+    """Names the keys of one queue, and builds the requests that change them."""
 
     def __init__(self, root: bytes, max_attempts: int | None, backoff: Backoff) -> None:
-        self.live = root + b"ticket/"
-        self.ready = self.live + b"ready/"
-        self.delayed = self.live + b"delayed/"
-        self.taken = self.live + b"taken/"
-        self.claims = self.live + b"claim/"
-        self.dead = root + b"dead/"
+        self.root = root
+        self.waiting = root + b"waiting".ljust(_PREFIX_BYTES - 1, b"-") + b"/"
+        self.dead = root + b"dead".ljust(_PREFIX_BYTES - 1, b"-") + b"/"
+        self.taken = root + b"taken/"
         self.starts = root + b"start/"
-        self._bytes = TICKET_BYTES + 2 * len(root)
-        self._values = root + b"job/"
+        self.idle = root + b"wake/idle/"
+        self.timer = root + b"wake/timer"
+        self.workers = root + b"wake/worker/"
         self._max_attempts = max_attempts
         self._backoff = backoff if callable(backoff) else delay_ms(backoff, "backoff") / 1000
 
-    def value_key(self, job: str) -> bytes:
-        return self._values + op.to_bytes(job)
+    def ticket_of(self, key: bytes) -> Ticket:
+        """Return the ticket of a waiting, taken or dead job."""
+        return Ticket.parse(key[len(self.waiting) :])
 
-    def dead_key(self, job: str) -> bytes:
-        return self.dead + op.to_bytes(job)
+    def claim_prefix(self, lease: int, number: int) -> bytes:
+        return self.root + _TAKEN % (lease, number % 16**6)
 
-    def taken_key(self, claim: bytes) -> bytes:
-        return self.taken + claim.removeprefix(self.claims)
+    def worker_key(self, lease: int) -> bytes:
+        return self.workers + b"%016x" % lease
 
-    def claim_name(self, source: bytes, random: str) -> bytes:
-        """Name a claim so that a ticket keeps its size when it moves from the prefix `source`."""
-        length = len(source) + (ID_BYTES if source == self.ready else TIME_BYTES + ID_BYTES)
-        return random.encode().ljust(length - len(self.taken), b"0")
-
-    def due_range(self, now_ms: int) -> tuple[bytes, bytes]:
-        """Return the range of the delayed tickets whose time has come."""
-        return self.delayed, self.delayed + b"%016x" % now_ms
+    def due_before(self, time_ms: float) -> bytes:
+        """Return the end of the range of the jobs that are ready, or due before a time."""
+        return self.waiting + b"%012x" % int(min(time_ms, TIME_MS_MAX))
 
     def future_starts(self, now_ms: int) -> tuple[bytes, bytes]:
         """Return the range that lists the delays which cannot have begun yet."""
         _, end = op.key_range(self.starts)
-        return self.starts + b"%016x" % (now_ms + CLOCK_ERROR_MS), end
+        return self.starts + b"%012x" % (now_ms + CLOCK_ERROR_MS), end
 
-    def listed_by(self, start_key: bytes) -> bytes:
-        """Return the key of the delayed ticket that a key in `future_starts` lists."""
-        return self.delayed + start_key.removeprefix(self.starts).partition(b"-")[2]
+    def listed_by(self, start: Item) -> Ticket:
+        """Return the ticket that a key in `future_starts` lists."""
+        ticket = Ticket.parse(start.key.removeprefix(self.starts))
+        return ticket.delayed(ticket.since_ms, int(start.value), ticket.asked_ms)
 
-    def enqueue(self, ticket: Ticket, now_ms: int = 0, wait_ms: int = 0) -> Move:
-        """Make a job available after `wait_ms`. Without a wait, it keeps its place in the queue."""
-        due_ms = now_ms + wait_ms if wait_ms else ticket.due_ms
-        return Move(ticket, replace(ticket, due_ms=due_ms, wait_ms=wait_ms, asked_ms=0))
+    def id_prefix(self, job_id: bytes) -> bytes:
+        return self.root + b"id/%s\0" % job_id
 
-    def fail(self, ticket: Ticket, now_ms: int, error: str) -> Move:
+    def id_key(self, name: bytes) -> bytes:
+        """Return the key that finds a job by its ID, given its ticket's name."""
+        size = STAMP_BYTES + _FIELDS_BYTES
+        return self.id_prefix(name[size:]) + name[:size]
+
+    def orphans(self, taken: Iterable[Item], workers: Iterable[Item]) -> list[list[bytes]]:
+        """Return the keys of the taken jobs whose workers are gone, grouped by worker."""
+        alive, lost = {item.key[len(self.workers) :] for item in workers}, dict[bytes, Any]()
+        for item in taken:
+            if (lease := item.key[len(self.taken) :][:16]) not in alive:
+                lost.setdefault(lease, []).append(item.key)
+        return list(lost.values())
+
+    def add(
+        self, jobs: Sequence[tuple[bytes, bytes]], wait_ms: int, *, is_unique: bool = False
+    ) -> list[Request[Any]]:
+        """Add jobs, given their IDs and values. A unique job is skipped if its ID exists."""
+        entries: list[Any] = []
+        waiting = self.waiting.removeprefix(self.root)
+        for job_id, value in jobs:
+            fields = _FIELDS % (next(_orders) % _ORDERS, 0, 0, 0)
+            entries.append((waiting, fields + job_id, value, wait_ms))
+            entries.append((b"id/%s\0" % job_id, fields, _NO_ERROR, wait_ms))
+            if wait_ms:
+                entries.append((b"start/", fields + job_id, b"%d" % wait_ms, 1))
+        unless = Bound(self.id_prefix(jobs[0][0]).removeprefix(self.root) if is_unique else b"")
+        parts = (
+            entries[at : at + LIST_LENGTH_MAX] for at in range(0, len(entries), LIST_LENGTH_MAX)
+        )
+        puts = [Request[Any](PutStamped(Key(self.root), tuple(part), unless)) for part in parts]
+        return puts + self.wake(1 if wait_ms else len(jobs))
+
+    def wake(self, count: int, *, is_full: bool = False) -> list[Request[Any]]:
+        """Wake the newest idle workers now, and all of them if those do not respond."""
+        start, end = map(Bound, op.key_range(self.idle))
+        timer = PutWithOptions(Key(self.timer), Value(b""), 0, TIMER_MS, KEEP_EARLIER)
+        return [Request(DeleteFirst(start, end, count)), *[Request[Any](timer)] * (not is_full)]
+
+    def fail(self, key: bytes, error: str) -> Step:
         """Count a failed attempt, and schedule the next one or make the job a dead letter."""
-        failures = ticket.failures + 1
-        ticket = replace(ticket, failures=failures, error=error)
-        if self._max_attempts is not None and failures >= self._max_attempts:
-            return self.enqueue(ticket)._replace(is_dead=True)
-        return self.enqueue(ticket, now_ms, self._backoff_ms(failures))
+        ticket = self.ticket_of(key)
+        ticket = ticket._replace(failures=min(ticket.failures + 1, _FAILURES_MAX))
+        if self._max_attempts is not None and ticket.failures >= self._max_attempts:
+            return Step(key, ticket._replace(due_ms=0, asked_ms=0), 0, error, is_dead=True)
+        return Step(key, ticket, self._backoff_ms(ticket.failures), error)
 
-    def unlist(self, ticket: Ticket) -> list[Request[Any]]:
-        """Delete the start of a ticket's delay, if it had one."""
-        return [op.delete(self._start_key(ticket))] if ticket.wait_ms else []
+    def requeue(self, key: bytes, wait_ms: int = 0) -> Step:
+        """Make a job available again. Without a wait, it keeps its place in the queue."""
+        return Step(key, self.ticket_of(key), wait_ms)
 
-    def store(self, move: Move, *, shortens_error: bool = False) -> list[Request[Any]]:
-        """Store a ticket in its next state. The caller deletes the key where it has been."""
-        old, ticket, is_dead = move
-        key = (self.dead if is_dead else self.ready) + ticket.id.encode()
-        values: dict[bytes, bytes] = {}
-        if ticket.wait_ms:
-            values[self._start_key(ticket)] = b""
-            key = self.listed_by(self._start_key(ticket))
-        room = self._bytes - len(key) - sum(map(len, values))
-        while shortens_error and ticket.error and len(json.encode(ticket)) > room:
-            ticket = replace(ticket, error=ticket.error[:-1])
-        values[key] = json.encode(ticket).ljust(room)
-        # A plain `Request` bypasses the clerk's codec.
-        return [*self.unlist(old), *(Request(op.put(*each).command) for each in values.items())]
+    def remove(self, key: bytes) -> list[Request[Any]]:
+        """Delete a job. The caller must make sure that it is still under `key`."""
+        name = key[len(self.waiting) :]
+        return [op.delete(key), op.delete(self.id_key(name)), *self._unlist(name)]
+
+    def apply(self, step: Step, now_ms: int = 0, *, is_full: bool = False) -> Request[Any]:
+        """Take a step if the job is still under its key. On a full store, it must not grow."""
+        key, new, wait_ms, error, is_dead = step
+        if new is None:
+            return op.txn([op.exists(key)], self.remove(key))
+        new = new.delayed(now_ms, wait_ms) if wait_ms else new
+        old_name, name = key[len(self.waiting) :], new.name
+        requests = [_rename(key, (self.dead if is_dead else self.waiting) + name)]
+        if name != old_name:
+            requests += _rename(self.id_key(old_name), self.id_key(name)), *self._unlist(old_name)
+            if new.due_ms and not is_full:
+                requests.append(op.put(self._start_key(new), b"%d" % new.wait_ms))
+        if error is not None:
+            text = error.rpartition("\n")[2].encode()[:SHORT_ERROR_BYTES] if is_full else b""
+            requests.append(
+                op.put(self.id_key(name), (text or error.encode()).ljust(len(_NO_ERROR)))
+            )
+        return op.txn([op.exists(key)], requests)
+
+    def _unlist(self, name: bytes) -> list[Request[Any]]:
+        is_delayed = not name.startswith(b"0" * 12)
+        return [op.delete(self._start_key(Ticket.parse(name)))] if is_delayed else []
 
     def _start_key(self, ticket: Ticket) -> bytes:
-        times = ticket.due_ms - ticket.wait_ms, ticket.due_ms
-        return self.starts + b"%016x-%016x-%s" % (*times, ticket.id.encode())
+        return self.starts + ticket._replace(due_ms=ticket.since_ms + 1).name
 
     def _backoff_ms(self, failures: int) -> int:
         if not callable(self._backoff):
@@ -206,6 +318,10 @@ class Tickets:
         except Exception:  # it would otherwise fail every `take` that tries to recover the job
             logger.exception("backoff(%d) has failed, so the default backoff applies", failures)
             return delay_ms(default_backoff(failures))
+
+
+def _rename(key: bytes, target: bytes) -> Request[Any]:
+    return Request(MoveFirst(Bound(key), Bound(key + b"\0"), Key(target), 1))
 
 
 def _doubled(seconds: float, times: int) -> float:

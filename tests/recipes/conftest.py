@@ -36,6 +36,13 @@ class Program:
     def resume(self) -> None:
         self._process.send_signal(signal.SIGCONT)
 
+    @property
+    def exit_code(self) -> int | None:
+        return self._process.poll()
+
+    def terminate(self) -> None:
+        self._process.terminate()
+
     def kill(self) -> None:
         with self._process:
             self._process.kill()

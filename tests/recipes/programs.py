@@ -4,6 +4,7 @@ A program sends itself the signal after that many requests, so a test can inject
 point where it makes a difference.
 """
 
+import asyncio
 import logging
 import os
 import signal
@@ -11,9 +12,10 @@ import sys
 import threading
 import time
 from contextlib import suppress
+from functools import partial
 from typing import TypeVar
 
-from kvorum import Clerk, LeaseExpired, op
+from kvorum import AsyncClerk, AsyncJob, Clerk, Job, LeaseExpired, op
 from kvorum.kv.clerk.op import Request
 
 T = TypeVar("T")
@@ -71,6 +73,28 @@ def work(clerk: Clerk, name: str) -> None:
             job.done(op.append(f"{name}/done", job.value))
 
 
+def serve(clerk: Clerk, name: str) -> None:
+    """Run `work` with jobs whose values say how they behave."""
+    queue = clerk.queue(name, ttl=TTL_S, max_attempts=1)
+    queue.work(partial(handle, clerk, name), concurrency=2, grace=2)
+
+
+def serve_async(clerk: Clerk, name: str) -> None:
+    async def main() -> None:
+        async with AsyncClerk(clerk.target, timeout=30) as db:
+            await db.queue(name).work(partial(handle, clerk, name), concurrency=2, grace=2)
+
+    asyncio.run(main())
+
+
+def handle(clerk: Clerk, name: str, job: Job[bytes] | AsyncJob[bytes]) -> None:
+    clerk.append(f"{name}/started", job.value + b" ")
+    if job.value == b"crash":
+        os._exit(1)
+    while job.value == b"hang" or (job.value == b"wait" and not clerk.exists(f"{name}/proceed")):
+        time.sleep(0.01)
+
+
 def schedule(clerk: Clerk, name: str) -> None:
     """With a clock that is a year ahead, claim a firing and stop in the middle of it."""
     real_time, scheduler = time.time, clerk.scheduler(name, ttl=TTL_S)
@@ -89,6 +113,7 @@ def schedule(clerk: Clerk, name: str) -> None:
 
 if __name__ == "__main__":
     _, endpoints, task, name, calls, number = sys.argv
-    tasks = {"report": report, "count": count, "lead": lead, "work": work, "schedule": schedule}
+    functions = report, count, lead, work, serve, serve_async, schedule
+    tasks = {function.__name__: function for function in functions}
     with FaultyClerk(endpoints, int(calls), signal.Signals(int(number))) as clerk:
         tasks[task](clerk, name)

@@ -133,4 +133,5 @@ def test_failed_task_is_recorded_and_does_not_stop_the_worker(start, clerk):
     start("job_queue.py", "add", "resize", "picture=cat.png", "width=200").wait()
     worker = start("job_queue.py", "work")
     assert worker.stdout.readline() == "cat.png is 200 pixels wide now\n"
-    assert b"invalid literal for int" in clerk.get("failed/resize")
+    until(lambda: clerk.queue("tasks").counts().dead)
+    assert "invalid literal for int" in next(clerk.queue("tasks").dead_letters()).error

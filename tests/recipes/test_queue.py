@@ -8,12 +8,12 @@ from contextlib import suppress
 
 import pytest
 
-from kvorum import Clerk, LeaseExpired, UsageError, op
+from kvorum import Clerk, LeaseExpired, TooLarge, UsageError, op
 from tests.client.conftest import run_in_fork
 from tests.cluster.harness.cluster import until
 
-FAULT_POINTS = range(1, 8)
-"""A worker makes five requests for each job."""
+FAULT_POINTS = range(1, 5)
+"""A worker begins with a read, and then makes two writes for each job."""
 
 
 @pytest.mark.slow
@@ -73,7 +73,7 @@ def test_jobs_are_delivered_in_order_and_requeued_on_error(cluster):
                 if len(done) == 3:
                     break
             assert done == [b"0", b"1", b"2"]
-            assert await clerk.count("order//") == 0
+            assert not any(await queue.counts())
 
     asyncio.run(main())
 
@@ -123,7 +123,7 @@ def test_failures_back_off_and_end_as_a_dead_letter(clerk):
     queue = clerk.with_codec("json").queue("poison", max_attempts=3, backoff=0.1)
     job_id, began = clerk.queue("poison").put("not JSON"), time.monotonic()
     queue.take().fail()
-    clerk.revoke(queue.take().lease)  # as if its worker had died
+    clerk.revoke(queue.take()._claim.lease)  # as if its worker had died
     with pytest.raises(ValueError, match="decode"), queue.take() as job:
         print(job.value)
     assert time.monotonic() - began >= 0.1 + 0.2
@@ -134,7 +134,7 @@ def test_failures_back_off_and_end_as_a_dead_letter(clerk):
     assert queue.retry(job_id) and not queue.retry(job_id) and not queue.discard(job_id)
     job = clerk.queue("poison", max_attempts=1).take()
     job.fail()
-    assert job.attempt == 1 and queue.discard(job_id) and not clerk.count("poison//")
+    assert job.attempt == 1 and queue.discard(job_id) and not job_keys(clerk, "poison")
 
 
 @pytest.mark.parametrize("ttl", [1, 3600])
@@ -159,7 +159,7 @@ def test_interrupted_job_keeps_its_attempts(clerk):
 def test_a_broken_backoff_function_does_not_block_the_queue(clerk, caplog):
     queue = clerk.queue("backoff", backoff=lambda failures: [0][failures])
     queue.put("job")
-    queue.take().lease.revoke()
+    clerk.revoke(queue.take()._claim.lease)
     assert queue.take(timeout=0).attempt == 2 and "IndexError" in caplog.text
 
 
@@ -188,7 +188,7 @@ def test_queue_uses_the_clerks_space(cluster, clerk):
                 assert job.value == b"two"
 
     asyncio.run(main())
-    assert [item.key for item in clerk.space("work").scan()] == [b"result"]
+    assert clerk.space("work").get("result") == b"1" and not any(queue.counts())
     assert clerk.count("jobs") == 0
 
 
@@ -196,7 +196,8 @@ def test_job_with_an_expired_claim_writes_nothing(clerk):
     queue = clerk.queue("late")
     queue.put("job")
     late = queue.take()
-    clerk.revoke(late.lease)
+    late._claim.lease.revoke()
+    assert not clerk.txn([late.fence]).succeeded
     with queue.take() as job:
         with pytest.raises(LeaseExpired):
             late.done(op.put("late/written", "late"))
@@ -218,15 +219,104 @@ def test_job_uses_the_clerks_codec_and_completes_only_once(clerk, caplog):
         job.done()
 
 
+def test_an_own_id_makes_put_a_no_op_while_its_job_exists(clerk):
+    queue = clerk.queue("own", max_attempts=1)
+    clerk.txn(then=[queue.put_request(value, id="a") for value in ("first", "second")])
+    assert queue.put("third", id="a") == "a" and queue.put("other", id="ab") == "ab"
+    job = queue.take()
+    queue.put("while it runs", id="a")
+    assert (job.id, job.value, len(queue)) == ("a", b"first", 1)
+    job.done(queue.put_request("its successor", id="a"))
+    assert queue.cancel("ab")
+    queue.take().fail()
+    queue.put("while it is dead", id="a")
+    assert [letter.value for letter in queue.dead_letters()] == [b"its successor"]
+    assert not len(queue)
+    for bad in "", "a\0b", "x" * 201:
+        with pytest.raises(ValueError, match="job ID"):
+            queue.put("", id=bad)
+
+
+@pytest.mark.parametrize("space", ["", "spread"])
+def test_a_job_is_added_only_if_its_transaction_commits(clerk, space):
+    if space:
+        clerk.create_space(space, sharded=True)
+    queue = clerk.space(space).with_codec("json").queue("atomic")
+    clerk.txn([op.exists("atomic/missing")], [queue.put_request("no")])
+    with suppress(ZeroDivisionError), clerk.transaction() as txn:
+        queue.put("no", txn=txn)
+        raise ZeroDivisionError
+    result = clerk.txn(then=[op.put("atomic/order", "1"), queue.put_request({"order": 1})])
+    ids = clerk.transact(lambda txn: queue.put_many([2, 3], txn=txn))
+    job = queue.take()
+    assert (job.id, job.value) == (result.results[1], {"order": 1})
+    job.done(clerk.queue(f"next{space}").put_request("follow-up"))
+    assert [queue.take().id for _ in ids] == ids and not len(queue)
+    assert clerk.queue(f"next{space}").take().value == b"follow-up"
+
+
+def test_cancel_and_purge_spare_running_jobs(clerk):
+    queue = clerk.queue("purged", max_attempts=2, backoff=3_600)
+    running, retried, dead = queue.put_many(["a", "b", "c"])
+    job = queue.take()
+    queue.take().fail()
+    clerk.queue("purged", max_attempts=1).take().fail()
+    delayed, ready = queue.put("later", delay=3_600), queue.put("now")
+    ids = running, dead, "unknown", retried, delayed, ready, ready
+    assert list(map(queue.cancel, ids)) == [False, False, False, True, True, True, False]
+    queue.put_many(map(str, range(600)), delay=3_600)
+    assert queue.purge() == 601 and queue.counts() == (0, 0, 1, 0)
+    job.done()
+    assert not job_keys(clerk, "purged")
+
+
+def test_put_many_is_one_write_and_too_many_add_nothing(clerk):
+    queue, values = clerk.queue("bulk"), [b"%d" % number for number in range(5_000)]
+    with pytest.raises(TooLarge):
+        queue.put_many(values * 10)
+    assert queue.put_many([]) == []
+    ids = queue.put_many(values)
+    assert len({item.mod_revision for item in clerk.scan("bulk//queue/waiting")}) == 1
+    assert [(job.id, job.value) for job in queue._jobs(dead=False)] == list(
+        zip(ids, values, strict=True)
+    )
+    clerk.delete_prefix("bulk//")
+
+
+def test_values_of_the_largest_size_need_no_history(clerk):
+    clerk.create_space("forgetful", history=0)
+    queue, value = clerk.space("forgetful").queue("large"), bytes(2**20)
+    queue.put(value)
+    queue.take().fail()
+    with queue.take() as job:
+        assert job.value == value
+
+
+def test_a_dropped_job_returns_and_a_fence_ends_with_its_attempt(clerk):
+    queue = clerk.queue("dropped", ttl=1)
+    queue.put_many(["kept", "dropped"])
+    job = queue.take()
+    first_fence = job.fence
+    job.requeue()
+    job = queue.take()  # with the same lease
+    queue.take()
+    assert queue.take(timeout=30).attempt == 2
+    assert [clerk.txn([fence]).succeeded for fence in (first_fence, job.fence)] == [False, True]
+
+
+def job_keys(clerk: Clerk, name: str) -> list[bytes]:
+    return [item.key for item in clerk.scan(f"{name}//") if b"/wake/" not in item.key]
+
+
 def finish(clerk: Clerk, name: str) -> None:
     """Complete all remaining jobs, including one that a failed worker has claimed."""
-    while clerk.count(f"{name}//"):
+    while job_keys(clerk, name):
         job = clerk.queue(name).take()
         job.done(op.append(f"{name}/done", job.value))
 
 
 def wait_until_empty(clerk: Clerk, name: str) -> None:
-    until(lambda: clerk.count(f"{name}//") == 0)
+    until(lambda: not job_keys(clerk, name))
 
 
 def completed(clerk: Clerk) -> int:

@@ -1,28 +1,53 @@
 """Jobs that are scheduled or delayed while the leader's wall clock is wrong."""
 
+import os
+import struct
 import threading
 from itertools import count
 from unittest.mock import Mock
 
 import pytest
 
-from kvorum import op
-from kvorum.client.recipes import base
+from kvorum import Cluster, op
+from kvorum.client.recipes import base, claimer
 from kvorum.cluster.doctor.jobs import SEARCH_S, check_jobs
 from tests.cluster.harness.cluster import until
 
 YEAR_MS = 365 * 86_400_000
 
 
+WRONG_CLOCK = """
+import mmap, struct, time
+with open({path!r}, "rb") as file:
+    error, real = mmap.mmap(file.fileno(), 8, access=mmap.ACCESS_READ), time.time
+time.time = lambda: real() + struct.unpack("q", error)[0] / 1000
+"""
+
+
+@pytest.fixture(scope="module")
+def error_file(tmp_path_factory):
+    path = tmp_path_factory.mktemp("clock") / "error"
+    path.write_bytes(bytes(8))
+    path.with_name("sitecustomize.py").write_text(WRONG_CLOCK.format(path=str(path)))
+    return path
+
+
+@pytest.fixture(scope="module")
+def cluster(error_file):
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setenv("PYTHONPATH", str(error_file.parent), prepend=os.pathsep)
+        with Cluster(nodes=1) as resource:
+            yield resource
+
+
 @pytest.fixture
-def set_error(monkeypatch):
+def set_error(monkeypatch, error_file):
     """Return a function that sets by how much the cluster's clock is wrong."""
-    wall_clock, error = op.wall_clock, [0]
     monkeypatch.setattr(base, "CLOCK_CHECK_S", 0.05)
-    monkeypatch.setattr(
-        op, "wall_clock", lambda: wall_clock()._replace(parse=lambda raw, _: raw + error[0])
-    )
-    return lambda error_ms: error.__setitem__(0, error_ms)
+    monkeypatch.setattr(claimer, "CLOCK_CHECK_S", 0.05)
+    with error_file.open("r+b", buffering=0) as file:
+        yield lambda error_ms: os.pwrite(file.fileno(), struct.pack("q", error_ms), 0)
+        os.pwrite(file.fileno(), bytes(8), 0)
 
 
 def problems(clerk):
@@ -58,7 +83,7 @@ def test_the_default_scheduler_is_checked_first_in_a_large_store(clerk, set_erro
     set_error(0)
     clerk.batch(op.put(f"large/{number}", "") for number in range(2_001))
     # Time runs out after the first page.
-    clock = Mock(monotonic=count(step=SEARCH_S).__next__)
+    clock = Mock(monotonic=count(step=2 * SEARCH_S).__next__)
     monkeypatch.setattr("kvorum.cluster.doctor.jobs.time", clock)
 
     (problem,) = problems(clerk)
@@ -78,7 +103,7 @@ def test_a_clock_that_was_behind_does_not_shorten_a_delay(clerk, set_error):
     assert queue.counts() == (0, 1, 0, 0)
     set_error(YEAR_MS)
     queue.take(timeout=30).done()
-    assert clerk.count("behind//") == 0
+    assert clerk.count("behind//queue/start/") == 0
 
 
 @pytest.mark.parametrize("keeps_running", [True, False])

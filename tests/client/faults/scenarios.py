@@ -10,7 +10,7 @@ from contextlib import suppress
 from typing import Any
 
 from kvorum import AsyncClerk, Compacted, OutcomeUnknown, op
-from kvorum.kv.commands.leases import Grant, Renew
+from kvorum.kv.commands.leases import Renew
 from tests.client.faults.harness import WAIT_S, Trial
 
 Scenario = Callable[[AsyncClerk, Trial], Any]
@@ -197,22 +197,59 @@ async def retried_completion_is_reported_truthfully(db: AsyncClerk, trial: Trial
 
 
 @scenario
+async def batch_is_added_whole_and_own_ids_once(db: AsyncClerk, trial: Trial):
+    with trial.attempt() as outcome:
+        await db.queue("queue").put_many(["a", "b"])
+    assert len(trial.other.queue("queue")) in (0, 2)
+    assert outcome.allows(len(trial.other.queue("queue")) // 2)
+    for _ in range(5):
+        with trial.attempt():
+            await db.queue("own").put("job", id="mine")
+    assert len(trial.other.queue("own")) == 1
+
+
+@scenario
+async def job_is_added_exactly_if_its_transaction_commits(db: AsyncClerk, trial: Trial):
+    async def order(txn):
+        txn.put("count", str(int(await txn.get("count", b"0")) + 1))
+        await db.queue("queue").put("job", txn=txn)
+
+    with trial.attempt() as outcome:
+        await db.transact(order)
+    assert outcome.allows(count(trial)) and len(trial.other.queue("queue")) == count(trial)
+
+
+@scenario
+async def cancel_and_purge_remove_jobs_whole(db: AsyncClerk, trial: Trial):
+    observer = trial.other.queue("queue")
+    first, _ = observer.put_many(["a", "b"], delay=3600)
+    with trial.attempt() as outcome:
+        assert await db.queue("queue").cancel(first)
+    assert outcome.allows(2 - len(observer))
+    with trial.attempt() as outcome:
+        await db.queue("queue").purge()
+    assert outcome.error or not len(observer)
+    observer.purge()
+    assert all(b"/wake/" in item.key for item in trial.other.scan("queue//"))
+
+
+@scenario
 async def awaited_job_can_be_requeued(db: AsyncClerk, trial: Trial):
     queue = trial.other.queue("queue")
-    trial.before_request = lambda _: queue.put("job") if len(trial.requests) == 1 else None
+    trial.before_request = lambda _: queue.put("job") if len(trial.requests) == 2 else None
     with trial.attempt() as outcome:
         job = await db.queue("queue").take(timeout=WAIT_S)
         await job.requeue()
         queue.take(timeout=0).done()
-    assert outcome.error or not trial.other.count("queue//")
+    assert outcome.error or not any(queue.counts())
 
 
 @scenario
 async def take_times_out_while_it_loses_claims(db: AsyncClerk, trial: Trial):
     def claim_first(request):
-        if isinstance(request.command, Grant):
-            queue.take().done()
-        elif request.consistency is not None and not len(queue):
+        if request.consistency is None:
+            queue.purge()
+        elif not len(queue):
             queue.put("another")
 
     queue = trial.other.queue("queue")
@@ -228,8 +265,8 @@ async def failed_take_does_not_use_up_an_attempt(db: AsyncClerk, trial: Trial):
     queue = trial.other.queue("queue", max_attempts=1)
     queue.put("job")
     with trial.attempt(TimeoutError) as outcome:
-        (await db.queue("queue").take(timeout=0)).lease.forget()
-    has_found_job = any(type(one.command) is Grant for one in trial.requests)
+        (await db.queue("queue").take(timeout=0))._claim.lease.forget()
+    has_found_job = any(one.consistency is None for one in trial.requests)
     assert has_found_job or not isinstance(outcome.error, Compacted)
     if outcome.error and trial.fault.requests == 1:
         queue.take(timeout=0).done()
@@ -239,13 +276,34 @@ async def failed_take_does_not_use_up_an_attempt(db: AsyncClerk, trial: Trial):
 async def failing_job_is_in_exactly_one_state(db: AsyncClerk, trial: Trial):
     queue, observer = db.queue("queue", max_attempts=2, backoff=0.001), trial.other.queue("queue")
     observer.put("job", delay=0.001)
-    observer.take().lease.revoke()
+    trial.other.revoke(observer.take()._claim.lease)
     with trial.attempt(TimeoutError):
         await (await queue.take(timeout=0.5)).fail("broken")
         (letter,) = [letter async for letter in queue.dead_letters()]
         assert (letter.attempts, letter.error) == (2, "broken")
         assert await queue.retry(letter.id) and await queue.length() == 1
     assert sum(observer.counts()) == 1
+
+
+@scenario
+async def worker_strands_no_job_and_repeats_no_completion(db: AsyncClerk, trial: Trial):
+    """No lease expires here, so the worker itself must return whatever a failure leaves."""
+
+    async def handle(job):
+        if job.value == b"fails":
+            raise ValueError
+        if job.value == b"writes":
+            await job.done(op.increment("count"))
+        else:
+            returned.append(job.value)
+
+    returned, observer = list[bytes](), trial.other.queue("queue")
+    observer.put_many(["fails", "writes", *"abcdefgh"])
+    with trial.attempt():
+        queue = db.queue("queue", max_attempts=4, backoff=0)
+        async with await queue.work(handle, concurrency=2, background=True):
+            await until(lambda: observer.counts() == (0, 0, 0, 1))
+        assert count(trial) == 1 and sorted(returned) == [each.encode() for each in "abcdefgh"]
 
 
 @scenario

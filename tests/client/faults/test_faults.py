@@ -22,6 +22,10 @@ def _short_pauses(monkeypatch):
     for prefix in ("", "async_"):
         monkeypatch.setattr(f"kvorum.client.recipes.{prefix}cache.RETRY_S", 0)
         monkeypatch.setattr(f"kvorum.client.recipes.{prefix}job_runner.RETRY_S", 0)
+        monkeypatch.setattr(f"kvorum.client.recipes.{prefix}worker.RETRY_S", 0)
+        monkeypatch.setattr(f"kvorum.client.recipes.{prefix}worker.BATCH_S", 0.005)
+        # Scenarios revoke leases, and expect the next call to notice.
+        monkeypatch.setattr(f"kvorum.client.recipes.{prefix}claimer.SURVEY_S", 0)
 
 
 def run_blocking(cluster: Cluster, name: str, trial: Trial) -> None:

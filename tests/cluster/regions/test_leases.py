@@ -85,19 +85,19 @@ def test_queued_and_scheduled_jobs_run(clerk):
     for number in range(6):
         queue.put(str(number))
     clerk.admin.split_region("recipes", "s//job/")
-    queue.take().lease.revoke()
+    clerk.revoke(queue.take()._claim.lease)
     until(lambda: queue.counts().running == 0)
     queue.take().requeue()
     for _ in range(6):
         job = queue.take(timeout=0)
         job.done(op.append("z", job.value))
-    assert (clerk.get("z"), clerk.count()) == (b"012345", 1)
+    assert clerk.get("z") == b"012345" and not any(queue.counts())
 
     scheduler.every(0.1, name="tick")(has_run.set)
     with scheduler:
         assert has_run.wait(DEADLINE_S)
     assert scheduler.history("tick")[0].outcome == "succeeded"
-    assert clerk.leases() == []
+    assert len(clerk.leases()) <= 1, "only the queue's spare lease may be left"
 
 
 def test_a_cache_follows_splits_and_merges(make_space):
