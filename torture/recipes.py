@@ -5,18 +5,25 @@ from collections.abc import Awaitable
 from concurrent.futures import Future
 from typing import Any, TypeVar
 
-from ..client import KvorumError, op
+from ..client import AsyncClerk, Clerk, KvorumError, op
 from ..client.recipes.async_base import AsyncLeaseHolder
+from ..client.recipes.async_job import AsyncJob
 from ..client.recipes.async_job_runner import AsyncRun
+from ..client.recipes.async_queue import AsyncQueue
 from ..client.recipes.base import LeaseHolder
+from ..client.recipes.job import Job
 from ..client.recipes.job_runner import Run
+from ..client.recipes.queue import Queue
 from .clients import Client, to_request
 from .history import RECIPES
 
 T = TypeVar("T")
 
 Holder = AsyncLeaseHolder | LeaseHolder
+AnyQueue = AsyncQueue[str] | Queue[str]
+AnyJob = AsyncJob[str] | Job[str]
 
+QUEUE = f"{RECIPES}queue"
 TTL_S = 1.0
 PERMITS, ATTEMPTS, INTERVAL_S = 2, 2, 0.25
 
@@ -48,34 +55,100 @@ async def semaphores(client: Client) -> None:
 
 async def queue(client: Client) -> None:
     """Add jobs and take them. Most are completed. Others are requeued, fail or take too long."""
-    name = f"{RECIPES}queue"
-    jobs = client.either_db().queue(
-        name, ttl=TTL_S, max_attempts=ATTEMPTS, backoff=TTL_S / 10, time_limit=1.5 * TTL_S
+    db = client.either_db()
+    jobs = db.queue(
+        QUEUE, ttl=TTL_S, max_attempts=ATTEMPTS, backoff=TTL_S / 10, time_limit=1.5 * TTL_S
     )
-    if client.rng.random() < 0.5:
-        delay = client.rng.choice((0, 0, TTL_S / 2))
-        with client.record(put := client.begin("enqueue", job=client.unique_value(), delay=delay)):
-            await client.invoke(jobs.put, put.job, delay=delay)
+    if client.rng.random() < 0.4:
+        await _add_jobs(client, db, jobs)
     if client.rng.random() < 0.05:
         with client.record(client.begin("retry dead letters")):
-            async for letter in client.db.queue(name).dead_letters():
+            async for letter in client.db.queue(QUEUE).dead_letters():
                 await client.invoke(jobs.retry, letter.id)
+    if client.rng.random() < 0.005:
+        with client.record(client.begin("purge")):
+            await client.invoke(jobs.purge)
+    if client.rng.random() < 0.1:
+        await _work(client, jobs)
+        return
     job = None
     with client.record(take := client.begin("take", limit=ATTEMPTS, succeeded=False)):
         if job := await _in_time(client.invoke(jobs.take, timeout=0.1)):
             take.succeeded, take.job, take.attempt = True, job.value, job.attempt
-    if not job:
+    if job:
+        await _finish(client, jobs, job)
+
+
+async def _add_jobs(client: Client, db: AsyncClerk[str] | Clerk[str], jobs: AnyQueue) -> None:
+    """Add one job, a batch, or one job twice under its own ID. Sometimes cancel one."""
+    delay, how = client.rng.choice((0, 0, TTL_S / 2)), client.rng.choice(("one", "many", "twice"))
+    values = [
+        client.unique_value() for _ in range(client.rng.randint(2, 6) if how == "many" else 1)
+    ]
+    job_id = ""
+    with client.record(*(client.begin("enqueue", job=value, delay=delay) for value in values)):
+        if how == "one":
+            job_id = await client.invoke(jobs.put, values[0], delay=delay)
+        elif how == "many":
+            job_id, *_ = await client.invoke(jobs.put_many, values, delay=delay)
+        else:
+            twice = [jobs.put_request(values[0], delay=delay, id=values[0]) for _ in range(2)]
+            job_id, _ = (await client.invoke(db.txn, then=twice)).results
+    if job_id and client.rng.random() < 0.2:
+        with client.record(cancel := client.begin("cancel", job=values[0])):
+            cancel.succeeded = await client.invoke(jobs.cancel, job_id)
+
+
+async def _work(client: Client, jobs: AnyQueue) -> None:
+    """Run `work` for a moment. The workload's task does each job, because it records the calls."""
+    loop, handed = asyncio.get_running_loop(), asyncio.Queue[tuple[AnyJob, Future[None]]]()
+    session, started, worker = client.begin("work"), list[str](), None
+
+    async def hand_over(job: AnyJob) -> None:
+        finished = Future[None]()
+        loop.call_soon_threadsafe(handed.put_nowait, (job, finished))
+        await asyncio.wrap_future(finished)
+
+    with client.record(session):
+        worker = await client.invoke(jobs.work, hand_over, concurrency=2, background=True)
+    if worker is None:
         return
+    try:
+        while len(started) < 10 and (pair := await _in_time(asyncio.wait_for(handed.get(), 0.2))):
+            job, finished = pair
+            started.append(job.value)
+            take = client.begin("take", limit=ATTEMPTS, job=job.value, attempt=job.attempt)
+            with client.record(take):
+                take.start = session.start  # it may have been claimed at any time since
+            if client.rng.random() < 0.5:
+                await _finish(client, jobs, job)
+            else:
+                with client.record(client.begin("return", job=job.value)):
+                    pass
+            finished.set_result(None)
+    finally:
+        await client.invoke(worker.stop, grace=0)
+        while not handed.empty():
+            if not (finished := handed.get_nowait()[1]).done():
+                finished.set_exception(TimeoutError("the worker has stopped"))
+
+
+async def _finish(client: Client, jobs: AnyQueue, job: AnyJob) -> None:
     if client.rng.random() < 0.3:
         give_up = client.rng.choice((job.requeue, job.fail, job.fail))
-        with client.record(client.begin(give_up.__name__, job=take.job)):
+        with client.record(client.begin(give_up.__name__, job=job.value)):
             await client.invoke(give_up)
         return
     if client.rng.random() < 0.03:
         await asyncio.sleep(client.rng.uniform(1, 2) * TTL_S)
-    write = client.put("results/queue")
-    with client.record(client.begin("done", job=take.job, lease=job.lease.id, writes=(write,))):
-        await client.invoke(job.done, to_request(write))
+    write, lease = client.put("results/queue"), job._claim.lease.id  # noqa: SLF001
+    calls = [client.begin("done", job=job.value, lease=lease, writes=(write,))]
+    requests = [to_request(write)]
+    if client.rng.random() < 0.1:
+        calls.append(client.begin("enqueue", job=client.unique_value()))
+        requests.append(jobs.put_request(calls[-1].job))
+    with client.record(*calls):
+        await client.invoke(job.done, *requests)
 
 
 async def scheduler(client: Client) -> None:

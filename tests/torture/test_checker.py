@@ -203,6 +203,8 @@ PLANTED = {
         "refused": edit(QUEUE, "enqueue", outcome="not-applied"),
         "dropped": edit(QUEUE, "done", job=""),
         "added twice": QUEUE | {"again": audit(8, new("recipes/other", "j1", 6))},
+        "purged too early": edit(QUEUE, "done", job="") | {"purge": call("purge", 0)},
+        "cancelled in vain": QUEUE | {"cancel": call("cancel", 1, job="j1")},
         "completed twice": edit(QUEUE, "last", job="j1"),
         "redelivered": QUEUE | {"again": call("take", 5, job="j1")},
     },

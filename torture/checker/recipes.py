@@ -4,6 +4,7 @@ The rules do not know how recipes name their keys. They assume only that a holde
 lease, and that a waiting job is the value of a key.
 """
 
+from collections import defaultdict
 from itertools import pairwise
 from operator import attrgetter
 
@@ -107,16 +108,20 @@ def check_queue(replay: Replay, findings: Findings) -> None:
         if write.job and done.setdefault(write.job, write) is not write:
             message = f"job {write.job} was completed twice"
             findings.fail(Rule.QUEUE, message, write, done[write.job])
-    for take in replay.completed:
-        if take.kind == "take" and take.succeeded:
-            _check_take(take, added.get(take.job), done.get(take.job), findings)
+    removers = defaultdict[str, list[Operation]](list)  # by job, or "" for any
+    for each in replay.operations:
+        if each.kind == "take" and each.is_ok and each.succeeded:
+            _check_take(each, added.get(each.job), done.get(each.job), findings)
+        elif each.kind in ("return", "cancel", "purge") and each.succeeded:
+            removers[each.job].append(each)
     copies: dict[str | None, list[Version]] = {job: [] for job in added}
     for version in replay.store.log:
         if version.key.startswith(RECIPES) and version.value in copies:
             copies[version.value].append(version)
     for job, enqueue in added.items():
         findings.count(Rule.QUEUE)
-        if problem := _job_problem(enqueue, copies[job], done.get(job), replay):
+        calls = removers[job] + removers[""]
+        if problem := _job_problem(enqueue, copies[job], done.get(job), calls, replay):
             sources = [replay.source(each.revision) for each in copies[job]]
             findings.fail(Rule.QUEUE, f"job {job} {problem}", enqueue, done.get(job), *sources)
 
@@ -136,18 +141,37 @@ def _check_take(
 
 
 def _job_problem(
-    enqueue: Operation, copies: list[Version], done: Operation | None, replay: Replay
+    enqueue: Operation,
+    copies: list[Version],
+    done: Operation | None,
+    removers: list[Operation],
+    replay: Replay,
 ) -> str:
+    """Follow a job from key to key. `removers` are the calls without writes that may delete it."""
     if not copies:
         return "was lost" if enqueue.is_ok and enqueue.end < replay.horizon_time else ""
-    if len(copies) > 1:
-        return "was added twice"
     if enqueue.outcome == "not-applied":
         return "was added by a call that was reported as not applied"
-    removal = replay.store.following(copies[0].key, copies[0].revision)
+    *moves, removal = (replay.store.following(each.key, each.revision) for each in copies)
+    if [move and move.revision for move in moves] != [each.revision for each in copies[1:]]:
+        return "was added twice"
     if done and not (removal and removal.revision == replay.applied_at(done)):
         return "was not removed by its completion"
-    return "was removed without being completed" if removal and not done else ""
+    cancels = [each for each in removers if each.kind == "cancel" and each.is_ok]
+    if cancels and (done or (not removal and cancels[0].end < replay.horizon_time)):
+        return "was not removed by its cancellation"
+    if removal and not done and not any(_may_write(each, removal, replay) for each in removers):
+        return "was removed without being completed"
+    return ""
+
+
+def _may_write(call: Operation, version: Version, replay: Replay) -> bool:
+    """Return whether a revision was created while a call could still take effect."""
+    if replay.sightings.first(version.revision, before=call.start):
+        return False
+    has_ended = call.is_ok and call.kind != "return"  # `work` completes a job afterwards
+    earlier = (each for revision, each in replay.writers.items() if revision <= version.revision)
+    return not (has_ended and any(each.start > call.end for each in earlier))
 
 
 def _holders(replay: Replay) -> list[Operation]:
