@@ -13,7 +13,20 @@ import click
 
 from ... import __version__
 from ..commands import CONTEXT_SETTINGS, Group, completion_command, run
-from . import admin, endpoint, leases, locks, reads, repl, schedule, transfer, txn, watch, writes
+from . import (
+    admin,
+    endpoint,
+    leases,
+    locks,
+    queue,
+    reads,
+    repl,
+    schedule,
+    transfer,
+    txn,
+    watch,
+    writes,
+)
 
 interrupt.raise_on_interrupt()
 
@@ -26,7 +39,7 @@ interrupt.raise_on_interrupt()
         *(reads.scan, reads.count, writes.delete_range),
         *(writes.create, writes.compare_and_set, writes.append, writes.increment),
         *(reads.ttl, writes.expire, writes.persist, leases.lease, leases.attach),
-        *(locks.lock, locks.elect, schedule.schedule),
+        *(locks.lock, locks.elect, queue.queue, schedule.schedule),
         *(transfer.export_keys, transfer.import_keys, repl.repl),
         *(admin.space, admin.status, endpoint.endpoint, admin.compact),
         *(admin.move_leader, completion_command("clerk")),

@@ -9,6 +9,7 @@ from msgspec import DecodeError, json
 
 from ...client import Clerk, KvorumError, Target, op
 from ...client.recipes.base import read_together
+from ...client.recipes.discovery import QUEUE_MARK, list_keys
 from ...client.recipes.firings import JobState
 from ...client.recipes.schedules import to_datetime
 from ...client.recipes.tickets import Tickets
@@ -40,20 +41,15 @@ def check_jobs(target: Target) -> list[Finding]:
     return findings or [Finding("jobs", CLUSTER, OK, "none is scheduled impossibly far ahead")]
 
 
-def _search(clerk: Clerk, rest: tuple[bytes, bytes] | None, deadline: float) -> Iterator[str]:
-    while rest is not None:
+def _search(clerk: Clerk, key_range: tuple[bytes, bytes], deadline: float) -> Iterator[str]:
+    for keys in list_keys(clerk, key_range):
+        for key in keys:
+            if key.endswith(QUEUE_MARK):
+                yield from _check_queue(clerk, key.removesuffix(QUEUE_MARK))
+            elif b"//job/" in key and key.endswith(b"//state"):
+                yield from _check_job(clerk, key)
         if time.monotonic() > deadline:
             raise TimeoutError("there are too many keys to search")
-        _, items, rest, _ = clerk.call(op.page(*rest, keys_only=True))
-        for item in items:
-            if b"//job/" in item.key and item.key.endswith(b"//state"):
-                yield from _check_job(clerk, item.key)
-        names = {item.key.partition(b"//queue/")[0] for item in items if b"//queue/" in item.key}
-        for name in sorted(names):
-            yield from _check_queue(clerk, name)
-            start, end = op.key_range(name + b"//queue/")
-            if rest and start <= rest[0] < end:
-                rest = end, rest[1]
 
 
 def _check_job(clerk: Clerk, key: bytes) -> Iterator[str]:
@@ -67,7 +63,7 @@ def _check_job(clerk: Clerk, key: bytes) -> Iterator[str]:
 
 
 def _check_queue(clerk: Clerk, name: bytes) -> Iterator[str]:
-    start, end = Tickets(name + b"//queue/", None, 0).future_starts(clerk.call(op.wall_clock()))
+    start, end = Tickets(name + QUEUE_MARK, None, 0).future_starts(clerk.call(op.wall_clock()))
     if count := clerk.count(start=start, end=end):
         queue = name.decode(errors="replace")
         yield f"queue {queue!r} has jobs that are delayed impossibly far ahead ({count:,})"

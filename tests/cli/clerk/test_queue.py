@@ -1,0 +1,34 @@
+"""`clerk queue`."""
+
+import json
+
+from kvorum.cli.output import ExitCode
+
+
+def test_queues_are_listed_inspected_and_repaired(cluster, run):
+    with cluster.clerk(30) as db:
+        queue = db.queue("app/mails", max_attempts=1)
+        dead, _, ready = queue.put_many([b"\xff\x1b", "running", "ready"])
+        queue.put("later", delay=3_600, id="reminder")
+        queue.take().fail("first line\nlast line")
+        job = queue.take()
+        db.queue("app/bulk").put_many(["job"] * 1_200)
+
+        _, *rows = run("queue", "list", "app/")[1].decode().splitlines()
+        assert [row.split() for row in rows] == [
+            ["app/bulk", "1,200", "0", "0", "0"],
+            ["app/mails", "1", "1", "1", "1"],
+        ]
+        _, *rows = run("queue", "jobs", "app/mails")[1].decode().splitlines()
+        assert [row.split()[1] for row in rows] == ["running", "ready", "delayed"]
+        assert len(run("queue", "jobs", "app/bulk", "--json")[1].splitlines()) == 100
+        assert run("queue", "dead", "app/mails")[1].endswith(b"\n    first line\n    last line\n")
+        assert json.loads(run("queue", "dead", "app/mails", "--json")[1])["value_base64"] == "/xs="
+
+        assert run("queue", "retry", "app/mails")[0] == ExitCode.INVALID
+        assert run("queue", "retry", "app/mails", "--all")[1] == f"retried {dead}\n".encode()
+        code, output, *_ = run("queue", "cancel", "app/mails", job.id, ready)
+        assert (code, output) == (ExitCode.NOT_FOUND, f"deleted {ready}\n".encode())
+        assert run("queue", "purge", "app/mails")[1] == b"deleted 2 jobs\n"
+        job.done()
+        db.delete_prefix("app/")
