@@ -49,6 +49,8 @@ class Machine(MachineParts, Protocol):
     sessions: Sessions
     headroom: Headroom
     hashes: HashChain
+    puts_executed: int
+    deletes_executed: int
 
     @property
     def membership(self) -> Membership: ...

@@ -655,7 +655,7 @@ class SpaceWriter(SpaceReader):
 
     def delete_unchecked(self, key: bytes) -> bool:
         """Like `delete`, but the user needs no permission."""
-        self._txn.machine.deletes_executed += self._space.name != USERS
+        self._view.machine.deletes_executed += self._space.name != USERS
         expiry = self._keyspace.delete(self.revision + 1, key)
         if expiry is None:
             return False
@@ -667,7 +667,7 @@ class SpaceWriter(SpaceReader):
     def delete_chunk(self, keys: KeyRange, limit: int = 0) -> Chunk:
         self._check_range(WRITE, keys)
         rows, rest, work = self._keyspace.delete_chunk(self.revision + 1, *keys, limit)
-        self._txn.machine.deletes_executed += rest is None and not limit
+        self._view.machine.deletes_executed += rest is None and not limit
         if rows:
             self._on_written()
         expiring = [row for row in rows if row[EXPIRY]]
