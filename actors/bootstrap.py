@@ -10,12 +10,12 @@ from collections.abc import Callable, Collection, Iterable, Mapping
 
 from ..config import member_address
 from ..messages.hello import MemberStage, MemberState
+from ..net.curve import ConnectionProbe
+from ..net.sockets import Socket
 from ..raftstore.bootstrap import Bootstrap
+from .connections.peers import PeerTransport
+from .connections.probe import ClusterProbe
 from .loop import Actor, Handler
-from .net.curve import ConnectionProbe
-from .net.peers import PeerTransport
-from .net.probe import ClusterProbe
-from .net.sockets import Socket
 from .ports import StandbyPort
 from .process import NodeProcess
 

@@ -11,6 +11,8 @@ from typing import Any
 
 import zmq
 
+from ..host.audit import AuditLog
+from ..host.logging import EventLog
 from ..kv.audit.records import AuditRecord, Details
 from ..kv.region.host import LARGE_BYTES, LargeReply, ResponseBudget
 from ..kv.server.server import Server
@@ -20,13 +22,8 @@ from ..messages.access import digest_of, operator_secret
 from ..messages.client_codec import encode, request_bytes_max
 from ..messages.hello import node_of
 from ..messages.local import Committed, ProposalRefused, Propose, RoleChanged
-from .host.audit import AuditLog
-from .host.logging import EventLog
-from .loop import Actor, Drain, Handler, send, send_local
-from .net.inbox import Inbox
-from .net.keys import ClusterKey, client_port_keys
-from .net.listener import Listener
-from .net.sockets import (
+from ..net.keys import ClusterKey, client_port_keys
+from ..net.sockets import (
     CLIENT_DOMAIN,
     INPROC_KVSERVER,
     INPROC_STATEWRITER,
@@ -34,6 +31,9 @@ from .net.sockets import (
     Socket,
     local_dealer,
 )
+from .connections.inbox import Inbox
+from .connections.listener import Listener
+from .loop import Actor, Drain, Handler, send, send_local
 
 KVSERVER = b"kvserver"
 

@@ -5,9 +5,9 @@ The logic is in storage/log_writer.py.
 
 from ..messages import local_codec
 from ..messages.local import WriteLog
+from ..net.sockets import INPROC_LOGWRITER, Context, Socket, local_router
 from ..storage.log_writer import LogResponse, LogWriter
 from .loop import Actor, Handler, send_local
-from .net.sockets import INPROC_LOGWRITER, Context, Socket, local_router
 
 
 class LogWriterActor(Actor):

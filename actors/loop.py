@@ -19,7 +19,7 @@ import zmq
 from zmq.backend import zmq_poll
 
 from ..kv.timers import Timers
-from .net.sockets import PEER_DOMAIN, Socket, get_option, receive_frame, send_frame
+from ..net.sockets import PEER_DOMAIN, Socket, get_option, receive_frame, send_frame
 
 Handler = Callable[[list[bytes]], None]
 """A function that handles one ZeroMQ message, given as a list of frames."""

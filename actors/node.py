@@ -20,6 +20,13 @@ from ..config import (
     ConfigError,
     raft_config,
 )
+from ..host.audit import AuditLog
+from ..host.first_start import end_first_start
+from ..host.logging import EventLog
+from ..host.outdated import describe_outdated, is_outdated
+from ..host.resources import measure, sizes, tune_garbage_collector
+from ..host.settings import reported_settings
+from ..host.systemd import Notifier
 from ..kv.placement.peers import StoreSetup
 from ..kv.placement.settings import PlacementSettings
 from ..kv.region.host import Limits
@@ -34,6 +41,10 @@ from ..messages.client import CounterList
 from ..messages.hello import MemberStage, MemberState, server_of
 from ..messages.payload import Quotas
 from ..messages.peer import SYSTEM_REGION, HardState, Membership, Snapshot
+from ..net.keys import ClusterKey
+from ..net.local import served_socket
+from ..net.member_key import create_member_key, read_member_keys
+from ..net.sockets import Context
 from ..platforms import raise_descriptor_limit
 from ..raft.core import start
 from ..raft.replication import LogRegressionError
@@ -53,20 +64,9 @@ from ..storage.snapshot import SnapshotReader, SnapshotWriter
 from ..storage.state import StateStore
 from ..storage.state_writer import StateWriter
 from .bootstrap import BootstrapActor, MemberSearch, join_names
-from .host.audit import AuditLog
-from .host.first_start import end_first_start
-from .host.logging import EventLog
-from .host.outdated import describe_outdated, is_outdated
-from .host.resources import measure, sizes, tune_garbage_collector
-from .host.settings import reported_settings
-from .host.systemd import Notifier
+from .connections.peers import PeerTransport
 from .kvserver import KVServerActor
 from .log_writer import LogWriterActor
-from .net.keys import ClusterKey
-from .net.local import served_socket
-from .net.member_key import create_member_key, read_member_keys
-from .net.peers import PeerTransport
-from .net.sockets import Context
 from .ports import new_bootstrap, open_peer_port
 from .process import CLEAN, CORRUPTION_ERRORS, FAILED, FINISHED, REFUSED, NodeProcess, Plan
 from .raft import RaftActor

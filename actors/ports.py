@@ -7,6 +7,9 @@ import time
 from zlib import crc32
 
 from ..config import Config
+from ..host.audit import AuditLog
+from ..host.members_file import read_members_file
+from ..host.settings import VERSION_COUNTERS
 from ..kv.audit.auditor import Auditor
 from ..kv.audit.records import Action
 from ..kv.timers import Timers
@@ -26,17 +29,14 @@ from ..messages.client_codec import REQUEST_BYTES_MIN, decode_request, encode
 from ..messages.codec import CodecError
 from ..messages.errors import ErrorCode
 from ..messages.hello import MemberState
+from ..net.curve import port_keys
+from ..net.keys import CurveKeys
+from ..net.local import served_socket
+from ..net.sockets import CLIENT_DOMAIN
 from ..raftstore.bootstrap import Bootstrap
-from .host.audit import AuditLog
-from .host.members_file import read_members_file
-from .host.settings import VERSION_COUNTERS
+from .connections.listener import Listener
+from .connections.peers import PeerTransport
 from .loop import send
-from .net.curve import port_keys
-from .net.keys import CurveKeys
-from .net.listener import Listener
-from .net.local import served_socket
-from .net.peers import PeerTransport
-from .net.sockets import CLIENT_DOMAIN
 from .process import NodeProcess
 
 REASON_TICKS = 10

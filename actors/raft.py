@@ -7,17 +7,12 @@ LogWriter thread (which writes the log to disk).
 import time
 from collections.abc import Callable
 
+from ..host.logging import EventLog
 from ..messages import local_codec
 from ..messages.local import ToServer
 from ..messages.peer import PeerMessage
-from ..platforms import continuous_clock
-from ..raftstore.store import Store
-from .bootstrap import MemberSearch
-from .host.logging import EventLog
-from .loop import Actor, Handler, send_local
-from .net.keys import ClusterKey
-from .net.peers import PeerTransport
-from .net.sockets import (
+from ..net.keys import ClusterKey
+from ..net.sockets import (
     INPROC_KVSERVER,
     INPROC_LOGWRITER,
     Context,
@@ -25,6 +20,11 @@ from .net.sockets import (
     local_dealer,
     local_router,
 )
+from ..platforms import continuous_clock
+from ..raftstore.store import Store
+from .bootstrap import MemberSearch
+from .connections.peers import PeerTransport
+from .loop import Actor, Handler, send_local
 
 KVSERVER = b"kvserver"
 

@@ -7,10 +7,10 @@ import time
 
 from ..messages import local_codec
 from ..messages.local import FromStateWriter
+from ..net.sockets import INPROC_STATEWRITER, Context, Socket, local_router
 from ..storage.state import StateStore
 from ..storage.state_writer import StateWriter
 from .loop import Actor, Handler, send_local
-from .net.sockets import INPROC_STATEWRITER, Context, Socket, local_router
 
 BUSY_CPU_SHARE = 0.1
 """The node counts as busy while its other threads use more than this share of a core."""

@@ -5,8 +5,6 @@
 
 from ..actors.clerk.connections import Target
 from ..actors.clerk.threaded import PendingCall
-from ..actors.net.curve import Encryption, NoPublicKey
-from ..actors.net.keys import follow_key
 from ..kv.clerk import op
 from ..kv.clerk.login import Credentials
 from ..kv.clerk.op import (
@@ -30,6 +28,8 @@ from ..messages.access import Permission
 from ..messages.client import ClientList, ListedMember, RaftView, Status
 from ..messages.meta import Alarm
 from ..messages.regions import PeerReport
+from ..net.curve import Encryption, NoPublicKey
+from ..net.keys import follow_key
 from .admin import Admin
 from .async_admin import AsyncAdmin
 from .async_clerk import AsyncClerk, AsyncPipeline

@@ -13,9 +13,6 @@ from typing import NamedTuple
 from urllib.parse import parse_qsl, unquote
 
 from ..actors.clerk.connections import Target, check_public_key
-from ..actors.host.members_file import read_members_file
-from ..actors.net.curve import configured_encryption, encryption_with_key
-from ..actors.net.keys import KeySource
 from ..config import (
     LAUNCHER_RECORD,
     Config,
@@ -25,8 +22,11 @@ from ..config import (
     load,
     normalize_host,
 )
+from ..host.members_file import read_members_file
 from ..kv.clerk.login import Credentials
 from ..kv.clerk.op import space_name
+from ..net.curve import configured_encryption, encryption_with_key
+from ..net.keys import KeySource
 from .errors import make_error
 
 TIMEOUT_S = 5.0

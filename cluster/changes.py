@@ -12,7 +12,6 @@ from itertools import count
 from pathlib import Path
 from typing import NamedTuple, Protocol
 
-from ..actors.net.addresses import is_free, is_local
 from ..client import Target, op
 from ..client.clerk import Clerk
 from ..client.errors import ErrorCode, KvorumError, MembershipRejected, Unavailable
@@ -31,6 +30,7 @@ from ..config import (
     split_endpoint,
 )
 from ..messages.meta import OUTAGE_MS
+from ..net.addresses import is_free, is_local
 from ..platforms import make_directory, sync_directory
 from . import safety
 from .data_directory import has_running_node, has_supervisor

@@ -10,7 +10,7 @@ from typing import Any, NamedTuple
 import zmq
 
 from ..actors.loop import send
-from ..actors.net.sockets import Context, local_dealer, local_router
+from ..net.sockets import Context, local_dealer, local_router
 from ..platforms import short_path
 from .data_directory import SOCKET, has_supervisor
 

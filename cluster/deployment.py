@@ -16,13 +16,6 @@ from typing import Protocol
 
 import yaml
 
-from ..actors.net.keys import FILE as KEY_FILE
-from ..actors.net.keys import (
-    client_port_keys,
-    format_public_keys,
-    make_key,
-    read_key,
-)
 from ..client.auth import new_secret
 from ..config import (
     BASE_PORT,
@@ -40,6 +33,13 @@ from ..config import (
 from ..kv.state.initial import INITIAL_ADMIN
 from ..messages.access import digest_of
 from ..messages.codec import MEMBERS_MAX
+from ..net.keys import FILE as KEY_FILE
+from ..net.keys import (
+    client_port_keys,
+    format_public_keys,
+    make_key,
+    read_key,
+)
 from ..platforms import make_directory, sync, sync_directory
 
 TEMPLATES = Path(__file__).parents[1] / "deploy"

@@ -8,11 +8,6 @@ from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple, Self
 
-from ..actors.host.first_start import mark_first_start
-from ..actors.host.members_file import KnownMembers, read_members_file
-from ..actors.net.addresses import is_local
-from ..actors.net.keys import FILE as KEY_FILE
-from ..actors.net.keys import make_key, read_cluster_id, read_key
 from ..config import (
     EMBEDDED_CONFIG,
     Config,
@@ -22,6 +17,11 @@ from ..config import (
     load,
     setting_variables,
 )
+from ..host.first_start import mark_first_start
+from ..host.members_file import KnownMembers, read_members_file
+from ..net.addresses import is_local
+from ..net.keys import FILE as KEY_FILE
+from ..net.keys import make_key, read_cluster_id, read_key
 from ..platforms import pid_namespace
 from .control import Report, send_request
 from .data_directory import (

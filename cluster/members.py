@@ -6,9 +6,6 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import suppress
 from typing import NamedTuple, Self
 
-from ..actors.host.members_file import write_members_file
-from ..actors.net.addresses import is_local
-from ..actors.net.curve import configured_encryption
 from ..client import Clerk, NotApplied, Target
 from ..client.status import (
     NodeReport,
@@ -19,8 +16,11 @@ from ..client.status import (
     leadership,
 )
 from ..config import ConfigError, NodeAddress
+from ..host.members_file import write_members_file
 from ..messages.client import ListedMember, Status
 from ..messages.hello import DAMAGED_ROLE, MemberStage
+from ..net.addresses import is_local
+from ..net.curve import configured_encryption
 from .child import ChildState
 from .handle import ClusterHandle
 

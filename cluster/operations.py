@@ -7,12 +7,12 @@ from contextlib import nullcontext, suppress
 from functools import partial
 from pathlib import Path
 
-from ..actors.net.curve import NoPublicKey
-from ..actors.net.keys import read_cluster_id
 from ..client.regions import RegionInfo
 from ..client.target import operator_target
 from ..config import ConfigError
 from ..messages.client import Status
+from ..net.curve import NoPublicKey
+from ..net.keys import read_cluster_id
 from ..platforms import command_line
 from . import data_directory, safety
 from .child import ChildState

@@ -3,7 +3,7 @@
 import os
 import threading
 
-from ..actors.host.logging import EventLog
+from ..host.logging import EventLog
 
 
 def listen_to_parent(partitioned: threading.Event, log: EventLog) -> None:

@@ -11,11 +11,11 @@ from typing import NamedTuple
 
 import yaml
 
-from ..actors.host.first_start import is_first_start
-from ..actors.net.curve import configured_encryption
-from ..actors.net.keys import FILE as KEY_FILE
 from ..client.status import StatusPoller
 from ..config import CONFIG_FILE, PREFIX, Config, ConfigError, load
+from ..host.first_start import is_first_start
+from ..net.curve import configured_encryption
+from ..net.keys import FILE as KEY_FILE
 from ..platforms import child_options, make_directory
 from ..storage.identity import has_joined
 from .bootstrap import bootstrap_new_nodes

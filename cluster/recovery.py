@@ -6,12 +6,10 @@ from contextlib import ExitStack, closing
 from pathlib import Path
 from typing import NamedTuple
 
-from ..actors.host.audit import audit_files
-from ..actors.host.members_file import KnownMembers, read_members_file, write_members_file
-from ..actors.net.keys import make_key, read_key, write_private_file
-from ..actors.net.member_key import create_member_key
 from ..client.revisions import fresh_revision
 from ..config import EMBEDDED_CONFIG, ConfigError
+from ..host.audit import audit_files
+from ..host.members_file import KnownMembers, read_members_file, write_members_file
 from ..kv.clerk.op import set_member
 from ..kv.commands import encode
 from ..kv.commands.audit import RecordRecovery
@@ -33,6 +31,8 @@ from ..messages.payload import (
     encode_payload,
 )
 from ..messages.peer import COMMAND, MEMBERSHIP, SYSTEM_REGION, Entry, Membership
+from ..net.keys import make_key, read_key, write_private_file
+from ..net.member_key import create_member_key
 from ..platforms import sync
 from ..raft.membership import memberships_in
 from ..storage.boot import RecoveredState, load_region

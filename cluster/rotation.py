@@ -9,13 +9,13 @@ from collections.abc import Collection
 from pathlib import Path
 from typing import NamedTuple
 
-from ..actors.net.keys import FILE, ClusterKey, Stage, client_port_keys, read_key, replace_key
 from ..client import Clerk, KvorumError
 from ..client.auth import UserInfo
 from ..client.regions import has_quorum
 from ..client.target import operator_target
 from ..config import ConfigError, NodeAddress
 from ..messages.client import ListedMember, Status
+from ..net.keys import FILE, ClusterKey, Stage, client_port_keys, read_key, replace_key
 from . import deployment
 from .handle import ClusterHandle
 from .members import GRACE_S, MembersPoller

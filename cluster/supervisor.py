@@ -5,10 +5,6 @@ import time
 from collections.abc import Callable, Sequence
 from typing import NamedTuple, Protocol
 
-from ..actors.host.first_start import is_first_start
-from ..actors.host.members_file import read_members_file, write_members_file
-from ..actors.net.curve import configured_encryption
-from ..actors.net.keys import follow_key
 from ..client.status import (
     Leadership,
     NodeReport,
@@ -18,8 +14,12 @@ from ..client.status import (
     leadership,
 )
 from ..config import Config, NodeAddress, is_loopback
+from ..host.first_start import is_first_start
+from ..host.members_file import read_members_file, write_members_file
 from ..messages.client import Status
 from ..messages.hello import MemberStage
+from ..net.curve import configured_encryption
+from ..net.keys import follow_key
 from .child import REFUSED_CODE, SERVING_STATES, Child, ChildState, RestartPolicy
 from .control import ControlRequest, ControlSocket, Report
 from .handle import ClusterHandle

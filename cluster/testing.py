@@ -15,9 +15,6 @@ from contextlib import ExitStack, suppress
 from pathlib import Path
 from typing import Self
 
-from ..actors.net.addresses import is_free
-from ..actors.net.curve import configured_encryption
-from ..actors.net.keys import make_key, read_cluster_id
 from ..client import Target
 from ..client.async_clerk import AsyncClerk
 from ..client.clerk import Clerk
@@ -25,6 +22,9 @@ from ..client.errors import KvorumError, PermissionDenied
 from ..client.status import NodeReport, leadership, poll_once
 from ..client.target import TIMEOUT_S
 from ..config import PREFIX, ConfigError, load, local_nodes
+from ..net.addresses import is_free
+from ..net.curve import configured_encryption
+from ..net.keys import make_key, read_cluster_id
 from ..platforms import check_platform, child_options
 from .bootstrap import bootstrap_new_nodes
 from .child import REFUSED_CODE

@@ -4,8 +4,6 @@ import time
 from collections.abc import Iterable, Iterator, Mapping
 from typing import NamedTuple, Self
 
-from ..actors.host.members_file import KnownMembers, Nodes
-from ..actors.net.curve import Encryption, configured_encryption
 from ..client.status import (
     Leadership,
     NodeReport,
@@ -16,7 +14,9 @@ from ..client.status import (
     poll_once,
 )
 from ..config import ConfigError, NodeAddress, member_address, split_endpoint
+from ..host.members_file import KnownMembers, Nodes
 from ..messages.client import ListedMember
+from ..net.curve import Encryption, configured_encryption
 from .child import SERVING_STATES, ChildState
 from .control import Report
 from .handle import ClusterHandle, OperationError

@@ -41,12 +41,12 @@ from ...messages.client import (
 from ...messages.client_codec import REPLY_BYTES_MAX, decode_reply, encode
 from ...messages.codec import CodecError
 from ...messages.errors import ErrorCode
-from ..net.addresses import look_up
-from ..net.curve import WITHOUT_KEY, ConnectionProbe, Encryption, NoPublicKey, connection_keys
-from ..net.keys import RELOAD_S
-from ..net.local import short_name
-from ..net.resolver import REFRESH_S, resolve
-from ..net.sockets import (
+from ...net.addresses import look_up
+from ...net.curve import WITHOUT_KEY, ConnectionProbe, Encryption, NoPublicKey, connection_keys
+from ...net.keys import RELOAD_S
+from ...net.local import short_name
+from ...net.resolver import REFRESH_S, resolve
+from ...net.sockets import (
     Context,
     connect,
     context_for_many_sockets,

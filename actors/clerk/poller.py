@@ -29,7 +29,7 @@ from ...messages.client import (
     StatusRequest,
 )
 from ...messages.errors import ErrorCode
-from ..net.curve import WITHOUT_KEY, Encryption
+from ...net.curve import WITHOUT_KEY, Encryption
 from .connections import RECONNECT_S, Connections, Target
 
 STALE_S = RECONNECT_S

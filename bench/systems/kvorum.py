@@ -7,9 +7,9 @@ from collections.abc import Mapping
 from pathlib import Path
 from subprocess import CalledProcessError
 
-from ...actors.net.keys import make_key
 from ...cluster.bootstrap import bootstrap_new_nodes
 from ...config import NodeAddress, load
+from ...net.keys import make_key
 from ..measurements import LoadResult
 from .base import ALL_OPS, ENVIRONMENT, START_S, Command, Load, System, run_command, until
 

@@ -4,12 +4,12 @@ import time
 
 import click
 
-from ...actors.net.keys import FILE as KEY_FILE
 from ...cluster.bootstrap import bootstrap_cluster
 from ...cluster.embedded.directory import is_empty
 from ...cluster.embedded.opening import attach
 from ...cluster.handle import ClusterHandle, Selector
 from ...config import ConfigError, seconds
+from ...net.keys import FILE as KEY_FILE
 from ..commands import Command
 from ..output import ExitCode, report, warn
 from .selection import cluster_options

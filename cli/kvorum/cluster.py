@@ -9,9 +9,6 @@ from collections import deque
 
 import click
 
-from ...actors.host.audit import AuditReader, audit_files
-from ...actors.host.logging import format_audit
-from ...actors.host.systemd import Notifier
 from ...cluster import data_directory, deployment, detach, operations
 from ...cluster.child import REFUSED_CODE, ChildState
 from ...cluster.embedded.steward import Steward
@@ -22,6 +19,9 @@ from ...cluster.regions import RegionReader
 from ...cluster.supervisor import Observer, StartupWaiter, Supervisor
 from ...cluster.view import StatusReader
 from ...config import LAUNCHER_RECORD, ConfigError, is_loopback, seconds
+from ...host.audit import AuditReader, audit_files
+from ...host.logging import format_audit
+from ...host.systemd import Notifier
 from ...platforms import make_directory
 from ..commands import Command
 from ..options import ConnectionOptions, connection_options

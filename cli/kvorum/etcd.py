@@ -7,14 +7,14 @@ from typing import Any
 
 import click
 
-from ...actors.host.logging import EventLog
-from ...actors.host.resources import tune_garbage_collector
-from ...actors.net.local import socket_path
-from ...actors.net.sockets import PortUnavailable, listen
 from ...client.target import operator_target, parse_endpoints
 from ...cluster.handle import ClusterHandle, Selector
 from ...config import ALL_INTERFACES, ConfigError, split_endpoint
+from ...host.logging import EventLog
+from ...host.resources import tune_garbage_collector
 from ...kv.commands.validate import LIST_LENGTH_MAX
+from ...net.local import socket_path
+from ...net.sockets import PortUnavailable, listen
 from ...platforms import mark_as_daemon, raise_descriptor_limit, retain_heap
 from ..commands import Group
 from ..options import ConnectionOptions, connection_options

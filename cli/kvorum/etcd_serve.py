@@ -13,15 +13,15 @@ from urllib.parse import urlsplit
 import click
 
 from ... import __version__
-from ...actors.host.logging import EventLog
-from ...actors.host.systemd import Notifier
-from ...actors.net.addresses import bind
 from ...client.target import operator_target
 from ...cluster.private_node import has_data, private_node
 from ...config import BYTES_MAX, ConfigError, EtcdSettings, LimitSettings, join_endpoint
 from ...gateways.etcd.version import SERVER_VERSION
+from ...host.logging import EventLog
+from ...host.systemd import Notifier
 from ...kv.commands.validate import LIST_LENGTH_MAX
 from ...messages.client import VALUE_BYTES_LIMIT
+from ...net.addresses import bind
 from ...platforms import exit_with_parent
 from ..commands import Command
 from ..output import ExitCode, report, warn

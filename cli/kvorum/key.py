@@ -4,8 +4,13 @@ from typing import BinaryIO
 
 import click
 
-from ...actors.host.first_start import mark_first_start
-from ...actors.net.keys import (
+from ...client import KvorumError
+from ...cluster import deployment, rotation
+from ...cluster.handle import ClusterHandle, Selector
+from ...cluster.operations import check_directory
+from ...config import ConfigError
+from ...host.first_start import mark_first_start
+from ...net.keys import (
     FILE,
     ClusterKey,
     Stage,
@@ -15,11 +20,6 @@ from ...actors.net.keys import (
     make_key,
     read_key,
 )
-from ...client import KvorumError
-from ...cluster import deployment, rotation
-from ...cluster.handle import ClusterHandle, Selector
-from ...cluster.operations import check_directory
-from ...config import ConfigError
 from ...platforms import make_directory
 from ..commands import Group
 from ..output import format_table, report, wants_json, warn

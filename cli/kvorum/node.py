@@ -8,15 +8,15 @@ from functools import partial
 
 import click
 
-from ...actors.host.logging import EventLog
-from ...actors.host.sidecars import Gateway, run_sidecars
-from ...actors.host.systemd import Notifier
-from ...actors.net.resolver import connect_locally
+from ...actors.sidecars import Gateway, run_sidecars
 from ...cluster.control import send_request
 from ...cluster.handle import Selector
 from ...cluster.parent import listen_to_parent
 from ...gateways.etcd import sidecar
 from ...gateways.web.settings import PageSettings
+from ...host.logging import EventLog
+from ...host.systemd import Notifier
+from ...net.resolver import connect_locally
 from ...platforms import exit_with_parent, mark_as_daemon
 from ..commands import Group
 from ..output import ExitCode

@@ -6,7 +6,6 @@ from pathlib import Path
 
 import click
 
-from ...actors.net.keys import FILE, client_port_keys, read_key
 from ...client.status import leadership
 from ...cluster.data_directory import check_recovery_target
 from ...cluster.handle import ClusterHandle, Selector
@@ -16,6 +15,7 @@ from ...cluster.salvage import RegionPlan
 from ...cluster.view import query_nodes
 from ...config import ConfigError
 from ...messages.regions import RegionState
+from ...net.keys import FILE, client_port_keys, read_key
 from ..commands import Command
 from ..output import report
 from ..progress import spinner

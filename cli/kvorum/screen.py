@@ -16,10 +16,10 @@ from rich.padding import Padding
 from rich.table import Table
 from rich.text import Text
 
-from ...actors.host.logging import stamp
 from ...client.status import status_fields
 from ...cluster.child import ChildState
 from ...cluster.view import ClusterView, NodeView
+from ...host.logging import stamp
 from ...messages.errors import ErrorCode
 from . import region_status
 from .trends import Trends, samples_by_node

@@ -13,10 +13,10 @@ from typing import Any
 
 import click
 
-from ...actors.net.keys import FILE as KEY_FILE
 from ...cluster.detach import LAUNCHER
 from ...cluster.handle import ClusterHandle, Selector
 from ...config import BASE_PORT, CONFIG_FILE, ConfigError, NodeAddress, variable_warnings
+from ...net.keys import FILE as KEY_FILE
 from ..files import FILE, STANDARD_STREAM
 from ..output import report, wants_json, warn
 

@@ -4,10 +4,10 @@ import asyncio
 
 import click
 
-from ...actors.net.sockets import PortUnavailable, listen
 from ...cluster.handle import Selector
 from ...config import PORT_MAX, ConfigError
 from ...gateways.web.proxy import serve
+from ...net.sockets import PortUnavailable, listen
 from ..commands import Command
 from ..options import ConnectionOptions, connection_options
 from ..output import report

@@ -16,12 +16,12 @@ from pathlib import Path
 from typing import NamedTuple
 
 from ... import __version__
-from ...actors.host.resources import DESCRIPTORS_RESERVED
-from ...actors.net.keys import FILE as KEY_FILE
-from ...actors.net.keys import read_key
 from ...client import Status
 from ...config import Config, ConfigError, is_loopback, raft_config, split_endpoint
+from ...host.resources import DESCRIPTORS_RESERVED
 from ...messages.client import VERSION_PREFIX
+from ...net.keys import FILE as KEY_FILE
+from ...net.keys import read_key
 from .survey import NodeFacts, Survey
 
 GIB = 2**30

@@ -11,12 +11,12 @@ from contextlib import suppress
 from pathlib import Path
 from typing import TypeVar
 
-from ...actors.net.addresses import look_up
 from ...client import Clerk, NotApplied, Target
 from ...messages.client import RECEIVED, SENT, TraceRow
 from ...messages.codec import TAGS
 from ...messages.hello import node_of
 from ...messages.peer import Heartbeat, HeartbeatReply
+from ...net.addresses import look_up
 from ...platforms import sync
 
 T = TypeVar("T")

@@ -8,12 +8,12 @@ from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
 
-from ...actors.host.settings import reported_settings
-from ...actors.net.addresses import is_free, is_local
-from ...actors.net.curve import Encryption, configured_encryption
 from ...client import Target
 from ...client.status import NodeReport, is_from, latest_members, leadership, poll_once
 from ...config import Config, NodeAddress
+from ...host.settings import reported_settings
+from ...net.addresses import is_free, is_local
+from ...net.curve import Encryption, configured_encryption
 from ...platforms import command_line, descriptor_limit_of, hard_descriptor_limit
 from ..handle import ClusterHandle
 from .probes import PROBE_S, connect_time_ms, heartbeat_times_ms, in_background, sync_times_ms

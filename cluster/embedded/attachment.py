@@ -7,11 +7,11 @@ import time
 from pathlib import Path
 
 from ...actors.clerk.threads import daemon, start_quietly
-from ...actors.host import members_file
-from ...actors.net.local import local_sockets
 from ...client import Target
 from ...client.target import operator_target
 from ...config import EMBEDDED_CONFIG, ConfigError
+from ...host import members_file
+from ...net.local import local_sockets
 from ...platforms import reap_daemons
 from ..data_directory import ATTACH_LOCK, DOWN_MARKER, has_supervisor, is_same_file
 from ..handle import OperationError

@@ -12,10 +12,6 @@ from typing import Any
 
 import yaml
 
-from ...actors.host import first_start, members_file
-from ...actors.net import keys
-from ...actors.net.addresses import is_free, look_up
-from ...actors.net.local import make_private_directory
 from ...config import (
     EMBEDDED_CONFIG,
     PEER_PORT_OFFSET,
@@ -26,6 +22,10 @@ from ...config import (
     split_endpoint,
     without_address,
 )
+from ...host import first_start, members_file
+from ...net import keys
+from ...net.addresses import is_free, look_up
+from ...net.local import make_private_directory
 from ..data_directory import GITIGNORE, GITIGNORE_TEXT, has_supervisor
 from .errors import DirectoryLocked, DirectoryUnwritable, ForeignDirectory, WrongKey
 

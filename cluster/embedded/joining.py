@@ -5,12 +5,12 @@ import time
 from collections.abc import Sequence
 from typing import NamedTuple
 
-from ...actors.net.addresses import is_local
-from ...actors.net.curve import ALWAYS, Encryption, configured_encryption
-from ...actors.net.keys import ClusterKey, KeySource
 from ...client import Clerk, ErrorCode, KvorumError, Target, Unavailable
 from ...client.status import poll_once
 from ...config import NodeAddress, is_loopback, member_address
+from ...net.addresses import is_local
+from ...net.curve import ALWAYS, Encryption, configured_encryption
+from ...net.keys import ClusterKey, KeySource
 from ..handle import ClusterHandle
 from ..members import GRACE_S, MembersPoller
 from .directory import node_at

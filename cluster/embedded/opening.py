@@ -4,9 +4,9 @@ import errno
 from collections.abc import Iterable
 from pathlib import Path
 
-from ...actors.net.keys import ClusterKey, import_key, read_key
 from ...client.target import parse_endpoints
 from ...config import ConfigError
+from ...net.keys import ClusterKey, import_key, read_key
 from ...platforms import make_directory
 from ..data_directory import has_supervisor, is_attached
 from ..handle import ClusterHandle, OperationError

@@ -10,9 +10,9 @@ from pathlib import Path
 
 import zmq
 
-from ...actors.host.outdated import describe_outdated, is_outdated
-from ...actors.net.addresses import is_local
 from ...config import EMBEDDED_CONFIG, PREFIX, NodeAddress
+from ...host.outdated import describe_outdated, is_outdated
+from ...net.addresses import is_local
 from ...platforms import reap_daemons
 from ..child import ChildState
 from ..data_directory import UNINSTALLED_MARKER, has_running_node, has_supervisor, try_lock

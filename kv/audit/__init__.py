@@ -1,1 +1,1 @@
-"""Decides what the audit log records (decision 0086). actors/host/audit.py writes it."""
+"""Decides what the audit log records (decision 0086). host/audit.py writes it."""

@@ -3,8 +3,8 @@
 import errno
 import os
 
-from kvorum.actors.host.audit import AuditLog, AuditReader, audit_files
-from kvorum.actors.host.logging import EventLog
+from kvorum.host.audit import AuditLog, AuditReader, audit_files
+from kvorum.host.logging import EventLog
 from kvorum.kv.audit.records import AuditRecord, actor_of
 
 BYTES_MAX = 4_096

@@ -6,7 +6,9 @@ import pytest
 import zmq
 
 from kvorum import Clerk, Unavailable
-from kvorum.actors.net.curve import (
+from kvorum.client.target import check_target, resolve_target
+from kvorum.config import Config, ConfigError
+from kvorum.net.curve import (
     NONE,
     WITHOUT_KEY,
     Encryption,
@@ -15,10 +17,8 @@ from kvorum.actors.net.curve import (
     encryption_with_key,
     port_keys,
 )
-from kvorum.actors.net.keys import client_port_keys, make_key
-from kvorum.actors.net.sockets import CLIENT_DOMAIN, IO_THREADS, PEER_DOMAIN, listen, tcp_router
-from kvorum.client.target import check_target, resolve_target
-from kvorum.config import Config, ConfigError
+from kvorum.net.keys import client_port_keys, make_key
+from kvorum.net.sockets import CLIENT_DOMAIN, IO_THREADS, PEER_DOMAIN, listen, tcp_router
 from tests.cluster.harness.cluster import until
 
 LOOPBACK, REMOTE = "127.0.0.1:7101", "192.0.2.1:7101"

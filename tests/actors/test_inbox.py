@@ -9,20 +9,20 @@ from pathlib import Path
 import pytest
 import zmq
 
-from kvorum.actors.host.logging import EventLog
-from kvorum.actors.net import inbox
-from kvorum.actors.net.inbox import HOLD_S, MALFORMED_BYTES_MAX, Inbox
-from kvorum.actors.net.listener import Listener
-from kvorum.actors.net.local import short_name
-from kvorum.actors.net.sockets import (
+from kvorum.actors.connections import inbox
+from kvorum.actors.connections.inbox import HOLD_S, MALFORMED_BYTES_MAX, Inbox
+from kvorum.actors.connections.listener import Listener
+from kvorum.actors.connections.zap import ZapActor
+from kvorum.config import SOCKETS
+from kvorum.host.logging import EventLog
+from kvorum.net.local import short_name
+from kvorum.net.sockets import (
     CLIENT_DOMAIN,
     FIRST_THREAD,
     IO_THREADS,
     PEER_DOMAIN,
     SECOND_THREAD,
 )
-from kvorum.actors.net.zap import ZapActor
-from kvorum.config import SOCKETS
 from tests.cluster.harness.flooder import GREETING, READY, encode_frame
 
 DEADLINE_S = 30.0

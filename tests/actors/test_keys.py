@@ -8,9 +8,6 @@ import pytest
 import zmq
 
 from kvorum import Clerk
-from kvorum.actors.net import keys
-from kvorum.actors.net.curve import ALWAYS, Encryption
-from kvorum.actors.net.keys import FILE, follow_key, import_key, make_key, read_key, replace_key
 from kvorum.client import Target
 from kvorum.client.status import StatusPoller
 from kvorum.config import ConfigError
@@ -20,6 +17,9 @@ from kvorum.messages.access import operator_secret
 from kvorum.messages.client import BootstrapRequest, ErrorResponse, Forward, Login, ReadRequest
 from kvorum.messages.client_codec import decode_request, encode
 from kvorum.messages.errors import ErrorCode
+from kvorum.net import keys
+from kvorum.net.curve import ALWAYS, Encryption
+from kvorum.net.keys import FILE, follow_key, import_key, make_key, read_key, replace_key
 from tests.cluster.harness.cluster import until
 
 

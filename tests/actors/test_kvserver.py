@@ -6,10 +6,9 @@ from contextlib import closing
 import pytest
 import zmq
 
-from kvorum.actors.host.audit import AuditLog
-from kvorum.actors.host.logging import EventLog
 from kvorum.actors.kvserver import KVServerActor, LargeResponses
-from kvorum.actors.net.keys import ClusterKey
+from kvorum.host.audit import AuditLog
+from kvorum.host.logging import EventLog
 from kvorum.kv.commands import encode as encode_operation
 from kvorum.kv.commands.command import Bound
 from kvorum.kv.commands.scan import PAGE_KEYS, Scan
@@ -18,6 +17,7 @@ from kvorum.messages import local_codec
 from kvorum.messages.client import STALE, ReadRequest
 from kvorum.messages.client_codec import encode
 from kvorum.messages.local import Committed, RoleChanged
+from kvorum.net.keys import ClusterKey
 from tests.kv.conftest import Node, fill
 
 KEY = ClusterKey("cluster", b"secret")

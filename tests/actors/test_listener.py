@@ -5,11 +5,11 @@ import time
 import pytest
 import zmq
 
-from kvorum.actors.host.logging import EventLog
-from kvorum.actors.net import listener
-from kvorum.actors.net.listener import GROWTH_BYTES_MAX, Listener
-from kvorum.actors.net.sockets import CLIENT_DOMAIN
-from kvorum.actors.net.zap import ZapActor
+from kvorum.actors.connections import listener
+from kvorum.actors.connections.listener import GROWTH_BYTES_MAX, Listener
+from kvorum.actors.connections.zap import ZapActor
+from kvorum.host.logging import EventLog
+from kvorum.net.sockets import CLIENT_DOMAIN
 
 DEADLINE_S = 30.0
 RESEND_MS = 50

@@ -8,13 +8,13 @@ from contextlib import closing
 import pytest
 
 from kvorum.actors import node
-from kvorum.actors.net.keys import make_key, read_key
-from kvorum.actors.net.member_key import create_member_key
 from kvorum.actors.node import run
 from kvorum.actors.process import CLEAN, FAILED, REFUSED, NodeProcess
 from kvorum.config import load
 from kvorum.messages.hello import MemberStage
 from kvorum.messages.peer import SYSTEM_REGION, HardState
+from kvorum.net.keys import make_key, read_key
+from kvorum.net.member_key import create_member_key
 from kvorum.storage.directory import open_node
 from kvorum.storage.errors import OutOfSpace, StorageUnusable
 from kvorum.storage.identity import Identity

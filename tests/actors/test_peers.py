@@ -8,11 +8,11 @@ from threading import Event
 import pytest
 import zmq
 
-from kvorum.actors.net.keys import make_key, peer_port_keys
-from kvorum.actors.net.peers import PeerTransport
+from kvorum.actors.connections.peers import PeerTransport
 from kvorum.messages.envelope import pack_hello, pack_messages, unpack_envelope, unpack_messages
 from kvorum.messages.hello import NODE_IDS, MemberStage, MemberState, PeerHello
 from kvorum.messages.peer import AppendEntries, Heartbeat, InstallSnapshot, Membership, PeerMessage
+from kvorum.net.keys import make_key, peer_port_keys
 from kvorum.raftstore.bootstrap import Bootstrap
 
 CHUNK = InstallSnapshot(0, 1, 2, 3, 9, 2, Membership((1, 2)), 0, b"chunk", done=True)

@@ -3,11 +3,11 @@
 import pytest
 import zmq
 
-from kvorum.actors.net import probe as probe_module
-from kvorum.actors.net.curve import WITHOUT_KEY
-from kvorum.actors.net.probe import ClusterProbe
+from kvorum.actors.connections import probe as probe_module
+from kvorum.actors.connections.probe import ClusterProbe
 from kvorum.messages.client import ListedMember, MemberList, MembersRequest, Status
 from kvorum.messages.client_codec import decode_request, encode
+from kvorum.net.curve import WITHOUT_KEY
 from tests.cluster.harness.cluster import until
 
 NODES = {"behind": ("ours", 5), "latest": ("ours", 9), "foreign": ("theirs", 99)}

@@ -5,8 +5,8 @@ import resource
 
 import pytest
 
-from kvorum.actors.host import resources
-from kvorum.actors.host.resources import measure
+from kvorum.host import resources
+from kvorum.host.resources import measure
 
 
 @pytest.fixture

@@ -4,10 +4,10 @@ from unittest.mock import Mock
 
 import zmq
 
-from kvorum.actors.net.sockets import INPROC_STATEWRITER, local_dealer
 from kvorum.actors.state_writer import StateWriterActor
 from kvorum.messages import local_codec
 from kvorum.messages.local import StateDamaged
+from kvorum.net.sockets import INPROC_STATEWRITER, local_dealer
 
 
 def test_damage_that_is_found_before_the_kvserver_has_started_is_reported():

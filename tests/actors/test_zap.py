@@ -9,11 +9,11 @@ import pytest
 import zmq
 from zmq.utils import z85
 
-from kvorum.actors.host.logging import EventLog
-from kvorum.actors.host.resources import DESCRIPTORS_RESERVED
+from kvorum.actors.connections.zap import OK, REFUSED, ZapActor
 from kvorum.actors.loop import send
-from kvorum.actors.net.sockets import CLIENT_DOMAIN, PEER_DOMAIN, ZAP_ENDPOINT
-from kvorum.actors.net.zap import OK, REFUSED, ZapActor
+from kvorum.host.logging import EventLog
+from kvorum.host.resources import DESCRIPTORS_RESERVED
+from kvorum.net.sockets import CLIENT_DOMAIN, PEER_DOMAIN, ZAP_ENDPOINT
 
 DEADLINE_S = 30.0
 PUBLIC_KEY = z85.decode(zmq.curve_keypair()[0])

@@ -10,10 +10,10 @@ import pytest
 from kvorum import AsyncClerk, Clerk, Cluster, Credentials, op
 from kvorum.actors.clerk.aio import AsyncRunner
 from kvorum.actors.clerk.threaded import Runner
-from kvorum.actors.net.keys import read_key
 from kvorum.kv.clerk.router import Router
 from kvorum.messages.access import operator_secret
 from kvorum.messages.client import BatchResult, WriteRequest, WriteResponse
+from kvorum.net.keys import read_key
 from tests.cluster.harness.raw_clerk import RawClerk
 
 

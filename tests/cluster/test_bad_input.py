@@ -14,7 +14,6 @@ import msgpack
 import pytest
 
 from kvorum import Clerk, TooLarge, op
-from kvorum.actors.net.keys import peer_port_keys
 from kvorum.messages.client import (
     LINEARIZABLE,
     VERSION,
@@ -30,6 +29,7 @@ from kvorum.messages.client_codec import encode
 from kvorum.messages.envelope import pack_messages
 from kvorum.messages.errors import ErrorCode
 from kvorum.messages.peer import Heartbeat, RequestVote
+from kvorum.net.keys import peer_port_keys
 from tests.cluster.harness.clients import ACKNOWLEDGED, Client, Workload, assert_agreed, put
 from tests.cluster.harness.cluster import HOST, SLOW_ELECTIONS, Cluster, resident_bytes, until
 from tests.cluster.harness.raw_clerk import GET, PUT, RawClerk

@@ -7,8 +7,8 @@ from functools import partial
 import pytest
 import yaml
 
-from kvorum.actors.net.keys import FILE, make_key
 from kvorum.kv.server.admin import JOINING
+from kvorum.net.keys import FILE, make_key
 from tests.cluster.harness.clients import ACKNOWLEDGED, assert_agreed, get, put
 from tests.cluster.harness.cluster import HOST, SLOW_ELECTIONS, stays, until
 

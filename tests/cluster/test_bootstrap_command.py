@@ -8,10 +8,10 @@ import pytest
 
 from kvorum import Clerk, PermissionDenied
 from kvorum.actors.bootstrap import AWAITING_BOOTSTRAP
-from kvorum.actors.host.audit import AuditReader
-from kvorum.actors.net.keys import FILE, KeySource, install_key
 from kvorum.cli.kvorum.main import main
 from kvorum.client.status import StatusPoller
+from kvorum.host.audit import AuditReader
+from kvorum.net.keys import FILE, KeySource, install_key
 from tests.cluster.harness.cluster import until
 from tests.ports import reserve_base_port
 

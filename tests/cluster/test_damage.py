@@ -7,10 +7,10 @@ from contextlib import closing
 import pytest
 
 from kvorum import Clerk, op
-from kvorum.actors.net.keys import read_key
 from kvorum.backup.create import Backup
 from kvorum.messages.hello import DAMAGED_ROLE
 from kvorum.messages.meta import SHARD_DATABASES
+from kvorum.net.keys import read_key
 from kvorum.storage.directory import open_node
 from kvorum.storage.identity import Identity
 from kvorum.storage.mvcc.tables import Tables

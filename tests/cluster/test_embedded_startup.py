@@ -7,11 +7,11 @@ from unittest.mock import Mock
 import pytest
 
 import kvorum
-from kvorum.actors.host.first_start import end_first_start, mark_first_start
-from kvorum.actors.net.keys import export_key, make_key, read_key
 from kvorum.cluster.data_directory import is_same_file
 from kvorum.cluster.embedded import directory, joining, startup
 from kvorum.cluster.rotation import advance_unchecked
+from kvorum.host.first_start import end_first_start, mark_first_start
+from kvorum.net.keys import export_key, make_key, read_key
 from tests.ports import reserve_base_port
 
 

@@ -7,7 +7,7 @@ from contextlib import ExitStack
 
 import pytest
 
-from kvorum.actors.net.sockets import PortUnavailable, listen
+from kvorum.net.sockets import PortUnavailable, listen
 from tests.cluster.harness.clients import ACKNOWLEDGED, put
 from tests.cluster.harness.cluster import HOST, until
 

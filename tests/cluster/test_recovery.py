@@ -1,10 +1,10 @@
 """The state that `kvorum recover` produces."""
 
 from kvorum import Cluster
-from kvorum.actors.host.audit import AuditReader
-from kvorum.actors.net.keys import read_key
 from kvorum.cluster.recovery import SESSION, recover_cluster
+from kvorum.host.audit import AuditReader
 from kvorum.kv.commands.ttl import Ttl
+from kvorum.net.keys import read_key
 from tests.storage.formats.contents import opened_node
 
 

@@ -10,10 +10,10 @@ from uuid import uuid4
 
 import pytest
 
-from kvorum.actors.host.systemd import Notifier
-from kvorum.actors.net.keys import make_key
 from kvorum.cli.kvorum import main as launcher
 from kvorum.cluster.testing import LAUNCHER, Cluster
+from kvorum.host.systemd import Notifier
+from kvorum.net.keys import make_key
 from tests.cluster.harness.cluster import DEADLINE_S
 from tests.ports import reserve_base_port
 

@@ -10,13 +10,13 @@ from collections.abc import Callable
 from pathlib import Path
 
 import kvorum.actors.node
-from kvorum.actors.net.keys import make_key
 from kvorum.cli.kvorum import main as launcher
 from kvorum.cluster.bootstrap import bootstrap_new_nodes
 from kvorum.cluster.logs import log_path
 from kvorum.config import NodeAddress, load, local_nodes
 from kvorum.kv.clerk.login import Credentials
 from kvorum.messages.access import operator_secret
+from kvorum.net.keys import make_key
 from tests.etcd import gateways
 from tests.etcd.gateways import Flags
 from tests.ports import reserve_base_port

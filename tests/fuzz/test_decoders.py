@@ -16,8 +16,6 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from kvorum.actors.host.members_file import KnownMembers, read_members_file, write_members_file
-from kvorum.actors.net.keys import make_key, read_key
 from kvorum.backup.file import (
     _FRAME_HEADER,
     HEADER,
@@ -40,6 +38,7 @@ from kvorum.gateways.etcd.transport.authority import with_plain_authority
 from kvorum.gateways.etcd.transport.grpc import framed, parse_timeout, read_message
 from kvorum.gateways.etcd.transport.http2 import PREFACE, Http2Connection, Http2Error
 from kvorum.gateways.etcd.transport.json_api import _messages
+from kvorum.host.members_file import KnownMembers, read_members_file, write_members_file
 from kvorum.kv import commands
 from kvorum.kv.clerk import op
 from kvorum.messages import client_codec
@@ -63,6 +62,7 @@ from kvorum.messages.payload import (
     encode_payload,
 )
 from kvorum.messages.peer import COMMAND, AppendEntries, Entry, Heartbeat, Membership
+from kvorum.net.keys import make_key, read_key
 from kvorum.storage.saved import decode_position, encode_position
 from kvorum.storage.snapshot import SnapshotCorrupt, _split
 from tests.fuzz.operations import EVE, SET_UP, AuthNode, execute

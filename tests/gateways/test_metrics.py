@@ -7,9 +7,9 @@ import subprocess
 
 import pytest
 
-from kvorum.actors.host.resources import measure
 from kvorum.gateways import metrics
 from kvorum.gateways.metrics import exposition
+from kvorum.host.resources import measure
 from kvorum.messages.client import CountersRequest, StatusRequest
 from kvorum.messages.client_codec import encode
 from kvorum.messages.local import LogStatus

@@ -19,7 +19,8 @@ from tests.mutants.mutant import SIMULATION, Mutant, apply_mutant, mutate
 
 COPIED = (
     *("messages", "raft", "raftstore", "kv", "storage", "sim", "bench", "tests", "docs"),
-    *("actors", "client", "__init__.py", "config.py", "platforms.py", "pyproject.toml"),
+    *("actors", "client", "host", "net"),
+    *("__init__.py", "config.py", "platforms.py", "pyproject.toml"),
 )
 IGNORED = shutil.ignore_patterns("__pycache__", "mutants")
 

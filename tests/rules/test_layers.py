@@ -17,7 +17,7 @@ import kvorum
 from tests import ROOT
 
 CORES = {"messages", "raft", "raftstore", "kv"}
-NODE = CORES | {"storage", "config", "actors", "platforms"}
+NODE = CORES | {"storage", "config", "net", "host", "actors", "platforms"}
 PUBLIC = {"client", "config", "platforms"}
 
 MAY_IMPORT = {
@@ -28,6 +28,8 @@ MAY_IMPORT = {
     "platforms": set(),
     "storage": {"messages", "platforms"},
     "config": {"messages", "raft"},
+    "net": {"messages", "kv", "storage", "config", "platforms"},
+    "host": {"messages", "kv", "config", "platforms", "net"},
     "actors": NODE,
     "client": NODE - {"raft", "raftstore", "storage"},
     "contrib": {"client"},
@@ -43,7 +45,7 @@ MAY_IMPORT = {
 SHIPPED = [package for package in MAY_IMPORT if package != "sim"]
 
 LIBRARY_USERS = {
-    "zmq": {"actors", "cluster"},
+    "zmq": {"net", "actors", "cluster"},
     "lmdb": {"storage"},
     "click": {"cli"},
     "argparse": {"sim"},

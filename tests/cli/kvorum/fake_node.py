@@ -13,9 +13,8 @@ from pathlib import Path
 
 import zmq
 
-from kvorum.actors.host.logging import EventLog
-from kvorum.actors.net.keys import read_key
 from kvorum.config import Config
+from kvorum.host.logging import EventLog
 from kvorum.messages.client import (
     BatchResult,
     BootstrapRequest,
@@ -39,6 +38,7 @@ from kvorum.messages.client import (
     WriteResponse,
 )
 from kvorum.messages.client_codec import decode_request, encode
+from kvorum.net.keys import read_key
 
 
 def run(config: Config, name: str, data: Path, *_: object) -> int:

@@ -7,13 +7,13 @@ import sys
 
 import zmq
 
-from kvorum.actors.net.keys import FILE, read_key
 from kvorum.cli.kvorum import main as launcher
 from kvorum.cluster.detach import start_detached
 from kvorum.cluster.handle import ClusterHandle, Selector
 from kvorum.cluster.members import MembersPoller
 from kvorum.config import local_nodes
 from kvorum.messages.client import ListedMember
+from kvorum.net.keys import FILE, read_key
 from tests.cli.kvorum.sandbox import DEADLINE_S, until
 from tests.cli.kvorum.test_commands import status
 from tests.cli.kvorum.test_members import listed, set_members

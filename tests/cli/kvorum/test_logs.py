@@ -2,8 +2,8 @@
 
 import json
 
-from kvorum.actors.host.logging import EventLog
 from kvorum.cluster.logs import LogTail, merge_tails, rotate_log
+from kvorum.host.logging import EventLog
 
 
 def test_full_log_is_rotated_while_it_is_open(tmp_path):

@@ -6,16 +6,16 @@ from functools import partial
 
 import pytest
 
-from kvorum.actors.host.members_file import KnownMembers, read_members_file, write_members_file
-from kvorum.actors.net.keys import make_key
 from kvorum.cli.kvorum.screen import headline, status_object
 from kvorum.client.status import Leadership, NodeReport
 from kvorum.cluster import safety
 from kvorum.cluster.members import MembersPoller, MembersSnapshot
 from kvorum.cluster.view import ClusterView, NodeView
 from kvorum.config import ConfigError, NodeAddress, local_nodes
+from kvorum.host.members_file import KnownMembers, read_members_file, write_members_file
 from kvorum.kv.server.admin import JOINING
 from kvorum.messages.client import ListedMember, Status
+from kvorum.net.keys import make_key
 from tests.cli.kvorum.sandbox import Sandbox, until
 
 INITIAL = local_nodes(7100, 3)

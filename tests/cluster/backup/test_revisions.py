@@ -3,8 +3,8 @@
 import pytest
 
 from kvorum import Clerk, Compacted, op
-from kvorum.actors.net.keys import read_key
 from kvorum.cluster.recovery import recover_cluster
+from kvorum.net.keys import read_key
 from tests.cluster.backup.test_backup import run
 from tests.cluster.harness.cluster import DEADLINE_S, until
 from tests.storage.formats.contents import opened_node

@@ -12,12 +12,12 @@ from random import Random
 from typing import ClassVar, NamedTuple
 
 from kvorum import Clerk, KvorumError, NotApplied, OutcomeUnknown, op
-from kvorum.actors.net.keys import client_port_keys
 from kvorum.kv.clerk.op import Request
 from kvorum.kv.commands.command import Key, Signed, Value
 from kvorum.kv.commands.get import Get
 from kvorum.kv.commands.increment import Increment
 from kvorum.kv.commands.put import Append, Put
+from kvorum.net.keys import client_port_keys
 from kvorum.sim.invariants.linearizable import NEVER, ObservedOperation, Verdict, check
 from tests.cluster.harness.cluster import Cluster, pause, until
 from tests.cluster.harness.raw_clerk import RawClerk

@@ -17,12 +17,12 @@ from typing import Any, TypeVar
 
 import yaml
 
-from kvorum.actors.net.curve import Encryption
-from kvorum.actors.net.keys import KeySource, make_key
 from kvorum.client import Target
 from kvorum.client.status import poll_once
 from kvorum.config import SECTION_BY_SETTING
 from kvorum.messages.client import Status
+from kvorum.net.curve import Encryption
+from kvorum.net.keys import KeySource, make_key
 from tests.cluster.harness.forked import ForkedProcess
 from tests.cluster.harness.links import Links, client_link, peer_link
 

@@ -7,9 +7,9 @@ import sys
 from pathlib import Path
 from typing import Any
 
+from kvorum.actors.connections.zap import ZapActor
 from kvorum.actors.kvserver import KVServerActor
 from kvorum.actors.log_writer import LogWriterActor
-from kvorum.actors.net.zap import ZapActor
 from kvorum.actors.raft import RaftActor
 from kvorum.actors.state_writer import StateWriterActor
 from kvorum.config import load

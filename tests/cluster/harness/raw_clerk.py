@@ -9,7 +9,6 @@ from typing import Any, Self
 
 import zmq
 
-from kvorum.actors.net.keys import CurveKeys
 from kvorum.messages.client import (
     STALE,
     VERSION,
@@ -26,6 +25,7 @@ from kvorum.messages.client import (
     WriteRequest,
 )
 from kvorum.messages.client_codec import decode_reply, encode
+from kvorum.net.keys import CurveKeys
 
 PUT, APPEND, GET = 1, 2, 20
 """Opcodes, as listed in docs/wire.md."""

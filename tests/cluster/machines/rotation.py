@@ -19,13 +19,13 @@ from urllib.request import Request, urlopen
 import zmq
 
 from kvorum import Clerk
-from kvorum.actors.net.curve import ConnectionAttempt, connection_keys
-from kvorum.actors.net.keys import CurveKeys, client_port_keys, peer_port_keys, read_key
-from kvorum.actors.net.sockets import Context, Socket, tcp_dealer
 from kvorum.gateways.etcd.services.tokens import Tokens
 from kvorum.messages.access import operator_secret
 from kvorum.messages.client import Login, LoginResponse
 from kvorum.messages.errors import ErrorCode
+from kvorum.net.curve import ConnectionAttempt, connection_keys
+from kvorum.net.keys import CurveKeys, client_port_keys, peer_port_keys, read_key
+from kvorum.net.sockets import Context, Socket, tcp_dealer
 from tests.cluster.harness.cluster import DEADLINE_S, until
 from tests.cluster.harness.raw_clerk import RawClerk
 

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from kvorum.actors.net.keys import FILE, make_key
+from kvorum.net.keys import FILE, make_key
 from tests.cluster.harness.cluster import until
 from tests.cluster.harness.containers import (
     GATEWAY,

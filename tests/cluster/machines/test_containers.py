@@ -14,7 +14,7 @@ from typing import Any
 import pytest
 import yaml
 
-from kvorum.actors.net.keys import FILE, make_key
+from kvorum.net.keys import FILE, make_key
 from tests import ROOT
 from tests.cluster.harness.cluster import until
 from tests.cluster.harness.containers import (

@@ -12,9 +12,9 @@ from typing import Self
 
 import pytest
 
-from kvorum.actors.net.keys import read_key
 from kvorum.cluster.testing import LAUNCHER
 from kvorum.gateways.web.security import page_token
+from kvorum.net.keys import read_key
 
 VALUE = "a value that nobody else may read"
 

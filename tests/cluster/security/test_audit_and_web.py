@@ -14,13 +14,13 @@ import pytest
 from playwright.sync_api import expect
 
 from kvorum import Clerk, Cluster, PermissionDenied
-from kvorum.actors.host.audit import AuditReader
-from kvorum.actors.net.keys import client_port_keys, read_key
 from kvorum.cli.kvorum.main import main
 from kvorum.client import Credentials
 from kvorum.cluster.detach import LAUNCHER
 from kvorum.gateways.etcd.services.passwords import etcd_hash
+from kvorum.host.audit import AuditReader
 from kvorum.messages.access import operator_secret
+from kvorum.net.keys import client_port_keys, read_key
 from tests.cluster.harness.cluster import until
 from tests.gateways.browser import CHROMIUM, chromium
 from tests.ports import reserve_base_port

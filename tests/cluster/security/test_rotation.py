@@ -7,10 +7,10 @@ from functools import partial
 import pytest
 
 from kvorum import Clerk
-from kvorum.actors.host.audit import AuditReader
-from kvorum.actors.net.keys import FILE, follow_key, read_key
 from kvorum.actors.process import REFUSED
 from kvorum.cli.kvorum import main as launcher
+from kvorum.host.audit import AuditReader
+from kvorum.net.keys import FILE, follow_key, read_key
 from tests.cluster.harness.cluster import DEADLINE_S, until
 
 

@@ -6,13 +6,13 @@ from contextlib import closing
 import pytest
 
 from kvorum import Clerk, PermissionDenied
-from kvorum.actors.net.curve import ConnectionAttempt
-from kvorum.actors.net.keys import KeySource
-from kvorum.actors.net.sockets import Context
 from kvorum.client import Credentials
 from kvorum.gateways.etcd.services.tokens import Tokens
 from kvorum.messages.access import USER_PREFIX, USERS, digest_of
 from kvorum.messages.errors import ErrorCode
+from kvorum.net.curve import ConnectionAttempt
+from kvorum.net.keys import KeySource
+from kvorum.net.sockets import Context
 from tests.cluster.harness.cluster import DEADLINE_S, until
 
 

@@ -19,9 +19,9 @@ from pathlib import Path
 from random import Random
 from typing import NamedTuple
 
-from kvorum.actors.net.addresses import is_free
 from kvorum.cluster.testing import Cluster
 from kvorum.config import local_nodes
+from kvorum.net.addresses import is_free
 from tests.cluster.harness.turnover import TurnoverLoad
 from tests.cluster.stress.hostile_bytes import (
     ZMTP_READY,

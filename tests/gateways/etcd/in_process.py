@@ -11,11 +11,11 @@ import uvloop
 from google.protobuf.message import Message
 
 from kvorum import AsyncClerk, Cluster
-from kvorum.actors.net.keys import follow_key
 from kvorum.config import local_nodes
 from kvorum.gateways.etcd.calls import Api, CallFailed, Context, StreamMethod, UnaryMethod
 from kvorum.gateways.etcd.composite import parsed
 from kvorum.gateways.etcd.services.table import serving
+from kvorum.net.keys import follow_key
 
 TIMEOUT_S = 60
 

@@ -5,13 +5,13 @@ import time
 
 import pytest
 
-from kvorum.actors.net.keys import read_key
 from kvorum.cluster.rotation import advance_unchecked, has_key
 from kvorum.gateways.etcd.protobuf import authpb_pb2
 from kvorum.gateways.etcd.protobuf import etcdserverpb_pb2 as pb
 from kvorum.gateways.etcd.services import callers, tokens
 from kvorum.gateways.etcd.services.tokens import IDLE_S, TokenLifetime, Tokens
 from kvorum.messages.access import operator_secret
+from kvorum.net.keys import read_key
 from tests.cluster.harness.cluster import POLL_INTERVAL_S, pause
 from tests.gateways.etcd.in_process import Gateway, run
 
@@ -156,7 +156,7 @@ async def rotate_key(gateway: Gateway, token: str) -> None:
 
 @pytest.mark.parametrize("scenario", [enable_and_disable, identify_user])
 def test_users_and_roles_behave_as_in_etcd(scenario, monkeypatch):
-    monkeypatch.setattr("kvorum.actors.net.keys.RELOAD_S", 0)
+    monkeypatch.setattr("kvorum.net.keys.RELOAD_S", 0)
     monkeypatch.setattr(callers, "SECRETS_CHECK_S", 0)
     run(scenario)
 

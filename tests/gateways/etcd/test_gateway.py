@@ -16,10 +16,10 @@ import ngh2
 import pytest
 
 from kvorum import Cluster
-from kvorum.actors.net.local import listen_locally
 from kvorum.config import SOCKETS
 from kvorum.gateways.etcd.protobuf.etcdserverpb_pb2 import WatchCreateRequest, WatchRequest
 from kvorum.gateways.etcd.transport.grpc import framed
+from kvorum.net.local import listen_locally
 from kvorum.platforms import raise_descriptor_limit
 from tests import ROOT
 from tests.cluster.harness.cluster import Ports, until

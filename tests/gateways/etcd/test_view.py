@@ -4,10 +4,10 @@ import asyncio
 
 import pytest
 
-from kvorum.actors.net.curve import Encryption
 from kvorum.gateways.etcd.calls import CallFailed, Context
 from kvorum.gateways.etcd.services.view import ClusterView, current_leader
 from kvorum.messages.client import Status
+from kvorum.net.curve import Encryption
 
 
 def status(node: int, leader: int, term: int) -> Status:

@@ -4,7 +4,6 @@ import asyncio
 
 import pytest
 
-from kvorum.actors.net.keys import make_key
 from kvorum.client.async_clerk import AsyncClerk
 from kvorum.client.errors import KvorumError, PermissionDenied
 from kvorum.config import load
@@ -12,6 +11,7 @@ from kvorum.gateways.http import HttpRequest, HttpResponse
 from kvorum.gateways.web.security import page_token
 from kvorum.gateways.web.server import PageServer
 from kvorum.gateways.web.settings import PageSettings
+from kvorum.net.keys import make_key
 
 HOST = "127.0.0.1:7301"
 SAME_ORIGIN = {"host": HOST}

@@ -12,8 +12,8 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 
 from kvorum import Clerk, op
-from kvorum.actors.net.keys import read_key
 from kvorum.messages.meta import CORRUPT
+from kvorum.net.keys import read_key
 from kvorum.storage.identity import FORMAT
 from kvorum.storage.lmdb_env import RESERVE
 from tests.cluster.harness.cluster import Cluster

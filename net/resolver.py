@@ -10,7 +10,7 @@ import threading
 import time
 from contextlib import suppress
 
-from ...config import ALL_INTERFACES, Config, NodeAddress, join_endpoint, split_endpoint
+from ..config import ALL_INTERFACES, Config, NodeAddress, join_endpoint, split_endpoint
 from .addresses import is_local, look_up
 
 REFRESH_S = 1.0

@@ -11,7 +11,7 @@ from typing import NamedTuple
 
 import zmq
 
-from ...config import (
+from ..config import (
     Config,
     ConfigError,
     NodeAddress,
@@ -19,7 +19,7 @@ from ...config import (
     parse_public_key,
     split_endpoint,
 )
-from ...messages.errors import ErrorCode
+from ..messages.errors import ErrorCode
 from .keys import ClusterKey, CurveKeys, KeySource, client_port_keys, follow_key, format_public_keys
 from .local import local_sockets
 from .resolver import is_unknown, resolve

@@ -22,10 +22,10 @@ from typing import NamedTuple
 import zmq
 from zmq.utils import z85
 
-from ...config import ConfigError
-from ...kv.clerk.login import Credentials
-from ...messages.access import operator_secret
-from ...platforms import sync, sync_directory
+from ..config import ConfigError
+from ..kv.clerk.login import Credentials
+from ..messages.access import operator_secret
+from ..platforms import sync, sync_directory
 
 FILE = "cluster.key"
 

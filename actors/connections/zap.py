@@ -15,11 +15,11 @@ The client port accepts any ZMTP 3 peer that uses the same mechanism, encrypted 
 descriptors run low, so that other nodes can always connect.
 """
 
-from ..host.logging import EventLog
-from ..host.resources import has_descriptors_for_clients
+from ...host.logging import EventLog
+from ...host.resources import has_descriptors_for_clients
+from ...net.member_key import derive_incarnation
+from ...net.sockets import CLIENT_DOMAIN, PEER_DOMAIN, ZAP_ENDPOINT, Context, Socket, local_router
 from ..loop import IDLE_TICK_MS, Actor, Handler, send
-from .member_key import derive_incarnation
-from .sockets import CLIENT_DOMAIN, PEER_DOMAIN, ZAP_ENDPOINT, Context, Socket, local_router
 
 VERSION = b"1.0"
 OK, REFUSED = b"200", b"400"

@@ -6,8 +6,8 @@ from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
-from ...config import EMBEDDED_CONFIG, SOCKETS, Config, NodeAddress
-from ...platforms import SOCKET_PATH_MAX, make_directory, short_path
+from ..config import EMBEDDED_CONFIG, SOCKETS, Config, NodeAddress
+from ..platforms import SOCKET_PATH_MAX, make_directory, short_path
 from .sockets import BACKLOG, PortUnavailable
 
 

@@ -9,7 +9,7 @@ from contextlib import suppress
 from datetime import UTC, datetime
 from typing import Any
 
-from ...messages.peer import SYSTEM_REGION
+from ..messages.peer import SYSTEM_REGION
 
 LEVELS = {"debug": 0, "info": 1, "warning": 2, "error": 3}
 

@@ -11,11 +11,11 @@ from pathlib import Path
 from typing import NamedTuple
 from zlib import crc32
 
-from ...config import ConfigError, NodeAddress, member_address
-from ...messages.client import ListedMember
-from ...messages.codec import MEMBERS_MAX
-from ...platforms import sync, sync_directory
+from ..config import ConfigError, NodeAddress, member_address
+from ..messages.client import ListedMember
+from ..messages.codec import MEMBERS_MAX
 from ..net.keys import read_cluster_id
+from ..platforms import sync, sync_directory
 
 FILE = "members.json"
 

@@ -7,7 +7,7 @@ was copied from elsewhere, has no marker and so is not mistaken for a new one.
 
 from pathlib import Path
 
-from ...platforms import sync_directory
+from ..platforms import sync_directory
 
 FILE = "first-start"
 

@@ -13,11 +13,11 @@ from operator import itemgetter
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from ...platforms import sync, sync_directory
+from ..platforms import sync, sync_directory
 from .logging import EventLog, stamp
 
 if TYPE_CHECKING:  # the supervisor lists the files, and must not load the commands
-    from ...kv.audit.records import AuditRecord
+    from ..kv.audit.records import AuditRecord
 
 CHANGES, ATTEMPTS, PREVIOUS = ".changes.audit", ".attempts.audit", ".1"
 

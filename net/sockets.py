@@ -13,7 +13,7 @@ from typing import cast
 import zmq
 from zmq.backend import Socket as RawSocket
 
-from ...config import join_endpoint
+from ..config import join_endpoint
 from .addresses import bind
 from .keys import CurveKeys
 

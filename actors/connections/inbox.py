@@ -13,6 +13,7 @@ from dataclasses import dataclass
 
 import zmq
 
+from ...net.sockets import get_option, receive_frame, skip_message
 from ...platforms import (
     allocated_bytes,
     bytes_received,
@@ -22,7 +23,6 @@ from ...platforms import (
 )
 from ..loop import DRAIN_BYTES_MAX, MESSAGE_BYTES
 from .listener import Listener
-from .sockets import get_option, receive_frame, skip_message
 
 TURN_S = 0.001
 """The time budget for receiving requests in one event loop iteration.

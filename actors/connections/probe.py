@@ -11,11 +11,11 @@ import zmq
 from ...messages.client import ListedMember, MemberList, MembersRequest, Status, StatusRequest
 from ...messages.client_codec import REPLY_BYTES_MAX, decode_reply, encode
 from ...messages.codec import CodecError
+from ...net.curve import Encryption, connection_keys
+from ...net.dialer import Dialer
+from ...net.resolver import resolve
+from ...net.sockets import Context, Socket, tcp_dealer
 from ..loop import send
-from .curve import Encryption, connection_keys
-from .dialer import Dialer
-from .resolver import resolve
-from .sockets import Context, Socket, tcp_dealer
 
 POLL_INTERVAL_S = 1.0
 

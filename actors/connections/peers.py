@@ -35,14 +35,14 @@ from ...messages.peer import (
     StateChunk,
     TimeoutNow,
 )
+from ...net.curve import ALWAYS, ConnectionProbe, Encryption
+from ...net.dialer import Dialer
+from ...net.keys import ClusterKey, CurveKeys, peer_port_keys, trusted_peer_keys
+from ...net.resolver import resolve
+from ...net.sockets import PEER_DOMAIN, Context, Socket, tcp_dealer
 from ...raftstore.bootstrap import Bootstrap
 from ..loop import send
-from .curve import ALWAYS, ConnectionProbe, Encryption
-from .dialer import Dialer
-from .keys import ClusterKey, CurveKeys, peer_port_keys, trusted_peer_keys
 from .listener import Listener
-from .resolver import resolve
-from .sockets import PEER_DOMAIN, Context, Socket, tcp_dealer
 from .traffic import PeerTraffic
 
 CONNECT_S = 2.0

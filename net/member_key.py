@@ -13,10 +13,10 @@ from pathlib import Path
 import zmq
 from zmq.utils import z85
 
-from ...messages.hello import INCARNATION_MAX
-from ...platforms import sync
-from ...storage.directory import MEMBER_KEY
-from ...storage.errors import REBUILD_HINT, StorageUnusable
+from ..messages.hello import INCARNATION_MAX
+from ..platforms import sync
+from ..storage.directory import MEMBER_KEY
+from ..storage.errors import REBUILD_HINT, StorageUnusable
 from .keys import ClusterKey, CurveKeys, peer_port_keys
 
 SCRYPT_COST = 2**11

@@ -1,1 +1,0 @@
-"""Integration with the host: logging, resource usage and sidecars."""

@@ -1,1 +1,0 @@
-"""Sockets, listeners, peer connections and their encryption."""

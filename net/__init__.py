@@ -1,0 +1,1 @@
+"""Addresses, keys, encryption and sockets, which nodes, clients and commands share."""
