@@ -110,7 +110,7 @@ def kvorum_etcd() -> Iterator[EtcdServer]:
     from ..platforms import check_platform, child_options  # noqa: PLC0415
 
     check_platform()
-    from .detach import LAUNCHER  # noqa: PLC0415
+    from .launch.detach import LAUNCHER  # noqa: PLC0415
 
     command = [sys.executable, str(LAUNCHER), "etcd", "serve", "--json", "--log-level=warn"]
     command += ["--listen-client-urls=http://127.0.0.1:0", f"--supervisor={os.getpid()}"]

@@ -26,9 +26,9 @@ from ..net.addresses import is_free
 from ..net.curve import configured_encryption
 from ..net.keys import make_key, read_cluster_id
 from ..platforms import check_platform, child_options
-from .bootstrap import bootstrap_new_nodes
-from .child import REFUSED_CODE
-from .logs import log_path
+from .launch.bootstrap import bootstrap_new_nodes
+from .local.child import REFUSED_CODE
+from .local.logs import log_path
 
 LAUNCHER = Path(__file__).parent.parent / "launcher.py"
 PORT_BLOCK = 10

@@ -17,7 +17,7 @@ from typing import BinaryIO, NamedTuple
 
 from ..backup.file import BackupError
 from ..client import KvorumError
-from ..cluster.rotation import advance_unchecked, has_key
+from ..cluster.admin.rotation import advance_unchecked, has_key
 from .audit import Audit
 from .bank import restore_backup
 from .clients import VALUE_PATTERN, Client

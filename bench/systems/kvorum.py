@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from pathlib import Path
 from subprocess import CalledProcessError
 
-from ...cluster.bootstrap import bootstrap_new_nodes
+from ...cluster.launch.bootstrap import bootstrap_new_nodes
 from ...config import NodeAddress, load
 from ...net.keys import make_key
 from ..measurements import LoadResult

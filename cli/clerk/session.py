@@ -223,7 +223,7 @@ def _local_target(config: Path | None, data: Path | None) -> Target:
         if not was_started_here:
             return load_target(file)
     # Imported on demand, because cluster/ would slow down the start of every command.
-    from ...cluster.handle import Selector  # noqa: PLC0415
+    from ...cluster.local.handle import Selector  # noqa: PLC0415
     from ..kvorum.selection import select_existing  # noqa: PLC0415
 
     return operator_target(select_existing(Selector(config, data)).config)

@@ -6,15 +6,15 @@ It also displays the progress of nodes that are catching up with the leader.
 import os
 from collections.abc import Callable
 
-from ...cluster.handle import ClusterHandle, OperationError, Selector
-from ...cluster.members import CatchUpProgress
-from ...cluster.operations import (
+from ...cluster.admin.operations import (
     apply_action,
     apply_checked_action,
     check_directory,
     rolling_restart,
 )
-from ...cluster.regions import RegionProgress
+from ...cluster.local.handle import ClusterHandle, OperationError, Selector
+from ...cluster.status.members import CatchUpProgress
+from ...cluster.status.regions import RegionProgress
 from ..output import report, warn
 from ..progress import spinner, status_bar
 from .selection import report_node

@@ -13,7 +13,7 @@ import click
 from ...client import Access, Admin, Target
 from ...client.auth import ACCESS_BITS
 from ...client.clerk import Clerk
-from ...cluster.handle import Selector
+from ...cluster.local.handle import Selector
 from ...config import ConfigError
 from ...kv.clerk.op import key_range
 from ...messages.access import ADMIN, Permission

@@ -23,7 +23,7 @@ from ...client.clerk import Clerk
 from ...client.errors import KvorumError
 from ...cluster.embedded.attachment import Attachment
 from ...cluster.embedded.startup import startup_lock
-from ...cluster.handle import ClusterHandle, OperationError, Selector
+from ...cluster.local.handle import ClusterHandle, OperationError, Selector
 from ...config import ConfigError
 from ...messages.codec import INTEGER_MAX
 from ..commands import Group, describe_error

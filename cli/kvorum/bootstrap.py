@@ -4,10 +4,10 @@ import time
 
 import click
 
-from ...cluster.bootstrap import bootstrap_cluster
 from ...cluster.embedded.directory import is_empty
 from ...cluster.embedded.opening import attach
-from ...cluster.handle import ClusterHandle, Selector
+from ...cluster.launch.bootstrap import bootstrap_cluster
+from ...cluster.local.handle import ClusterHandle, Selector
 from ...config import ConfigError, seconds
 from ...net.keys import FILE as KEY_FILE
 from ..commands import Command

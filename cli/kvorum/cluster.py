@@ -9,15 +9,17 @@ from collections import deque
 
 import click
 
-from ...cluster import data_directory, deployment, detach, operations
-from ...cluster.child import REFUSED_CODE, ChildState
+from ...cluster.admin import deployment, operations
 from ...cluster.embedded.steward import Steward
-from ...cluster.handle import ClusterHandle, OperationError, Selector
-from ...cluster.logs import LogTail, log_path, merge_tails
-from ...cluster.members import MembersPoller
-from ...cluster.regions import RegionReader
-from ...cluster.supervisor import Observer, StartupWaiter, Supervisor
-from ...cluster.view import StatusReader
+from ...cluster.launch import detach
+from ...cluster.launch.supervisor import Observer, StartupWaiter, Supervisor
+from ...cluster.local import data_directory
+from ...cluster.local.child import REFUSED_CODE, ChildState
+from ...cluster.local.handle import ClusterHandle, OperationError, Selector
+from ...cluster.local.logs import LogTail, log_path, merge_tails
+from ...cluster.status.members import MembersPoller
+from ...cluster.status.regions import RegionReader
+from ...cluster.status.view import StatusReader
 from ...config import LAUNCHER_RECORD, ConfigError, is_loopback, seconds
 from ...host.audit import AuditReader, audit_files
 from ...host.logging import format_audit

@@ -7,9 +7,9 @@ from click.core import ParameterSource
 
 from ...client import Target
 from ...client.target import operator_target
-from ...cluster.handle import ClusterHandle, Selector
-from ...cluster.regions import RegionReader
-from ...cluster.view import StatusReader, check_identity
+from ...cluster.local.handle import ClusterHandle, Selector
+from ...cluster.status.regions import RegionReader
+from ...cluster.status.view import StatusReader, check_identity
 from ..options import ConnectionOptions
 from .selection import select_existing
 

@@ -8,7 +8,7 @@ from typing import Any
 import click
 
 from ...client.target import operator_target, parse_endpoints
-from ...cluster.handle import ClusterHandle, Selector
+from ...cluster.local.handle import ClusterHandle, Selector
 from ...config import ALL_INTERFACES, ConfigError, split_endpoint
 from ...host.logging import EventLog
 from ...host.resources import tune_garbage_collector

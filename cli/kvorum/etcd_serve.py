@@ -14,7 +14,7 @@ import click
 
 from ... import __version__
 from ...client.target import operator_target
-from ...cluster.private_node import has_data, private_node
+from ...cluster.launch.private_node import has_data, private_node
 from ...config import BYTES_MAX, ConfigError, EtcdSettings, LimitSettings, join_endpoint
 from ...gateways.etcd.version import SERVER_VERSION
 from ...host.logging import EventLog

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import click
 
-from ...cluster import deployment
+from ...cluster.admin import deployment
 from ...config import Config, ConfigError, bracketed
 from ..commands import Command
 from ..files import OUTPUT_DIRECTORY

@@ -5,9 +5,9 @@ from typing import BinaryIO
 import click
 
 from ...client import KvorumError
-from ...cluster import deployment, rotation
-from ...cluster.handle import ClusterHandle, Selector
-from ...cluster.operations import check_directory
+from ...cluster.admin import deployment, rotation
+from ...cluster.admin.operations import check_directory
+from ...cluster.local.handle import ClusterHandle, Selector
 from ...config import ConfigError
 from ...host.first_start import mark_first_start
 from ...net.keys import (

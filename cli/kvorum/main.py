@@ -6,7 +6,7 @@ from collections.abc import Sequence
 import click
 
 from ... import __version__
-from ...cluster.handle import OperationError
+from ...cluster.local.handle import OperationError
 from ..commands import CONTEXT_SETTINGS, Group, completion_command, run
 from ..interrupt import raise_on_interrupt
 

@@ -6,10 +6,10 @@ from typing import NamedTuple
 import click
 
 from ...client.target import operator_target
-from ...cluster.changes import ChangeResult, MemberChanges, change_members
-from ...cluster.handle import OperationError, Selector
-from ...cluster.operations import check_directory
-from ...cluster.view import NON_MEMBER, ClusterView
+from ...cluster.admin.changes import ChangeResult, MemberChanges, change_members
+from ...cluster.admin.operations import check_directory
+from ...cluster.local.handle import OperationError, Selector
+from ...cluster.status.view import NON_MEMBER, ClusterView
 from ...config import ConfigError
 from ..commands import Group
 from ..options import ConnectionOptions, connection_options, login_options

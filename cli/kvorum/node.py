@@ -9,9 +9,9 @@ from functools import partial
 import click
 
 from ...actors.sidecars import Gateway, run_sidecars
-from ...cluster.control import send_request
-from ...cluster.handle import Selector
-from ...cluster.parent import listen_to_parent
+from ...cluster.local.control import send_request
+from ...cluster.local.handle import Selector
+from ...cluster.local.parent import listen_to_parent
 from ...gateways.etcd import sidecar
 from ...gateways.web.settings import PageSettings
 from ...host.logging import EventLog

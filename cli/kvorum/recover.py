@@ -7,12 +7,12 @@ from pathlib import Path
 import click
 
 from ...client.status import leadership
-from ...cluster.data_directory import check_recovery_target
-from ...cluster.handle import ClusterHandle, Selector
-from ...cluster.recovery import recover_cluster
-from ...cluster.regions import show_range
-from ...cluster.salvage import RegionPlan
-from ...cluster.view import query_nodes
+from ...cluster.local.data_directory import check_recovery_target
+from ...cluster.local.handle import ClusterHandle, Selector
+from ...cluster.recovery.rebuild import recover_cluster
+from ...cluster.recovery.salvage import RegionPlan
+from ...cluster.status.regions import show_range
+from ...cluster.status.view import query_nodes
 from ...config import ConfigError
 from ...messages.regions import RegionState
 from ...net.keys import FILE, client_port_keys, read_key

@@ -12,9 +12,8 @@ import click
 from ...client import Clerk, Target
 from ...client.async_admin import REGION_TIMEOUT_S
 from ...client.regions import PeerInfo, RegionInfo, survivors
-from ...cluster.handle import OperationError, Selector
-from ...cluster.members import GRACE_S
-from ...cluster.region_recovery import (
+from ...cluster.local.handle import OperationError, Selector
+from ...cluster.recovery.region import (
     describe_fencing,
     describe_loss,
     log_ends,
@@ -22,7 +21,8 @@ from ...cluster.region_recovery import (
     recovery_obstacle,
     surviving_ancestor,
 )
-from ...cluster.regions import (
+from ...cluster.status.members import GRACE_S
+from ...cluster.status.regions import (
     READ_INTERVAL_S,
     RegionMap,
     RegionReader,
@@ -30,7 +30,7 @@ from ...cluster.regions import (
     show_key,
     with_all_statuses,
 )
-from ...cluster.view import StatusReader
+from ...cluster.status.view import StatusReader
 from ...config import ConfigError, seconds
 from ...messages.peer import SYSTEM_REGION
 from ..clerk.output import json_field

@@ -6,7 +6,7 @@ from rich.text import Text
 
 from ...client.regions import RegionInfo
 from ...client.status import NodeReport
-from ...cluster.regions import RegionMap, has_lost_quorum, name_regions
+from ...cluster.status.regions import RegionMap, has_lost_quorum, name_regions
 from ..output import format_bytes
 
 COLUMNS = ("regions", "leaders", "size")

@@ -17,8 +17,8 @@ from rich.table import Table
 from rich.text import Text
 
 from ...client.status import status_fields
-from ...cluster.child import ChildState
-from ...cluster.view import ClusterView, NodeView
+from ...cluster.local.child import ChildState
+from ...cluster.status.view import ClusterView, NodeView
 from ...host.logging import stamp
 from ...messages.errors import ErrorCode
 from . import region_status

@@ -13,8 +13,8 @@ from typing import Any
 
 import click
 
-from ...cluster.detach import LAUNCHER
-from ...cluster.handle import ClusterHandle, Selector
+from ...cluster.launch.detach import LAUNCHER
+from ...cluster.local.handle import ClusterHandle, Selector
 from ...config import BASE_PORT, CONFIG_FILE, ConfigError, NodeAddress, variable_warnings
 from ...net.keys import FILE as KEY_FILE
 from ..files import FILE, STANDARD_STREAM

@@ -15,7 +15,7 @@ from ...host.settings import reported_settings
 from ...net.addresses import is_free, is_local
 from ...net.curve import Encryption, configured_encryption
 from ...platforms import command_line, descriptor_limit_of, hard_descriptor_limit
-from ..handle import ClusterHandle
+from ..local.handle import ClusterHandle
 from .probes import PROBE_S, connect_time_ms, heartbeat_times_ms, in_background, sync_times_ms
 
 POLL_S = 2.0

@@ -13,8 +13,8 @@ from ...config import EMBEDDED_CONFIG, ConfigError
 from ...host import members_file
 from ...net.local import local_sockets
 from ...platforms import reap_daemons
-from ..data_directory import ATTACH_LOCK, DOWN_MARKER, has_supervisor, is_same_file
-from ..handle import OperationError
+from ..local.data_directory import ATTACH_LOCK, DOWN_MARKER, has_supervisor, is_same_file
+from ..local.handle import OperationError
 from . import startup
 from .errors import OpenError
 

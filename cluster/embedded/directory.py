@@ -26,7 +26,7 @@ from ...host import first_start, members_file
 from ...net import keys
 from ...net.addresses import is_free, look_up
 from ...net.local import make_private_directory
-from ..data_directory import GITIGNORE, GITIGNORE_TEXT, has_supervisor
+from ..local.data_directory import GITIGNORE, GITIGNORE_TEXT, has_supervisor
 from .errors import DirectoryLocked, DirectoryUnwritable, ForeignDirectory, WrongKey
 
 DEBIAN_OWN_HOST = "127.0.1.1"

@@ -8,9 +8,9 @@ from ...client.target import parse_endpoints
 from ...config import ConfigError
 from ...net.keys import ClusterKey, import_key, read_key
 from ...platforms import make_directory
-from ..data_directory import has_supervisor, is_attached
-from ..handle import ClusterHandle, OperationError
-from ..operations import shut_down
+from ..admin.operations import shut_down
+from ..local.data_directory import has_supervisor, is_attached
+from ..local.handle import ClusterHandle, OperationError
 from . import directory, joining, startup
 from .attachment import Attachment
 from .errors import ClusterUnreachable, DirectoryLocked, DirectoryUnwritable, OpenError, WrongKey

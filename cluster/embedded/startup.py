@@ -14,11 +14,11 @@ from ...config import EMBEDDED_CONFIG, PREFIX, NodeAddress
 from ...host.outdated import describe_outdated, is_outdated
 from ...net.addresses import is_local
 from ...platforms import reap_daemons
-from ..child import ChildState
-from ..data_directory import UNINSTALLED_MARKER, has_running_node, has_supervisor, try_lock
-from ..detach import LAUNCHER, start_daemon
-from ..handle import ClusterHandle, NoSupervisorError, Selector
-from ..logs import log_path
+from ..launch.detach import LAUNCHER, start_daemon
+from ..local.child import ChildState
+from ..local.data_directory import UNINSTALLED_MARKER, has_running_node, has_supervisor, try_lock
+from ..local.handle import ClusterHandle, NoSupervisorError, Selector
+from ..local.logs import log_path
 from . import directory
 from .errors import DirectoryLocked, ForeignDirectory, OpenError
 

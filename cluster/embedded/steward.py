@@ -11,11 +11,11 @@ from ...client.status import latest_members
 from ...client.target import operator_target
 from ...config import LAG_MAX
 from ...messages.client import ListedMember
-from ..child import ChildState
-from ..data_directory import ATTACH_LOCK, UNINSTALLED_MARKER, is_same_file, try_lock
-from ..handle import ClusterHandle
-from ..supervisor import Observer
-from ..view import ClusterView
+from ..launch.supervisor import Observer
+from ..local.child import ChildState
+from ..local.data_directory import ATTACH_LOCK, UNINSTALLED_MARKER, is_same_file, try_lock
+from ..local.handle import ClusterHandle
+from ..status.view import ClusterView
 from .joining import VOTERS_MIN
 from .startup import is_installed
 

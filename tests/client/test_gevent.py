@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 import kvorum
-from kvorum.cluster.data_directory import ATTACH_LOCK
+from kvorum.cluster.local.data_directory import ATTACH_LOCK
 from tests.cluster.harness.cluster import until
 
 pytest.importorskip("gevent")

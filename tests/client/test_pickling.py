@@ -9,7 +9,7 @@ import pytest
 
 import kvorum
 from kvorum import Codec, op
-from kvorum.cluster.data_directory import ATTACH_LOCK, is_attached
+from kvorum.cluster.local.data_directory import ATTACH_LOCK, is_attached
 
 
 @pytest.mark.slow

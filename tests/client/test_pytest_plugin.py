@@ -3,7 +3,7 @@
 import subprocess
 import sys
 
-from kvorum.cluster.data_directory import ATTACH_LOCK
+from kvorum.cluster.local.data_directory import ATTACH_LOCK
 
 APPLICATION_TESTS = """
 from kvorum import Clerk

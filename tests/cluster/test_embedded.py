@@ -18,7 +18,9 @@ import pytest
 
 import kvorum
 from kvorum.client.target import operator_target
-from kvorum.cluster.data_directory import (
+from kvorum.cluster.admin.operations import shut_down
+from kvorum.cluster.embedded import joining, startup
+from kvorum.cluster.local.data_directory import (
     ATTACH_LOCK,
     LOCK,
     has_running_node,
@@ -26,9 +28,7 @@ from kvorum.cluster.data_directory import (
     is_attached,
     read_record,
 )
-from kvorum.cluster.embedded import joining, startup
-from kvorum.cluster.logs import last_reason
-from kvorum.cluster.operations import shut_down
+from kvorum.cluster.local.logs import last_reason
 from kvorum.cluster.testing import LAUNCHER
 from tests.cluster.harness.cluster import until
 from tests.ports import reserve_base_port

@@ -13,9 +13,9 @@ from pathlib import Path
 import pytest
 
 import kvorum
-from kvorum.cluster.data_directory import UNINSTALLED_MARKER, has_supervisor, read_record
+from kvorum.cluster.admin.operations import shut_down
 from kvorum.cluster.embedded import attachment, startup
-from kvorum.cluster.operations import shut_down
+from kvorum.cluster.local.data_directory import UNINSTALLED_MARKER, has_supervisor, read_record
 from kvorum.platforms import command_line
 from tests import ROOT, smalldisk
 from tests.cluster.harness.cluster import until

@@ -12,7 +12,7 @@ import pytest
 import kvorum
 from kvorum import Clerk, DiskFull, OutcomeUnknown, op
 from kvorum.backup.create import Backup
-from kvorum.cluster.data_directory import has_supervisor
+from kvorum.cluster.local.data_directory import has_supervisor
 from tests.cluster.harness.cluster import until
 from tests.smalldisk import mounted
 

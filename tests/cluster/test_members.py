@@ -14,8 +14,8 @@ import yaml
 
 from kvorum import Clerk, Compacted, MembershipRejected, PermissionDenied, op
 from kvorum.cli.kvorum import main as launcher
-from kvorum.cluster import changes
-from kvorum.cluster import members as members_module
+from kvorum.cluster.admin import changes
+from kvorum.cluster.status import members as members_module
 from kvorum.kv.clerk.op import raise_revision
 from tests.cluster.harness.cluster import until
 from tests.cluster.harness.turnover import TurnoverLoad

@@ -1,7 +1,7 @@
 """The state that `kvorum recover` produces."""
 
 from kvorum import Cluster
-from kvorum.cluster.recovery import SESSION, recover_cluster
+from kvorum.cluster.recovery.rebuild import SESSION, recover_cluster
 from kvorum.host.audit import AuditReader
 from kvorum.kv.commands.ttl import Ttl
 from kvorum.net.keys import read_key

@@ -14,7 +14,7 @@ import pytest
 
 from kvorum import Clerk, MembershipRejected, Unavailable, op
 from kvorum.cli.kvorum import region as region_command
-from kvorum.cluster import members
+from kvorum.cluster.status import members
 from kvorum.messages.client import LINEARIZABLE, STALE, ErrorResponse, ReadRequest, WriteRequest
 from kvorum.messages.errors import ErrorCode
 from tests.cluster.harness.cluster import until

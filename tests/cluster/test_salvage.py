@@ -2,7 +2,7 @@
 
 import pytest
 
-from kvorum.cluster.salvage import plan_regions
+from kvorum.cluster.recovery.salvage import plan_regions
 from kvorum.kv.commands.command import Rejected
 from kvorum.kv.commands.regions import AdvanceRegion, DropPeer, RecoverRegion
 from kvorum.kv.state.regions import CatalogEditor

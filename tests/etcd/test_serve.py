@@ -16,7 +16,7 @@ from kvorum import Clerk
 from kvorum.cli.kvorum import etcd_serve
 from kvorum.cli.kvorum.etcd_flags import TLS, read_flags
 from kvorum.cli.kvorum.main import main
-from kvorum.cluster.data_directory import has_running_node
+from kvorum.cluster.local.data_directory import has_running_node
 from kvorum.gateways.etcd.protobuf import etcdserverpb_pb2 as pb
 from kvorum.gateways.etcd.services.errors import INVALID_TOKEN
 from tests.cluster.harness.cluster import until

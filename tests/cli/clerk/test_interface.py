@@ -190,4 +190,4 @@ def test_administrative_commands_reach_the_cluster(run, clerk):
 def test_startup_imports_neither_the_terminal_ui_nor_the_server():
     program = "import sys, kvorum.cli.clerk.main; print(*sys.modules)"
     modules = subprocess.check_output([sys.executable, "-c", program], text=True).split()
-    assert not {"rich", "lmdb", "kvorum.cluster.handle"} & set(modules)
+    assert not {"rich", "lmdb", "kvorum.cluster.local.handle"} & set(modules)

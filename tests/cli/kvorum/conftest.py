@@ -7,7 +7,7 @@ from collections.abc import Iterator
 import pytest
 
 from kvorum.cli.kvorum import selection
-from kvorum.cluster.data_directory import has_supervisor
+from kvorum.cluster.local.data_directory import has_supervisor
 from tests.cli.kvorum.sandbox import FAKE, Sandbox
 
 

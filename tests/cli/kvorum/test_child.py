@@ -4,7 +4,7 @@ import sys
 
 import pytest
 
-from kvorum.cluster.child import Child, ChildState, RestartPolicy
+from kvorum.cluster.local.child import Child, ChildState, RestartPolicy
 from tests.cli.kvorum.sandbox import until
 
 POLICY = RestartPolicy(stop_s=5.0, delay_s_min=0.2, delay_s_max=1.0, healthy_s=10.0)

@@ -8,9 +8,9 @@ import sys
 import zmq
 
 from kvorum.cli.kvorum import main as launcher
-from kvorum.cluster.detach import start_detached
-from kvorum.cluster.handle import ClusterHandle, Selector
-from kvorum.cluster.members import MembersPoller
+from kvorum.cluster.launch.detach import start_detached
+from kvorum.cluster.local.handle import ClusterHandle, Selector
+from kvorum.cluster.status.members import MembersPoller
 from kvorum.config import local_nodes
 from kvorum.messages.client import ListedMember
 from kvorum.net.keys import FILE, read_key

@@ -8,9 +8,9 @@ import pytest
 
 from kvorum.cli.kvorum.screen import headline, status_object
 from kvorum.client.status import Leadership, NodeReport
-from kvorum.cluster import safety
-from kvorum.cluster.members import MembersPoller, MembersSnapshot
-from kvorum.cluster.view import ClusterView, NodeView
+from kvorum.cluster.admin import safety
+from kvorum.cluster.status.members import MembersPoller, MembersSnapshot
+from kvorum.cluster.status.view import ClusterView, NodeView
 from kvorum.config import ConfigError, NodeAddress, local_nodes
 from kvorum.host.members_file import KnownMembers, read_members_file, write_members_file
 from kvorum.kv.server.admin import JOINING

@@ -15,14 +15,14 @@ from kvorum.client.regions import (
     describe_region,
     pending_successor,
 )
-from kvorum.cluster import safety
-from kvorum.cluster.region_recovery import (
+from kvorum.cluster.admin import safety
+from kvorum.cluster.recovery.region import (
     describe_fencing,
     describe_loss,
     recovery_obstacle,
     surviving_ancestor,
 )
-from kvorum.cluster.regions import RegionMap, RegionProgress, wait_for_regions
+from kvorum.cluster.status.regions import RegionMap, RegionProgress, wait_for_regions
 from kvorum.messages.regions import RegionRecord, RegionState, ShardedSpace, Sharding
 from tests.cli.kvorum.test_members import snapshot
 

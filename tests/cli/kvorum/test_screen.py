@@ -5,8 +5,8 @@ from rich.console import Console
 
 from kvorum.cli.kvorum.screen import headline, overview, table
 from kvorum.client.status import Leadership, NodeReport
-from kvorum.cluster.child import ChildState
-from kvorum.cluster.view import ClusterView, NodeView
+from kvorum.cluster.local.child import ChildState
+from kvorum.cluster.status.view import ClusterView, NodeView
 from kvorum.config import local_nodes
 from kvorum.messages.client import Status
 

@@ -9,7 +9,7 @@ import pytest
 from kvorum import Clerk, LeaseExpired, OutcomeUnknown, op
 from kvorum.backup.file import BackupReader
 from kvorum.backup.restore import Restore
-from kvorum.cluster.recovery import recover_cluster
+from kvorum.cluster.recovery.rebuild import recover_cluster
 from kvorum.kv.commands.two_phase import GetEpoch
 from tests.cluster.backup.test_backup import run
 from tests.cluster.harness.cluster import DEADLINE_S, until

@@ -3,7 +3,7 @@
 import pytest
 
 from kvorum import Clerk, Compacted, op
-from kvorum.cluster.recovery import recover_cluster
+from kvorum.cluster.recovery.rebuild import recover_cluster
 from kvorum.net.keys import read_key
 from tests.cluster.backup.test_backup import run
 from tests.cluster.harness.cluster import DEADLINE_S, until

@@ -16,7 +16,7 @@ from playwright.sync_api import expect
 from kvorum import Clerk, Cluster, PermissionDenied
 from kvorum.cli.kvorum.main import main
 from kvorum.client import Credentials
-from kvorum.cluster.detach import LAUNCHER
+from kvorum.cluster.launch.detach import LAUNCHER
 from kvorum.gateways.etcd.services.passwords import etcd_hash
 from kvorum.host.audit import AuditReader
 from kvorum.messages.access import operator_secret

@@ -5,7 +5,7 @@ import time
 
 import pytest
 
-from kvorum.cluster.rotation import advance_unchecked, has_key
+from kvorum.cluster.admin.rotation import advance_unchecked, has_key
 from kvorum.gateways.etcd.protobuf import authpb_pb2
 from kvorum.gateways.etcd.protobuf import etcdserverpb_pb2 as pb
 from kvorum.gateways.etcd.services import callers, tokens

@@ -9,7 +9,7 @@ from enum import Enum
 from pathlib import Path
 from typing import NamedTuple
 
-from ..platforms import child_options
+from ...platforms import child_options
 from .logs import last_reason
 
 REFUSED_CODE = 2
@@ -215,7 +215,7 @@ class Child:
             with self._log.open("ab") as log:
                 self._process = subprocess.Popen(  # noqa: S603 - our own command
                     self._command,
-                    stdin=subprocess.PIPE,  # cluster/parent.py reads it
+                    stdin=subprocess.PIPE,  # cluster/local/parent.py reads it
                     stdout=log,
                     stderr=log,
                     **child_options(),

@@ -8,7 +8,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple, Self
 
-from ..config import (
+from ...config import (
     EMBEDDED_CONFIG,
     Config,
     ConfigError,
@@ -17,12 +17,12 @@ from ..config import (
     load,
     setting_variables,
 )
-from ..host.first_start import mark_first_start
-from ..host.members_file import KnownMembers, read_members_file
-from ..net.addresses import is_local
-from ..net.keys import FILE as KEY_FILE
-from ..net.keys import make_key, read_cluster_id, read_key
-from ..platforms import pid_namespace
+from ...host.first_start import mark_first_start
+from ...host.members_file import KnownMembers, read_members_file
+from ...net.addresses import is_local
+from ...net.keys import FILE as KEY_FILE
+from ...net.keys import make_key, read_cluster_id, read_key
+from ...platforms import pid_namespace
 from .control import Report, send_request
 from .data_directory import (
     LauncherRecord,

@@ -2,8 +2,8 @@
 
 from contextlib import suppress
 
-from ..client import Admin, NotApplied
-from ..client.regions import (
+from ...client import Admin, NotApplied
+from ...client.regions import (
     RegionInfo,
     descendants,
     has_quorum,
@@ -11,7 +11,7 @@ from ..client.regions import (
     survives_in_descendants,
     survivors,
 )
-from .regions import RegionMap, client_address, name_regions, show_range
+from ..status.regions import RegionMap, client_address, name_regions, show_range
 
 LogEnd = tuple[int, int]
 """The term and the index of a log's last entry. A greater tuple means a more up-to-date log."""

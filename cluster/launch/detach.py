@@ -8,12 +8,12 @@ from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
-from ..actors.clerk.threads import new_poll
-from ..platforms import mark_as_daemon
-from .child import REFUSED_CODE
-from .logs import last_reason
+from ...actors.clerk.threads import new_poll
+from ...platforms import mark_as_daemon
+from ..local.child import REFUSED_CODE
+from ..local.logs import last_reason
 
-LAUNCHER = Path(__file__).parent.parent / "launcher.py"
+LAUNCHER = Path(__file__).parents[2] / "launcher.py"
 """The script that supervisors, nodes and gateways are started with."""
 
 ARGUMENT = "--result-fd"

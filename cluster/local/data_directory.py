@@ -13,12 +13,12 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import NamedTuple
 
-from ..config import DAMAGED, EMBEDDED_CONFIG, LAUNCHER_RECORD, OLDER, SOCKETS, ConfigError
-from ..host import first_start, key_generation, members_file
-from ..host.audit import audit_files
-from ..net import keys as cluster_key
-from ..platforms import make_directory, sync_directory
-from ..storage.lmdb_env import RESERVE, free_bytes
+from ...config import DAMAGED, EMBEDDED_CONFIG, LAUNCHER_RECORD, OLDER, SOCKETS, ConfigError
+from ...host import first_start, key_generation, members_file
+from ...host.audit import audit_files
+from ...net import keys as cluster_key
+from ...platforms import make_directory, sync_directory
+from ...storage.lmdb_env import RESERVE, free_bytes
 
 LOCK = "launcher.lock"
 SOCKET = "launcher.ipc"

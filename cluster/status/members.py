@@ -6,8 +6,8 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import suppress
 from typing import NamedTuple, Self
 
-from ..client import Clerk, NotApplied, Target
-from ..client.status import (
+from ...client import Clerk, NotApplied, Target
+from ...client.status import (
     NodeReport,
     StatusPoller,
     draining_nodes,
@@ -15,14 +15,14 @@ from ..client.status import (
     latest_members,
     leadership,
 )
-from ..config import ConfigError, NodeAddress
-from ..host.members_file import write_members_file
-from ..messages.client import ListedMember, Status
-from ..messages.hello import DAMAGED_ROLE, MemberStage
-from ..net.addresses import is_local
-from ..net.curve import configured_encryption
-from .child import ChildState
-from .handle import ClusterHandle
+from ...config import ConfigError, NodeAddress
+from ...host.members_file import write_members_file
+from ...messages.client import ListedMember, Status
+from ...messages.hello import DAMAGED_ROLE, MemberStage
+from ...net.addresses import is_local
+from ...net.curve import configured_encryption
+from ..local.child import ChildState
+from ..local.handle import ClusterHandle
 
 POLL_INTERVAL_S = 0.1
 FIRST_POLL_TIMEOUT_S = 1.0

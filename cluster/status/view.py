@@ -4,7 +4,7 @@ import time
 from collections.abc import Iterable, Iterator, Mapping
 from typing import NamedTuple, Self
 
-from ..client.status import (
+from ...client.status import (
     Leadership,
     NodeReport,
     StatusPoller,
@@ -13,13 +13,13 @@ from ..client.status import (
     leadership,
     poll_once,
 )
-from ..config import ConfigError, NodeAddress, member_address, split_endpoint
-from ..host.members_file import KnownMembers, Nodes
-from ..messages.client import ListedMember
-from ..net.curve import Encryption, configured_encryption
-from .child import SERVING_STATES, ChildState
-from .control import Report
-from .handle import ClusterHandle, OperationError
+from ...config import ConfigError, NodeAddress, member_address, split_endpoint
+from ...host.members_file import KnownMembers, Nodes
+from ...messages.client import ListedMember
+from ...net.curve import Encryption, configured_encryption
+from ..local.child import SERVING_STATES, ChildState
+from ..local.control import Report
+from ..local.handle import ClusterHandle, OperationError
 from .members import MembersSnapshot, explain_silence
 from .regions import RegionMap
 

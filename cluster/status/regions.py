@@ -5,11 +5,11 @@ from collections.abc import Callable, Collection, Iterator, Mapping
 from contextlib import suppress
 from typing import NamedTuple, Self
 
-from ..client import Clerk, Consistency, NotApplied, PermissionDenied, Target, op
-from ..client.regions import PeerInfo, RegionInfo, describe_region, has_quorum
-from ..config import ConfigError
-from ..messages.errors import ErrorCode
-from ..messages.regions import PeerReport, RegionRecord, ShardedSpace
+from ...client import Clerk, Consistency, NotApplied, PermissionDenied, Target, op
+from ...client.regions import PeerInfo, RegionInfo, describe_region, has_quorum
+from ...config import ConfigError
+from ...messages.errors import ErrorCode
+from ...messages.regions import PeerReport, RegionRecord, ShardedSpace
 from .members import GRACE_S, STALL_TIMEOUT_S, MembersPoller, MembersSnapshot
 
 CATALOG_TIMEOUT_S = 2.0

@@ -3,7 +3,7 @@
 import os
 import threading
 
-from ..host.logging import EventLog
+from ...host.logging import EventLog
 
 
 def listen_to_parent(partitioned: threading.Event, log: EventLog) -> None:
@@ -25,6 +25,6 @@ def _read_commands(partitioned: threading.Event, log: EventLog) -> None:
                 partitioned.clear()
                 log.event("healed")
             elif command.startswith("slow-disk "):
-                from ..storage.lmdb_env import Disk  # noqa: PLC0415 - commands must not load LMDB
+                from ...storage.lmdb_env import Disk  # noqa: PLC0415 - commands must not load LMDB
 
                 Disk.simulate_delay(float(command.removeprefix("slow-disk ")))

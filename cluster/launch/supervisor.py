@@ -5,7 +5,7 @@ import time
 from collections.abc import Callable, Sequence
 from typing import NamedTuple, Protocol
 
-from ..client.status import (
+from ...client.status import (
     Leadership,
     NodeReport,
     StatusPoller,
@@ -13,18 +13,18 @@ from ..client.status import (
     latest_members,
     leadership,
 )
-from ..config import Config, NodeAddress, is_loopback
-from ..host.first_start import is_first_start
-from ..host.members_file import read_members_file, write_members_file
-from ..messages.client import Status
-from ..messages.hello import MemberStage
-from ..net.curve import configured_encryption
-from ..net.keys import follow_key
-from .child import REFUSED_CODE, SERVING_STATES, Child, ChildState, RestartPolicy
-from .control import ControlRequest, ControlSocket, Report
-from .handle import ClusterHandle
-from .logs import log_path, rotate_log
-from .view import ClusterView, NodeView
+from ...config import Config, NodeAddress, is_loopback
+from ...host.first_start import is_first_start
+from ...host.members_file import read_members_file, write_members_file
+from ...messages.client import Status
+from ...messages.hello import MemberStage
+from ...net.curve import configured_encryption
+from ...net.keys import follow_key
+from ..local.child import REFUSED_CODE, SERVING_STATES, Child, ChildState, RestartPolicy
+from ..local.control import ControlRequest, ControlSocket, Report
+from ..local.handle import ClusterHandle
+from ..local.logs import log_path, rotate_log
+from ..status.view import ClusterView, NodeView
 
 STATUS_INTERVAL_S = 0.2
 LOG_ROTATION_INTERVAL_S = 2.0

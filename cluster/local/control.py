@@ -9,9 +9,9 @@ from typing import Any, NamedTuple
 
 import zmq
 
-from ..actors.loop import send
-from ..net.sockets import Context, local_dealer, local_router
-from ..platforms import short_path
+from ...actors.loop import send
+from ...net.sockets import Context, local_dealer, local_router
+from ...platforms import short_path
 from .data_directory import SOCKET, has_supervisor
 
 REQUESTS_PER_TURN_MAX = 64

@@ -9,16 +9,16 @@ from collections.abc import Collection
 from pathlib import Path
 from typing import NamedTuple
 
-from ..client import Clerk, KvorumError
-from ..client.auth import UserInfo
-from ..client.regions import has_quorum
-from ..client.target import operator_target
-from ..config import ConfigError, NodeAddress
-from ..messages.client import ListedMember, Status
-from ..net.keys import FILE, ClusterKey, Stage, client_port_keys, read_key, replace_key
+from ...client import Clerk, KvorumError
+from ...client.auth import UserInfo
+from ...client.regions import has_quorum
+from ...client.target import operator_target
+from ...config import ConfigError, NodeAddress
+from ...messages.client import ListedMember, Status
+from ...net.keys import FILE, ClusterKey, Stage, client_port_keys, read_key, replace_key
+from ..local.handle import ClusterHandle
+from ..status.members import GRACE_S, MembersPoller
 from . import deployment
-from .handle import ClusterHandle
-from .members import GRACE_S, MembersPoller
 
 FOLLOW_S = 5.0
 """How long a running node gets to notice a new cluster.key. It normally takes a second."""

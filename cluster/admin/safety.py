@@ -4,9 +4,9 @@ Each function returns a description of the risk, or "" if the operation is safe.
 are checked by the cluster itself, in kv/state/members.py.
 """
 
-from ..client.regions import RegionInfo, has_quorum, is_running
-from .members import MembersSnapshot
-from .regions import RegionMap, name_regions
+from ...client.regions import RegionInfo, has_quorum, is_running
+from ..status.members import MembersSnapshot
+from ..status.regions import RegionMap, name_regions
 
 CHANGE_IN_PROGRESS = (
     "another node is being moved or rebuilt, so this command could lose a quorum: wait for that"

@@ -12,12 +12,12 @@ from itertools import count
 from pathlib import Path
 from typing import NamedTuple, Protocol
 
-from ..client import Target, op
-from ..client.clerk import Clerk
-from ..client.errors import ErrorCode, KvorumError, MembershipRejected, Unavailable
-from ..client.regions import RegionInfo
-from ..client.target import operator_target
-from ..config import (
+from ...client import Target, op
+from ...client.clerk import Clerk
+from ...client.errors import ErrorCode, KvorumError, MembershipRejected, Unavailable
+from ...client.regions import RegionInfo
+from ...client.target import operator_target
+from ...config import (
     DAMAGED,
     LAG_MAX,
     PEER_PORT_OFFSET,
@@ -29,15 +29,15 @@ from ..config import (
     parse_node,
     split_endpoint,
 )
-from ..messages.meta import OUTAGE_MS
-from ..net.addresses import is_free, is_local
-from ..platforms import make_directory, sync_directory
+from ...messages.meta import OUTAGE_MS
+from ...net.addresses import is_free, is_local
+from ...platforms import make_directory, sync_directory
+from ..local.data_directory import has_running_node, has_supervisor
+from ..local.handle import ClusterHandle, OperationError
+from ..status.members import GRACE_S, CatchUpProgress, MembersPoller, MembersSnapshot
+from ..status.regions import RegionMap, RegionProgress, RegionReader, poll_regions, wait_for_regions
 from . import safety
-from .data_directory import has_running_node, has_supervisor
-from .handle import ClusterHandle, OperationError
-from .members import GRACE_S, CatchUpProgress, MembersPoller, MembersSnapshot
 from .operations import apply_action
-from .regions import RegionMap, RegionProgress, RegionReader, poll_regions, wait_for_regions
 
 TRANSFER_TIMEOUT_S = 5.0
 REMOVAL_TIMEOUT_S = 60.0

@@ -16,8 +16,8 @@ from typing import Protocol
 
 import yaml
 
-from ..client.auth import new_secret
-from ..config import (
+from ...client.auth import new_secret
+from ...config import (
     BASE_PORT,
     PEER_PORT_OFFSET,
     Config,
@@ -30,19 +30,19 @@ from ..config import (
     normalize_host,
     parse_node,
 )
-from ..kv.state.initial import INITIAL_ADMIN
-from ..messages.access import digest_of
-from ..messages.codec import MEMBERS_MAX
-from ..net.keys import FILE as KEY_FILE
-from ..net.keys import (
+from ...kv.state.initial import INITIAL_ADMIN
+from ...messages.access import digest_of
+from ...messages.codec import MEMBERS_MAX
+from ...net.keys import FILE as KEY_FILE
+from ...net.keys import (
     client_port_keys,
     format_public_keys,
     make_key,
     read_key,
 )
-from ..platforms import make_directory, sync, sync_directory
+from ...platforms import make_directory, sync, sync_directory
 
-TEMPLATES = Path(__file__).parents[1] / "deploy"
+TEMPLATES = Path(__file__).parents[2] / "deploy"
 
 PROGRAM = "/opt/kvorum/bin/kvorum"
 """The path of the `kvorum` command in the templates."""

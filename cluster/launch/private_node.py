@@ -11,18 +11,24 @@ from typing import NamedTuple
 
 import yaml
 
-from ..client.status import StatusPoller
-from ..config import CONFIG_FILE, PREFIX, Config, ConfigError, load
-from ..host.first_start import is_first_start
-from ..net.curve import configured_encryption
-from ..net.keys import FILE as KEY_FILE
-from ..platforms import child_options, make_directory
-from ..storage.identity import has_joined
+from ...client.status import StatusPoller
+from ...config import CONFIG_FILE, PREFIX, Config, ConfigError, load
+from ...host.first_start import is_first_start
+from ...net.curve import configured_encryption
+from ...net.keys import FILE as KEY_FILE
+from ...platforms import child_options, make_directory
+from ...storage.identity import has_joined
+from ..local.data_directory import (
+    GITIGNORE,
+    GITIGNORE_TEXT,
+    LOCK,
+    acquire_supervisor_lock,
+    read_record,
+)
+from ..local.handle import ClusterHandle, OperationError, Selector
+from ..testing import EXIT_TIMEOUT_S
 from .bootstrap import bootstrap_new_nodes
-from .data_directory import GITIGNORE, GITIGNORE_TEXT, LOCK, acquire_supervisor_lock, read_record
 from .detach import LAUNCHER
-from .handle import ClusterHandle, OperationError, Selector
-from .testing import EXIT_TIMEOUT_S
 
 SUBDIRECTORY = "kvorum"
 POLL_INTERVAL_S = 0.05

@@ -6,23 +6,23 @@ from contextlib import ExitStack, closing
 from pathlib import Path
 from typing import NamedTuple
 
-from ..client.revisions import fresh_revision
-from ..config import EMBEDDED_CONFIG, ConfigError
-from ..host.audit import audit_files
-from ..host.members_file import KnownMembers, read_members_file, write_members_file
-from ..kv.clerk.op import set_member
-from ..kv.commands import encode
-from ..kv.commands.audit import RecordRecovery
-from ..kv.commands.backups import ReissueLeases, SkipIds
-from ..kv.commands.compact import RaiseRevision
-from ..kv.commands.regions import RecoverRegion
-from ..kv.region.replica import load_machine
-from ..kv.state.machine import INITIAL_FEATURE_LEVEL, StateMachine
-from ..messages.access import OPERATOR
-from ..messages.codec import INTEGER_MAX, encode_membership
-from ..messages.hello import MemberStage, node_of, server_of
-from ..messages.history import CorruptRecord
-from ..messages.payload import (
+from ...client.revisions import fresh_revision
+from ...config import EMBEDDED_CONFIG, ConfigError
+from ...host.audit import audit_files
+from ...host.members_file import KnownMembers, read_members_file, write_members_file
+from ...kv.clerk.op import set_member
+from ...kv.commands import encode
+from ...kv.commands.audit import RecordRecovery
+from ...kv.commands.backups import ReissueLeases, SkipIds
+from ...kv.commands.compact import RaiseRevision
+from ...kv.commands.regions import RecoverRegion
+from ...kv.region.replica import load_machine
+from ...kv.state.machine import INITIAL_FEATURE_LEVEL, StateMachine
+from ...messages.access import OPERATOR
+from ...messages.codec import INTEGER_MAX, encode_membership
+from ...messages.hello import MemberStage, node_of, server_of
+from ...messages.history import CorruptRecord
+from ...messages.payload import (
     AuditedWrite,
     Payload,
     SessionOpen,
@@ -30,20 +30,20 @@ from ..messages.payload import (
     UnsupportedFeatureLevel,
     encode_payload,
 )
-from ..messages.peer import COMMAND, MEMBERSHIP, SYSTEM_REGION, Entry, Membership
-from ..net.keys import make_key, read_key, write_private_file
-from ..net.member_key import create_member_key
-from ..platforms import sync
-from ..raft.membership import memberships_in
-from ..storage.boot import RecoveredState, load_region
-from ..storage.directory import NodeDirectory, copy_node, lock_node, open_environments
-from ..storage.errors import REBUILD_HINT, STATE, Damaged, DiskFailed, OutOfSpace, StorageUnusable
-from ..storage.identity import Identity
-from ..storage.lmdb_env import ReadFailed
-from ..storage.log import LogStore
-from ..storage.peers import check_state
-from ..storage.state import StateStore
-from .data_directory import recovery_target
+from ...messages.peer import COMMAND, MEMBERSHIP, SYSTEM_REGION, Entry, Membership
+from ...net.keys import make_key, read_key, write_private_file
+from ...net.member_key import create_member_key
+from ...platforms import sync
+from ...raft.membership import memberships_in
+from ...storage.boot import RecoveredState, load_region
+from ...storage.directory import NodeDirectory, copy_node, lock_node, open_environments
+from ...storage.errors import REBUILD_HINT, STATE, Damaged, DiskFailed, OutOfSpace, StorageUnusable
+from ...storage.identity import Identity
+from ...storage.lmdb_env import ReadFailed
+from ...storage.log import LogStore
+from ...storage.peers import check_state
+from ...storage.state import StateStore
+from ..local.data_directory import recovery_target
 from .salvage import RegionPlan, copy_peers, intact_peers, plan_regions
 
 RECOVERY_HINT = "recover from another node, or restore a backup"

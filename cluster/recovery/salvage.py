@@ -9,21 +9,21 @@ from contextlib import closing, suppress
 from pathlib import Path
 from typing import NamedTuple
 
-from ..kv.commands.command import Command, Rejected
-from ..kv.commands.regions import AdvanceRegion, DropPeer, RecoverRegion
-from ..kv.region.replica import load_machine
-from ..kv.state.machine import StateMachine
-from ..kv.state.regions import CatalogEditor
-from ..messages.hello import NODE_IDS
-from ..messages.history import CorruptRecord
-from ..messages.peer import Membership
-from ..messages.regions import RegionCatalog, RegionRecord, RegionState, peer_id
-from ..storage.boot import load_region
-from ..storage.directory import NodeDirectory, copy_peer
-from ..storage.errors import Damaged
-from ..storage.identity import Identity
-from ..storage.log import LogStore
-from ..storage.peers import PeerDirectory, check_state
+from ...kv.commands.command import Command, Rejected
+from ...kv.commands.regions import AdvanceRegion, DropPeer, RecoverRegion
+from ...kv.region.replica import load_machine
+from ...kv.state.machine import StateMachine
+from ...kv.state.regions import CatalogEditor
+from ...messages.hello import NODE_IDS
+from ...messages.history import CorruptRecord
+from ...messages.peer import Membership
+from ...messages.regions import RegionCatalog, RegionRecord, RegionState, peer_id
+from ...storage.boot import load_region
+from ...storage.directory import NodeDirectory, copy_peer
+from ...storage.errors import Damaged
+from ...storage.identity import Identity
+from ...storage.log import LogStore
+from ...storage.peers import PeerDirectory, check_state
 
 
 class RegionPlan(NamedTuple):

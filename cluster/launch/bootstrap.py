@@ -9,16 +9,16 @@ import time
 from collections.abc import Callable, Mapping
 from contextlib import closing
 
-from ..actors.bootstrap import AWAITING_BOOTSTRAP, CLUSTER_EXISTS, NOT_A_MEMBER, join_names
-from ..client.status import StatusPoller, is_from, leadership
-from ..config import Config, ConfigError
-from ..messages.client import Status
-from ..messages.hello import MemberStage
-from ..net.curve import configured_encryption
-from ..net.keys import FILE as KEY_FILE
-from ..net.keys import KeySource, client_port_keys, read_key
-from ..storage.identity import has_joined
-from .handle import OperationError
+from ...actors.bootstrap import AWAITING_BOOTSTRAP, CLUSTER_EXISTS, NOT_A_MEMBER, join_names
+from ...client.status import StatusPoller, is_from, leadership
+from ...config import Config, ConfigError
+from ...messages.client import Status
+from ...messages.hello import MemberStage
+from ...net.curve import configured_encryption
+from ...net.keys import FILE as KEY_FILE
+from ...net.keys import KeySource, client_port_keys, read_key
+from ...storage.identity import has_joined
+from ..local.handle import OperationError
 
 POLL_INTERVAL_S = 0.1
 

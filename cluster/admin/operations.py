@@ -7,21 +7,22 @@ from contextlib import nullcontext, suppress
 from functools import partial
 from pathlib import Path
 
-from ..client.regions import RegionInfo
-from ..client.target import operator_target
-from ..config import ConfigError
-from ..messages.client import Status
-from ..net.curve import NoPublicKey
-from ..net.keys import read_cluster_id
-from ..platforms import command_line
-from . import data_directory, safety
-from .child import ChildState
-from .control import Report
-from .embedded import startup
-from .handle import ClusterHandle, OperationError
-from .members import CatchUpProgress, MembersPoller, MembersSnapshot
-from .regions import RegionMap, RegionProgress, RegionReader, poll_regions, wait_for_regions
-from .view import STATUS_TIMEOUT_S, query_nodes, query_running_nodes
+from ...client.regions import RegionInfo
+from ...client.target import operator_target
+from ...config import ConfigError
+from ...messages.client import Status
+from ...net.curve import NoPublicKey
+from ...net.keys import read_cluster_id
+from ...platforms import command_line
+from ..embedded import startup
+from ..local import data_directory
+from ..local.child import ChildState
+from ..local.control import Report
+from ..local.handle import ClusterHandle, OperationError
+from ..status.members import CatchUpProgress, MembersPoller, MembersSnapshot
+from ..status.regions import RegionMap, RegionProgress, RegionReader, poll_regions, wait_for_regions
+from ..status.view import STATUS_TIMEOUT_S, query_nodes, query_running_nodes
+from . import safety
 
 ACTION_TIMEOUT_S = 30.0
 POLL_INTERVAL_S = 0.05

@@ -1,0 +1,1 @@
+"""Starts nodes, keeps them running, and creates a cluster from them."""

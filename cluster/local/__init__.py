@@ -1,0 +1,1 @@
+"""A cluster's files and processes on this machine, and the socket of their supervisor."""

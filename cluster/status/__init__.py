@@ -1,0 +1,1 @@
+"""Reads the status of a running cluster: its members, its regions and its health."""
