@@ -160,9 +160,8 @@ class AsyncQueue(AttributeHints, Generic[V]):
                     return job
                 if claimer.may_sleep:
                     await claimer.sleep(deadline)
-            if not (claimer.look.next and (job := await self._claim(claimer, is_waiting=False))):
-                await claimer.survey()
-                job = await self._claim(claimer, is_waiting=False) if claimer.look.next else None
+            await claimer.survey()
+            job = await self._claim(claimer, is_waiting=False) if claimer.look.next else None
             if job is None:
                 raise TimeoutError(
                     f"could not claim a job from {self._name!r} within {timeout:g} s"

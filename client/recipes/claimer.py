@@ -269,25 +269,28 @@ class Claimer:
     def survey(self) -> None:
         """Look at the queue, and repair what dead workers and a wrong clock have left."""
         tickets = self.tickets
+        reads = [
+            op.sort(tickets.taken, keys_only=True),
+            op.sort(tickets.workers, keys_only=True),
+            op.sort(tickets.starts, limit=1, reverse=True),
+            *self._look_at(self._idle_key or tickets.idle),
+        ]
         while True:
-            with suppress(Compacted):  # a slow read has outlasted the history
-                revision, (taken, workers, latest, *look) = read_together(
-                    self.clerk,
-                    op.sort(tickets.taken, keys_only=True),
-                    op.sort(tickets.workers, keys_only=True),
-                    op.sort(tickets.starts, limit=1, reverse=True),
-                    *self._look_at(self._idle_key or tickets.idle),
-                )
-                self._on_look(revision, look)
-                future = tickets.future_starts(self.look.wall_ms)
-                if orphans := tickets.orphans(taken, workers):
-                    for keys in orphans:
-                        self._recover(keys)
-                elif latest and latest[0].key >= future[0]:
-                    self._restart_delays(*future)
-                else:
-                    self.look = self.look._replace(surveyed_at=self.look.seen_at)
-                    return
+            try:
+                revision, results = read_together(self.clerk, *reads)
+            except Compacted:  # writes can overtake a long read, but not a log entry
+                revision, (_, results) = self.clerk.call(op.with_revision(op.txn(then=reads)))
+            taken, workers, latest, *look = results
+            self._on_look(revision, look)
+            future = tickets.future_starts(self.look.wall_ms)
+            if orphans := tickets.orphans(taken, workers):
+                for keys in orphans:
+                    self._recover(keys)
+            elif latest and latest[0].key >= future[0]:
+                self._restart_delays(*future)
+            else:
+                self.look = self.look._replace(surveyed_at=self.look.seen_at)
+                return
 
     def apply(self, steps: Sequence[Step], *others: Request[Any]) -> list[bool]:
         """Take steps with any jobs, in one write. Return whether each job was still there."""

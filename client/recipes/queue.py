@@ -161,9 +161,8 @@ class Queue(AttributeHints, Generic[V]):
                     return job
                 if claimer.may_sleep:
                     claimer.sleep(deadline)
-            if not (claimer.look.next and (job := self._claim(claimer, is_waiting=False))):
-                claimer.survey()
-                job = self._claim(claimer, is_waiting=False) if claimer.look.next else None
+            claimer.survey()
+            job = self._claim(claimer, is_waiting=False) if claimer.look.next else None
             if job is None:
                 raise TimeoutError(
                     f"could not claim a job from {self._name!r} within {timeout:g} s"

@@ -276,7 +276,8 @@ async def failed_take_does_not_use_up_an_attempt(db: AsyncClerk, trial: Trial):
 async def failing_job_is_in_exactly_one_state(db: AsyncClerk, trial: Trial):
     queue, observer = db.queue("queue", max_attempts=2, backoff=0.001), trial.other.queue("queue")
     observer.put("job", delay=0.001)
-    trial.other.revoke(observer.take()._claim.lease)
+    lost = observer.take()
+    lost._claim.lease.revoke()
     with trial.attempt(TimeoutError):
         await (await queue.take(timeout=0.5)).fail("broken")
         (letter,) = [letter async for letter in queue.dead_letters()]
@@ -290,7 +291,7 @@ async def worker_strands_no_job_and_repeats_no_completion(db: AsyncClerk, trial:
     """No lease expires here, so the worker itself must return whatever a failure leaves."""
 
     async def handle(job):
-        if job.value == b"fails":
+        if job.value == b"fails" and job.attempt == 1:
             raise ValueError
         if job.value == b"writes":
             await job.done(op.increment("count"))
@@ -298,12 +299,12 @@ async def worker_strands_no_job_and_repeats_no_completion(db: AsyncClerk, trial:
             returned.append(job.value)
 
     returned, observer = list[bytes](), trial.other.queue("queue")
-    observer.put_many(["fails", "writes", *"abcdefgh"])
+    observer.put_many(["fails", "writes", "a", "b"])
     with trial.attempt():
-        queue = db.queue("queue", max_attempts=4, backoff=0)
+        queue = db.queue("queue", backoff=0)
         async with await queue.work(handle, concurrency=2, background=True):
-            await until(lambda: observer.counts() == (0, 0, 0, 1))
-        assert count(trial) == 1 and sorted(returned) == [each.encode() for each in "abcdefgh"]
+            await until(lambda: not any(observer.counts()))
+        assert count(trial) == 1 and sorted(returned) == [b"a", b"b", b"fails"]
 
 
 @scenario

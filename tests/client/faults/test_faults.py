@@ -24,8 +24,6 @@ def _short_pauses(monkeypatch):
         monkeypatch.setattr(f"kvorum.client.recipes.{prefix}job_runner.RETRY_S", 0)
         monkeypatch.setattr(f"kvorum.client.recipes.{prefix}worker.RETRY_S", 0)
         monkeypatch.setattr(f"kvorum.client.recipes.{prefix}worker.BATCH_S", 0.005)
-        # Scenarios revoke leases, and expect the next call to notice.
-        monkeypatch.setattr(f"kvorum.client.recipes.{prefix}claimer.SURVEY_S", 0)
 
 
 def run_blocking(cluster: Cluster, name: str, trial: Trial) -> None:
