@@ -15,8 +15,8 @@ from ..messages.hello import MemberStage, MemberState, parse_initial_members
 from ..platforms import sync
 from .errors import REBUILD_HINT, Damaged, StorageUnusable
 
-FORMAT = 9
-"""The version of the on-disk format. A node refuses to open any other version."""
+FORMAT = 10
+"""The version of the on-disk format. It is frozen: see "Changing a format" in CONTRIBUTING.md."""
 
 MEMBER_FILE = "member"
 

@@ -149,6 +149,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     group = parser.getgroup("kvorum")
     group.addoption("--slow", action="store_true", help="also run the slow suites and the mutants")
     group.addoption("--seeds", type=int, default=300, help="number of simulation seeds to run")
+    group.addoption("--upgrade-from", metavar="COMMIT", help="the old version in the upgrade test")
     group.addoption("--rewrite", action="store_true", help="update the scenarios' expected output")
 
 

@@ -5,7 +5,7 @@ from kvorum.cluster.recovery.rebuild import SESSION, recover_cluster
 from kvorum.host.audit import AuditReader
 from kvorum.kv.commands.ttl import Ttl
 from kvorum.net.keys import read_key
-from tests.storage.formats.contents import opened_node
+from tests.formats.contents import opened_node
 
 
 def test_recovery_ends_sessions_but_does_not_expire_keys_early(tmp_path):

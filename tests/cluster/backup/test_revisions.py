@@ -7,7 +7,7 @@ from kvorum.cluster.recovery.rebuild import recover_cluster
 from kvorum.net.keys import read_key
 from tests.cluster.backup.test_backup import run
 from tests.cluster.harness.cluster import DEADLINE_S, until
-from tests.storage.formats.contents import opened_node
+from tests.formats.contents import opened_node
 
 
 def test_revisions_of_all_earlier_clusters_are_compacted(make_cluster, tmp_path):

@@ -1,61 +1,47 @@
 """Rolling upgrades, and downgrades onto data written by a newer version."""
 
-from functools import partial
+import json
+import subprocess
+import sys
+from pathlib import Path
 
 import pytest
 
-from kvorum import Clerk, OutcomeUnknown, WrongVersion, op
-from tests.cluster.harness.clients import (
-    ACKNOWLEDGED,
-    Workload,
-    append_to_own_key,
-    assert_nothing_lost,
-    get,
-    put,
-)
-from tests.cluster.harness.cluster import ONE_NODE, Cluster, until
-from tests.cluster.harness.newer_node import NEWER
+from kvorum.torture.history import read_history
+from tests import ROOT
+from tests.cluster.harness.clients import ACKNOWLEDGED, get, put
+from tests.cluster.harness.cluster import ONE_NODE
+from tests.cluster.upgrades.newer import NEWER
+from tests.torture.command import TIMEOUT_S
 
-NEWER_NODE = "tests.cluster.harness.newer_node"
+NEWER_NODE = "tests.cluster.upgrades.newer_node"
 REFUSED_CODE = 2
 
 
-def test_new_commands_work_only_after_all_nodes_are_upgraded(make_cluster):
-    cluster = make_cluster(3)
-    workload = Workload(cluster.endpoints(), 2, append_to_own_key)
-    workload.wait_for(20)
-    cluster.module = NEWER_NODE
-    last, upgraded = cluster.leader(), cluster.followers()
-    for node_id in upgraded:
-        cluster.stop(node_id)
-        cluster.start(node_id)
-        until(partial(follows, cluster, node_id), what=f"node{node_id} follows the leader")
-        workload.wait_for(20)
-    with Clerk(cluster.endpoints(), timeout=30) as clerk:
-        clerk.call(op.transfer_leadership(upgraded[0]))
-        until(lambda: cluster.leader() == upgraded[0], what="an upgraded node is the leader")
-        assert not can_increment(clerk)
-
-        cluster.stop(last)
-        cluster.start(last)
-        until(lambda: can_increment(clerk), what="the new operation works")
-    workload.wait_for(20)
-    workload.stop()
-    assert_nothing_lost(cluster, workload)
+@pytest.fixture
+def old_tree(request, tmp_path):
+    """The source of the commit that `--upgrade-from` names, or else this checkout."""
+    if not (commit := request.config.getoption("--upgrade-from")):
+        return ROOT
+    (tree := tmp_path / "old" / "kvorum").mkdir(parents=True)
+    archive = subprocess.check_output(["git", "archive", commit], cwd=ROOT)
+    subprocess.run(["tar", "-x"], input=archive, cwd=tree, check=True)
+    return tree
 
 
-def follows(cluster: Cluster, node_id: int) -> bool:
-    """Return whether the node responds and knows the leader."""
-    status = cluster.statuses([node_id]).get(node_id)
-    return status is not None and status.leader > 0
+def test_every_guarantee_holds_during_an_upgrade_and_a_rollback(old_tree, tmp_path):
+    """rolling.py has the steps, which also check when the new command becomes available."""
+    command = [sys.executable, "-m", "tests.cluster.upgrades.rolling", str(old_tree), "--json"]
+    command += ["--sharded", "--auth", "--faults=upgrade", "--rounds=1"]
+    command += [f"--report={tmp_path / 'report.html'}"]
+    process = subprocess.run(
+        command, cwd=ROOT, stdout=subprocess.PIPE, timeout=TIMEOUT_S, check=False
+    )
 
-
-def can_increment(clerk: Clerk) -> bool:
-    """Return whether the cluster accepts `increment`, which only the newer version supports."""
-    try:
-        return clerk.increment("number") > 0
-    except (WrongVersion, OutcomeUnknown):  # the outcome is unknown if only a retry was refused
-        return False
+    result = json.loads(process.stdout)
+    assert process.returncode == 0, result
+    (fault,) = read_history(Path(result["history"])).faults
+    assert fault.detail == f"all nodes are at feature level {NEWER}"
 
 
 @pytest.mark.nodes_may_fail

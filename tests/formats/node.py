@@ -1,25 +1,28 @@
-"""Generates the fixture of the current storage format.
+"""Makes the sample of one node's storage.
 
-    python -m tests.storage.formats.make
-
-Never regenerate the fixture of a released format. The node is killed at the end, so the directory
-has both a flushed state and log entries after it.
+The node is killed at the end, so the directory has both a flushed state and log entries after it.
 """
 
 import json
 import tarfile
 from pathlib import Path
 from tempfile import TemporaryDirectory
+from typing import Any
 
 from kvorum import Clerk, op
 from kvorum.messages.meta import CORRUPT
 from kvorum.net.keys import read_key
-from kvorum.storage.identity import FORMAT
+from kvorum.storage.directory import open_node
+from kvorum.storage.identity import Identity
 from kvorum.storage.lmdb_env import RESERVE
+from kvorum.storage.snapshot import SnapshotReader
+from kvorum.storage.state import StateStore
 from tests.cluster.harness.cluster import Cluster
-from tests.storage.formats.contents import contents_of, opened_node
+from tests.formats.contents import contents_of, opened_node
+from tests.formats.records import describe
+from tests.storage.fakes import pairs
+from tests.storage.test_snapshot import read
 
-HERE = Path(__file__).parent
 NEVER_MS = 3_600_000
 
 
@@ -41,11 +44,25 @@ def make(archive: Path) -> None:
         (data / "log" / RESERVE).unlink(missing_ok=True)
         key = read_key(data.parent).cluster
         with opened_node(data, key) as machine:
-            expected = json.dumps({"cluster": key, "contents": contents_of(machine)}, indent=1)
-        (data / "expected.json").write_text(expected)
+            expected = {"cluster": key, "contents": contents_of(machine)}
+        (data / "expected.json").write_text(
+            json.dumps(expected | {"snapshot": snapshot(data, key)})
+        )
         with tarfile.open(archive, "w:xz") as tar:
             for file in ("member", "log/data.mdb", "state/data.mdb", "expected.json"):
                 tar.add(data / file, file)
+
+
+def snapshot(data: Path, cluster: str) -> dict[str, Any]:
+    """Return the chunks that the node would send to a follower, and the keys in them."""
+    opened = open_node(data, Identity(cluster, 1))
+    state = StateStore(opened.state)
+    reader = SnapshotReader(state)
+    reader.close()
+    chunks, keys = [chunk.hex() for _, chunk, _ in read(state)], describe(pairs(state))
+    state.close()
+    opened.close()
+    return {"position": reader.snapshot, "chunks": chunks, "keys": keys}
 
 
 def write_flushed_data(clerk: Clerk) -> None:
@@ -86,7 +103,3 @@ def write_unflushed_data(clerk: Clerk) -> None:
     clerk.admin.set_member(7, "node7", "host7:1", "host7:2")
     clerk.admin.remove_member(9)
     clerk.call(op.record_backup(1_000))
-
-
-if __name__ == "__main__":
-    make(HERE / f"format{FORMAT}.tar.xz")

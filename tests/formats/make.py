@@ -1,0 +1,128 @@
+"""Makes the samples of the current feature level: `python -m tests.formats.make`.
+
+It refuses to replace existing ones. "Changing a format" in CONTRIBUTING.md explains why.
+"""
+
+import json
+import os
+from collections.abc import Iterator
+from datetime import UTC, datetime
+from pathlib import Path
+from typing import Any
+from unittest.mock import patch
+
+import msgpack
+
+from kvorum.client.recipes.firings import Attempt, Claim, Firing, JobState
+from kvorum.client.recipes.tickets import Ticket
+from kvorum.config import TESTING
+from kvorum.contrib.apscheduler.record import Record
+from kvorum.contrib.celery import _EntryState
+from kvorum.kv.commands import FEATURE_LEVEL
+from kvorum.kv.state.headroom import Loan
+from kvorum.kv.state.leases import Lease
+from kvorum.kv.state.machine import StateMachine
+from kvorum.messages import envelope
+from kvorum.messages.access import READ, WRITE, Permission, User
+from kvorum.messages.errors import ErrorCode
+from kvorum.messages.meta import QUOTA_ALARM, decode_meta, encode_meta
+from kvorum.messages.notices import Notice, NoticeKind
+from kvorum.messages.payload import AuditedWrite, Payload
+from kvorum.messages.regions import PeerReport, StoreStatus
+from kvorum.sim.regions.simulation import RegionSimulation
+from kvorum.sim.transcript import Transcript
+from tests.formats import application, node
+from tests.formats.records import CODECS, describe
+from tests.kv.commands import test_command
+from tests.messages import test_client_codec, test_codec, test_hello, test_payload
+
+SEEDS = range(30)
+TIME = datetime(2027, 1, 2, 3, 4, 5, tzinfo=UTC)
+
+
+def examples() -> dict[str, list[Any]]:
+    """Return records of each kind. Neighbouring fields differ, so that a swap is noticed."""
+    audited = AuditedWrite(7, 2, 1, ((3, b"k", None),), b"ann", 5, "10.0.0.1")
+    frame, *_ = envelope.pack_messages("cluster", 1, 2, (3, 4), test_codec.MESSAGES[:1])
+    attempt = Attempt(1, TIME, 2, 3, is_manual=True, holder="host:4", started_at=TIME, error="no")
+    claims, retries = {"claim": Claim(attempt, may_retry=True)}, [Firing(TIME, 2, 3)]
+    return {
+        "peer message": test_codec.MESSAGES,
+        "hello": [test_hello.REQUEST, test_hello.RESPONSE],
+        "envelope": [envelope.unpack_envelope(frame)],
+        "notices": [[(5, Notice(kind, 6, 7, 8)) for kind in NoticeKind]],
+        "store status": [StoreStatus(9, (PeerReport(*range(1, 11), (11,), b"k", 12, 13),))],
+        "request": test_client_codec.REQUESTS,
+        "reply": test_client_codec.REPLIES,
+        "error code": list(ErrorCode),
+        "command": [request.command for request, _ in test_command.GOLDEN],
+        "log payload": [*(each for each, _ in test_payload.GOLDEN), Payload(1, 2, 3, (audited,))],
+        "state": list(simulated_states()),
+        "lease": [Lease(1, 2, None), Lease(1, 2, b"ann", 3, ((b"s", b"a", b"z"),), ((4, 5),))],
+        "user": [User("ab" * 16, (bytes(32),), (b"reader",), b"hash")],
+        "role": [(Permission(READ, b"s", b"a", b"z"), Permission(WRITE, None))],
+        "queued job": [Ticket(1, 2, 3, 4, 5, is_solo=True, asked_ms=6, id=b"own")],
+        "scheduled job": [JobState("@daily", 1, 2, 3, 4, 5, claims, retries, attempt)],
+        "scheduled attempt": [attempt],
+        "celery entry": [_EntryState(TIME, 3)],
+        "apscheduler job": [Record(b"job", "digest", TIME, None, 60, b"claim", TIME)],
+    }
+
+
+def simulated_states() -> Iterator[Any]:
+    """Yield the metadata of simulated regions, whenever it is the first to fill some table."""
+    seen, found, apply = set[Any](), list[Any](), StateMachine.apply_in_slices
+
+    def apply_and_look(machine: StateMachine, *arguments: Any) -> Any:  # noqa: ANN401
+        responses = yield from apply(machine, *arguments)
+        data = machine.meta()
+        filled = set(_filled(msgpack.unpackb(data, use_list=False, strict_map_key=False)))
+        if len(data) < 2_000 and not filled <= seen:
+            seen.update(filled)
+            found.append(data)
+        return responses
+
+    with patch.object(StateMachine, "apply_in_slices", apply_and_look):
+        for seed in SEEDS:
+            RegionSimulation(seed, Transcript()).run()
+    yield from map(CODECS["state"].decode, found)
+    meta = next(each for each in map(decode_meta, found) if each.transactions)
+    bans = ((b"ann", ((((b"a", b"b"),), (), False), 5)),)  # the simulation has none of these
+    meta = meta._replace(
+        alarms=(QUOTA_ALARM,),
+        transactions=(*meta.transactions[:-1], bans),
+        headroom=(True, ((b"row", Loan(1, 2, 3, b"ann")),)),
+    )
+    yield CODECS["state"].decode(encode_meta(meta))
+
+
+def _filled(fields: tuple[Any, ...]) -> Iterator[tuple[int, ...]]:
+    for index, field in enumerate(fields):
+        if field:
+            yield (index,)
+        if isinstance(field, tuple):
+            yield from (
+                (index, at) for at, part in enumerate(field[:9]) if part and _is_table(part)
+            )
+
+
+def _is_table(value: object) -> bool:
+    return isinstance(value, tuple | dict)
+
+
+def main() -> None:
+    directory = Path(__file__).with_name(f"level{FEATURE_LEVEL}")
+    directory.mkdir()
+    lines = [
+        json.dumps([kind, data.hex(), describe(CODECS[kind].decode(data))])
+        for kind, records in examples().items()
+        for data in map(CODECS[kind].encode, records)
+    ]
+    (directory / "records.json").write_text("[\n" + ",\n".join(lines) + "\n]\n")
+    os.environ[TESTING] = "1"
+    node.make(directory / "node.tar.xz")
+    application.make(directory / "application.tar.xz", directory / "application.backup")
+
+
+if __name__ == "__main__":
+    main()

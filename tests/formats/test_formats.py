@@ -1,0 +1,112 @@
+"""This version reads the samples of every feature level, and writes records as they were."""
+
+import json
+import tarfile
+from pathlib import Path
+from typing import Any, get_args
+
+import pytest
+
+import kvorum
+from kvorum.backup.file import BackupReader
+from kvorum.backup.restore import Restore
+from kvorum.cluster.local.data_directory import has_supervisor
+from kvorum.host.members_file import read_members_file
+from kvorum.kv.commands import COMMANDS, FEATURE_LEVEL
+from kvorum.messages import client_codec, codec
+from kvorum.messages.errors import ErrorCode
+from kvorum.messages.payload import LogRequest
+from kvorum.messages.peer import Membership, Snapshot
+from kvorum.storage.lmdb_env import open_environment
+from kvorum.storage.snapshot import SnapshotWriter
+from kvorum.storage.state import StateStore
+from tests.cluster.harness.cluster import until
+from tests.formats import application
+from tests.formats.contents import contents_of, opened_node
+from tests.formats.records import CODECS, describe, restricted
+from tests.storage.fakes import IDENTITY, pairs
+
+LEVELS = [Path(__file__).with_name(f"level{level}") for level in range(1, FEATURE_LEVEL + 1)]
+
+each_level = pytest.mark.parametrize("level", LEVELS, ids=lambda level: level.name)
+
+
+def records_of(level: Path) -> list[Any]:
+    return list(json.loads((level / "records.json").read_text()))
+
+
+@each_level
+@pytest.mark.parametrize("kind", CODECS)
+def test_records_keep_their_meaning_and_their_bytes(level, kind):
+    """An older node must be able to read what this one writes, after a rollback or as its peer."""
+    samples = [sample for each, *sample in records_of(level) if each == kind]
+    assert samples
+    for data, meaning in samples:
+        record = CODECS[kind].decode(bytes.fromhex(data))
+        assert restricted(describe(record), meaning) == meaning
+        assert CODECS[kind].encode(record).hex() == data
+
+
+def test_every_message_command_and_error_code_has_a_sample():
+    types = *codec.TAGS, *client_codec.TAGS, *get_args(LogRequest)
+    names = [each.__name__ for each in (*types, *(spec.command for spec in COMMANDS.values()))]
+    text = json.dumps([records_of(level) for level in LEVELS])
+
+    assert [name for name in names if f'"": "{name}"' not in text] == []
+    assert [code for code in ErrorCode if f'"{code.name}"' not in text] == []
+
+
+@each_level
+def test_a_node_opens_with_its_state_and_replays_its_log(level, tmp_path):
+    expected = json.loads(unpack(level / "node.tar.xz", tmp_path)["expected.json"])
+
+    for _ in "as it was stored", "after it has been opened once":
+        with opened_node(tmp_path, expected["cluster"]) as machine:
+            assert contents_of(machine) == expected["contents"]
+
+
+@each_level
+def test_a_snapshot_from_an_older_leader_is_installed(level, tmp_path):
+    sample = json.loads(unpack(level / "node.tar.xz", tmp_path / "unused")["expected.json"])
+    index, term, membership = sample["snapshot"]["position"]
+    environment = open_environment(tmp_path / "state", IDENTITY)
+    state, offset, chunks = StateStore(environment), 0, sample["snapshot"]["chunks"]
+    writer = SnapshotWriter(state, Snapshot(index, term, Membership(*map(tuple, membership))))
+    for chunk in chunks:
+        writer.stage(offset, bytes.fromhex(chunk), chunk is chunks[-1])
+        offset += len(chunk) // 2
+    writer.install()
+    environment.close()
+
+    environment = open_environment(tmp_path / "state", IDENTITY)
+    assert describe(pairs(StateStore(environment))) == sample["snapshot"]["keys"]
+    environment.close()
+
+
+@pytest.mark.slow
+@each_level
+@pytest.mark.parametrize("source", ["directory", "backup"])
+def test_an_application_continues_with_its_data(level, source, tmp_path):
+    if source == "directory":
+        unpack(level / "application.tar.xz", tmp_path)
+        assert read_members_file(tmp_path).removed == (application.REMOVED,)
+    with kvorum.open(tmp_path, timeout=30) as db:
+        if source == "backup":
+            with (level / "application.backup").open("rb") as file:
+                Restore(db, BackupReader(file), force=True).run(lambda _: None)
+        application.check(db)
+    until(lambda: not has_supervisor(tmp_path))
+
+
+def unpack(archive: Path, directory: Path) -> dict[str, bytes]:
+    """Extract an archive into `directory`, and return its files."""
+    files = {}
+    with tarfile.open(archive) as tar:
+        for member in tar:
+            file = tar.extractfile(member)
+            assert file is not None, f"{member.name} is not a file"
+            files[member.name] = file.read()
+            (path := directory / member.name).parent.mkdir(parents=True, exist_ok=True)
+            path.write_bytes(files[member.name])
+            path.chmod(0o600)
+    return files
