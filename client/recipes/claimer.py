@@ -279,7 +279,7 @@ class Claimer:
             try:
                 revision, results = read_together(self.clerk, *reads)
             except Compacted:  # writes can overtake a long read, but not a log entry
-                revision, (_, results) = self.clerk.call(op.with_revision(op.txn(then=reads)))
+                revision, results = self._write(lambda **_: reads)
             taken, workers, latest, *look = results
             self._on_look(revision, look)
             future = tickets.future_starts(self.look.wall_ms)

@@ -18,7 +18,7 @@ from kvorum.client.recipes.tickets import Ticket
 from kvorum.config import TESTING
 from kvorum.contrib.apscheduler.record import Record
 from kvorum.contrib.celery import _EntryState
-from kvorum.kv.commands import FEATURE_LEVEL
+from kvorum.kv.commands import FEATURE_LEVEL, decode
 from kvorum.kv.state.headroom import Loan
 from kvorum.kv.state.leases import Lease
 from kvorum.kv.state.machine import StateMachine
@@ -51,11 +51,11 @@ def examples() -> dict[str, list[Any]]:
         "hello": [test_hello.REQUEST, test_hello.RESPONSE],
         "envelope": [envelope.unpack_envelope(frame)],
         "notices": [[(5, Notice(kind, 6, 7, 8)) for kind in NoticeKind]],
-        "store status": [StoreStatus(9, (PeerReport(*range(1, 11), (11,), b"k", 12, 13),))],
+        "store status": [StoreStatus(9, (PeerReport._make([*range(1, 11), (11,), b"k", 12, 13]),))],
         "request": test_client_codec.REQUESTS,
         "reply": test_client_codec.REPLIES,
         "error code": list(ErrorCode),
-        "command": [request.command for request, _ in test_command.GOLDEN],
+        "command": [decode(operation) for _, operation in test_command.GOLDEN],
         "log payload": [*(each for each, _ in test_payload.GOLDEN), Payload(1, 2, 3, (audited,))],
         "state": list(simulated_states()),
         "lease": [Lease(1, 2, None), Lease(1, 2, b"ann", 3, ((b"s", b"a", b"z"),), ((4, 5),))],
