@@ -175,6 +175,8 @@ def a_heavy_write(compacted: int, revision: int, depth: int = 2) -> st.SearchStr
 class AgainstModel(RuleBasedStateMachine):
     """One replica stays in memory; the other flushes, crashes and installs snapshots."""
 
+    flushed: object = None
+
     @initialize()
     def start(self) -> None:
         self.patch = pytest.MonkeyPatch()
@@ -284,7 +286,9 @@ class AgainstModel(RuleBasedStateMachine):
 
     @rule()
     def flush(self) -> None:
-        self.state.flush()
+        if self.state._frozen is not self.flushed:  # a node writes each frozen memtable only once
+            self.flushed = self.state._frozen
+            self.state.flush()
 
     @rule()
     def release(self) -> None:
