@@ -242,7 +242,7 @@ class NodeHealing:
         actual = {key: value for key, value in values if value is not None}
         # Compare at the response's revision, because keys may have expired since.
         model = self._workload.calls.model.at(probe.response.revision)
-        expected = {key: record.value for key, record in model.state.items()}
+        expected = {key: model.state[key].value for key in model.state.keys() & self._keys}
         assert actual == expected, f"state: S{number} has lost a write"
 
     def _are_calls_complete(self) -> bool:
