@@ -13,6 +13,9 @@ Results = dict[str, dict[str, list[LoadResult]]]
 Metrics = Mapping[str, float]
 """Maps each metric's name to one system's median value."""
 
+BASELINES = "etcd", "etcd-plain"
+"""etcd with and without peer TLS."""
+
 
 class Headline(NamedTuple):
     """A figure that the summary and the chart compare with etcd's."""
@@ -128,10 +131,13 @@ def measured_headlines(results: Results) -> Iterator[tuple[Headline, float, floa
 
 def summary_table(results: Results) -> str:
     """Format each headline that was measured on both Kvorum and etcd."""
-    rows = [["summary", "kvorum", "etcd", "ratio"]]
+    rows = [["summary", "kvorum", "etcd", "ratio", "etcd-plain", "ratio"]]
     for headline, actual, baseline in measured_headlines(results):
-        cells = [METRICS[headline.metric][1].format(value) for value in (actual, baseline)]
-        rows.append([headline.title, *cells, f"{actual / baseline:.2f} x"])
+        show = METRICS[headline.metric][1].format
+        plain = medians(results[headline.row].get("etcd-plain", [])).get(headline.metric)
+        rows.append([headline.title, show(actual)])
+        for each in baseline, plain:
+            rows[-1] += [show(each), f"{actual / each:.2f} x"] if each else ["", ""]
     return markdown(rows) if len(rows) > 1 else "There is no summary without etcd results."
 
 

@@ -18,9 +18,17 @@ from pathlib import Path
 
 from .machine import describe_machine
 from .measurements import LoadResult
-from .report import HEADLINES, Results, medians, relative_costs, results_table, summary_table
+from .report import (
+    BASELINES,
+    HEADLINES,
+    Results,
+    medians,
+    relative_costs,
+    results_table,
+    summary_table,
+)
 from .systems.base import Load, System, SystemFailed
-from .systems.etcd import Etcd
+from .systems.etcd import Etcd, PlainEtcd
 from .systems.gateway import EtcdGateway
 from .systems.kvorum import CHECKOUT, Kvorum, SecuredKvorum, git_commit
 from .systems.pysync import PySyncObj
@@ -37,9 +45,10 @@ from .workloads import (
     row_load,
 )
 
-OTHER_SYSTEMS = (Etcd, EtcdGateway, Redis, PySyncObj)
+OTHER_SYSTEMS = (Etcd, PlainEtcd, EtcdGateway, Redis, PySyncObj)
 WITHOUT_FRESH_ROWS = (EtcdGateway.name, Redis.name, PySyncObj.name)
 OUTPUT_DIRECTORY = CHECKOUT / "docs/benchmarks"
+CHART = "![Kvorum's speed relative to etcd with peer TLS](versus.svg)"
 ROWS = [*LOADS, *FRESH_ROWS]
 
 Systems = dict[str, Callable[[], System]]
@@ -82,7 +91,9 @@ def main() -> int:
 
 def _save(report: str, notes: list[str], results: Results) -> None:
     OUTPUT_DIRECTORY.mkdir(parents=True, exist_ok=True)
-    (OUTPUT_DIRECTORY / "versus.md").write_text(f"# Kvorum compared with etcd\n\n{report}\n")
+    (OUTPUT_DIRECTORY / "versus.md").write_text(
+        f"# Kvorum compared with etcd\n\n{report}\n\n{CHART}\n"
+    )
     saved = json.dumps({"notes": notes, "rows": results}, indent=1)
     (OUTPUT_DIRECTORY / "versus.json").write_text(f"{saved}\n")
     try:
@@ -157,7 +168,7 @@ def _by_value_size(rows: list[str]) -> list[list[str]]:
 
 def _has_headline(row: str, system: str) -> bool:
     return row in LOADS and any(
-        headline.row == row and system in (headline.system, "etcd") for headline in HEADLINES
+        headline.row == row and system in (headline.system, *BASELINES) for headline in HEADLINES
     )
 
 
@@ -213,7 +224,7 @@ def _notes(size: Size, results: Results) -> list[str]:
     """Return the report's footnotes: command line, workload sizes, machine and versions."""
     command = " ".join(["python -m kvorum.bench.versus", *sys.argv[1:]])
     measured = {name for by_system in results.values() for name in by_system}
-    versions = [system.version() for system in OTHER_SYSTEMS if system.name in measured]
+    versions = sorted({system.version() for system in OTHER_SYSTEMS if system.name in measured})
     sizes = f"{size.keys:,} keys, {size.many_keys:,} in the `keys` row"
     sizes += f"; {size.seconds:g} s per load, and {WRITE_FACTOR * size.seconds:g} s for writes"
     return [

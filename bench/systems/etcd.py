@@ -1,4 +1,4 @@
-"""Runs etcd 3.7 with encrypted peer traffic, like Kvorum's, and a load generator in Go."""
+"""Runs etcd 3.7, with or without encrypted peer traffic, and a load generator in Go."""
 
 import json
 import shutil
@@ -26,6 +26,7 @@ class Etcd(System):
     name = "etcd"
     ops = ALL_OPS
     needs_retries = True
+    peer_scheme = "https"  # because Kvorum always encrypts peer traffic
 
     def __init__(self, count: int = 3) -> None:
         self._server, self._load = build_server(), build_load()
@@ -44,16 +45,16 @@ class Etcd(System):
 
     def command(self, node: NodeAddress) -> Command:
         """Return the command that bootstraps or restarts a member."""
-        members = (f"{each.name}=https://{each.peer}" for each in self.nodes)
+        members = (f"{each.name}={self.peer_scheme}://{each.peer}" for each in self.nodes)
         options = {
             "name": node.name,
             "data-dir": self.data_directory(node),
             "listen-client-urls": f"http://{node.client}",
             "advertise-client-urls": f"http://{node.client}",
-            "listen-peer-urls": f"https://{node.peer}",
-            "initial-advertise-peer-urls": f"https://{node.peer}",
+            "listen-peer-urls": f"{self.peer_scheme}://{node.peer}",
+            "initial-advertise-peer-urls": f"{self.peer_scheme}://{node.peer}",
             "initial-cluster": ",".join(members),
-            "peer-auto-tls": "true",
+            "peer-auto-tls": self.peer_scheme == "https",
             "quota-backend-bytes": QUOTA_BYTES,  # the default of 2 GiB would end a long run
             "log-level": "error",
         }
@@ -78,6 +79,12 @@ class Etcd(System):
             lambda: next((node.name for node in self.nodes if _is_leader(node)), ""),
             "etcd elects a leader",
         )
+
+
+class PlainEtcd(Etcd):
+    """etcd as it runs by default, without TLS between its members."""
+
+    name, peer_scheme = "etcd-plain", "http"
 
 
 def build_server() -> str:

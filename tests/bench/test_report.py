@@ -39,7 +39,7 @@ def test_the_summary_compares_the_metric_of_each_headline():
         "gap": {"kvorum": [{"gap_ms": 390.0}], "etcd": [{"gap_ms": 1300.0}]},
     }
 
-    ratios = {row[0]: row[-1] for row in cells(summary_table(results))[2:]}
+    ratios = {row[0]: row[3] for row in cells(summary_table(results))[2:]}
 
     assert ratios == {
         "puts/s, 1,000 clients": "6.10 x",
