@@ -127,6 +127,7 @@ class Validator:
     def __init__(self, limits: SizeLimits, *, reads: bool = False) -> None:
         self.changes_members = self.is_audited = False
         self._has_unknown_read = False
+        self._stamped_bytes = 0
         self._reads = reads
         self._limits = limits
         self._txn_bytes_max = request_bytes_max(limits.value_bytes_max) - REQUEST_HEADER_BYTES
@@ -149,6 +150,7 @@ class Validator:
         """
         if not depth:
             self.changes_members = self.is_audited = self._has_unknown_read = False
+            self._stamped_bytes = 0
         allowed, is_costly = self._nestable if depth else self._allowed, False
         for index, operation in enumerate(operations):
             opcode = operation[OPCODE]
@@ -189,9 +191,9 @@ class Validator:
         _, prefix, entries, _, _ = operation
         longest = max([len(head) + len(tail) for head, tail, _, _ in entries], default=0)
         # Each key repeats the prefix, so a small request could otherwise write far more.
-        size = approximate_size(entries) + len(entries) * len(prefix)
+        self._stamped_bytes += approximate_size(entries) + len(entries) * len(prefix)
         key_fits = len(prefix) + STAMP_BYTES + longest <= self._limits.key_bytes_max
-        return key_fits and size <= self._txn_bytes_max
+        return key_fits and self._stamped_bytes <= self._txn_bytes_max
 
     def _part_fits(self, part: Operation, index: int) -> bool:
         if type(part[OPCODE]) is not int or part[OPCODE] != TRANSACTION:

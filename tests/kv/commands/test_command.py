@@ -175,6 +175,16 @@ def test_reports_the_first_operation_over_a_size_limit(validator):
     assert validator.first_too_large((fits, fits, (2, b"k", b"vvvvvv", None))) == 2
 
 
+def test_a_transaction_cannot_multiply_its_size_by_repeating_prefixes():
+    put = encode(
+        PutStamped(Key(bytes(10_000)), ((Bound(b""), Bound(b""), Value(b""), 0),) * 150, Bound(b""))
+    )
+    validator = Validator(SizeLimits(value_bytes_max=2**20))
+
+    assert validator.first_too_large(((16, (), (put, put), ()),)) == 0
+    assert validator.first_too_large(((16, (), (put,), ()),)) is None
+
+
 INVALID_WRITES: dict[str, Operation] = {
     "unknown opcode": (126, b"k", b"v", None),
     "negative opcode": (-1, b"k", b"v", None),
