@@ -66,6 +66,8 @@ def daemon(function: Callable[[], object], name: str) -> threading.Thread:
                 _freeze()  # gevent cannot end a thread that it has not started
             elif is_native:
                 _native_threads.discard(ident)
+            else:
+                park_if_forked()  # `threading` has forgotten this thread, so it cannot end
 
     process, is_native = os.getpid(), not is_green()
     return threading.Thread(target=run, name=name, daemon=True)
