@@ -60,7 +60,7 @@ def test_redirected(kvorum_cluster, kvorum_clerk, repetition):
     assert kvorum_clerk.get("hits") == cache["hits"] == b"8"
     queue.put("job")
     with lock:
-        assert kvorum_clerk.count() == 4
+        assert kvorum_clerk.count("q//queue/waiting") == kvorum_clerk.count("l//") == 1
     assert admin.target.endpoints == kvorum_cluster.endpoints
     assert explicit.get("home") == b"real"
     if not repetition:

@@ -78,15 +78,17 @@ def fill_and_empty(connect: Connect) -> None:
             # The store stays full while every job fails until it is a dead letter.
             for attempt in range(2 * backlog):
                 queue.take(timeout=30).fail("boom " * 100)
-                if attempt == 10:
+                if attempt == 4:  # each rewrites JOB twice, and a backup outlasts 4 MiB of that
                     backup.write(io.BytesIO(), lambda _: None)
                     backup.record(worker)
         letters = [(letter.id, letter.error[:9]) for letter in queue.dead_letters()]
         assert [error for _, error in letters] == ["boom boom"] * backlog
         assert all(queue.retry(job) for job, _ in letters)
-        for _ in range(backlog):
+        for _ in range(backlog // 2):
             job = queue.take(timeout=30)
             job.done(op.put(f"jobs//queue/result/{job.id}", b"ok"))
+        with queue.work(lambda _: None, concurrency=2, background=True):
+            until(lambda: not any(queue.counts()))
         until(lambda: is_accepted(worker), what="producers are accepted again")
 
 
