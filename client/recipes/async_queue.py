@@ -26,9 +26,11 @@ from .async_base import (
     read_clock,
     read_together,
 )
-from .async_claimer import BATCH_MAX, AsyncClaimer
+from .async_claimer import AsyncClaimer
 from .async_job import AsyncJob
 from .async_worker import AsyncWorker
+from .attempts import Workload
+from .background import AsyncWakeups
 from .schedules import to_datetime
 from .tickets import (
     Backoff,
@@ -154,6 +156,7 @@ class AsyncQueue(AttributeHints, Generic[V]):
             DiskFull: The store is full, and this clerk has used its share of the headroom.
         """
         deadline, claimer, job = deadline_after(timeout), self._claimer(), None
+        claimer.reuse_lease()
         try:
             while time.monotonic() < deadline:
                 if job := await self._claim(claimer, is_waiting=True):
@@ -222,19 +225,17 @@ class AsyncQueue(AttributeHints, Generic[V]):
         with suppress(ValueError):  # some built-in functions have no signature
             inspect.signature(handler).bind(None)
         grace_s, (start, end) = delay_ms(grace, "grace") / 1000, op.key_range(self._tickets.root)
+        # Workers that start together must know of each other before their first claims.
+        load = Workload(self._tickets, concurrency, self._time_limit, AsyncWakeups)
         try:
             nothing = Request[int](DeleteFirst(Bound(start), Bound(end), limit=0))
             await self._clerk.txn(then=[nothing, op.sort(start=start, end=end, limit=0)])
         except (OutcomeUnknown, Overloaded, Unavailable) as error:
             logger.warning("the worker is waiting for the cluster: %s", error)
-        worker = AsyncWorker(
-            self._clerk,
-            self._claimer(),
-            handler,
-            concurrency=concurrency,
-            grace=grace_s,
-            time_limit=self._time_limit,
-        )
+        except BaseException:
+            load.close()
+            raise
+        worker = AsyncWorker(self._clerk, self._claimer(), load, handler, grace_s)
         if not background:
             await worker._run_until_signal()  # noqa: SLF001
             return None
@@ -254,7 +255,7 @@ class AsyncQueue(AttributeHints, Generic[V]):
             self._raw_clerk,
             op.count(start=tickets.waiting, end=tickets.due_before(now_ms)),
             *map(op.count, (tickets.waiting, tickets.dead)),
-            *(op.sort(prefix, keys_only=True) for prefix in (tickets.taken, tickets.workers)),
+            *tickets.read_taken(),
         )
         lost = sum(map(len, tickets.orphans(taken, workers)))
         return QueueCounts(due + lost, waiting - due, len(taken) - lost, dead)
@@ -272,10 +273,8 @@ class AsyncQueue(AttributeHints, Generic[V]):
         revision, _ = await read_clock(self._clerk, tickets.timer)
         for prefix in tickets.waiting, tickets.dead:
             async for items in self._pages(prefix, keys_only=True):
-                keys = [item.key for item in items]
-                old = [key for key in keys if tickets.ticket_of(key).revision <= revision]
-                result = await self._raw_clerk.txn(then=[tickets.apply(Step(k, None)) for k in old])
-                count += sum(each.succeeded for each in result.results)
+                old = [item.key for item in items if item.mod_revision <= revision]
+                count += sum(await self._claimer().apply([Step(key, None) for key in old]))
         return count
 
     async def dead_letters(self) -> AsyncIterator[DeadLetter[V]]:
@@ -333,7 +332,9 @@ class AsyncQueue(AttributeHints, Generic[V]):
         with suppress(LeaseExpired):  # this process was paused after a separate grant
             for claim in await claimer.claim(1, free=int(is_waiting)):
                 limited = claimer.limit(claim, self._time_limit)
-                return AsyncJob(self._clerk, claimer, limited, self._time_limit, owns_lease=True)
+                job = AsyncJob(self._clerk, claimer, limited, self._time_limit)
+                job._own_lease()  # noqa: SLF001
+                return job
         return None
 
     async def _change(
@@ -341,21 +342,20 @@ class AsyncQueue(AttributeHints, Generic[V]):
     ) -> bool:
         """Change or remove the job with an ID, if it is under `prefix`."""
         tickets, encoded = self._tickets, encode_id(job_id)
-        finder = tickets.id_prefix(encoded)
+        finder, last = tickets.id_prefix(encoded), b""
         while found := await self._raw_clerk.call(op.sort(finder, limit=1, keys_only=True)):
             name = found[0].key.removeprefix(finder) + encoded
-            new = change(Ticket.parse(name))
-            wake = tickets.wake(1, is_full=True) if new else []
-            steps = [tickets.apply(Step(prefix + name, new)), *wake]
-            result = await self._raw_clerk.txn([op.exists(found[0].key)], steps)
-            if result.succeeded:  # otherwise the job has another ticket by now
-                return bool(result.results[0].succeeded)
+            if name == last:  # the job is in another state, and has not just got a new ticket
+                break
+            step, last = Step(prefix + name, change(Ticket.parse(name))), name
+            if all(await self._claimer().apply([step])):
+                return True
         return False
 
     async def _pages(self, prefix: bytes, *, keys_only: bool = False) -> AsyncIterator[list[Item]]:
         rest: tuple[bytes, bytes] | None = op.key_range(prefix)
         while rest is not None:
-            page = op.page(*rest, limit=BATCH_MAX, keys_only=keys_only)
+            page = op.page(*rest, limit=self._tickets.batch_max, keys_only=keys_only)
             _, items, rest, _ = await self._raw_clerk.call(page)
             if items:
                 yield items

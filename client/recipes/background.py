@@ -18,7 +18,7 @@ from ...actors.clerk.threads import daemon, new_wakeups, park_if_forked
 _tasks: set[asyncio.Task[None]] = set()
 """Keeps tasks alive, because an event loop holds only weak references."""
 
-_stoppers: list[tuple[int, Callable[[], None]]] = []
+_stoppers: list[tuple[int, Callable[[], bool]]] = []
 """The callbacks of `stopping_on_signals`, each with its process."""
 
 _replaced_handlers: dict[int, Any] = {}
@@ -154,8 +154,11 @@ class Wakeups:
 
 
 @contextmanager
-def stopping_on_signals(stop: Callable[[], None]) -> Iterator[None]:
-    """Call `stop` on SIGTERM and Ctrl-C, provided that the main thread is in such a block."""
+def stopping_on_signals(stop: Callable[[], bool]) -> Iterator[None]:
+    """Call `stop` on SIGTERM and Ctrl-C, provided that the main thread is in such a block.
+
+    If it returns False, the signal ends the process.
+    """
     stopper, is_main = (os.getpid(), stop), threading.current_thread() is threading.main_thread()
     _stoppers.append(stopper)
     if is_main and not _replaced_handlers:
@@ -170,11 +173,11 @@ def stopping_on_signals(stop: Callable[[], None]) -> Iterator[None]:
 
 
 def _on_signal(number: int, _frame: object) -> None:
-    stoppers = [stop for process, stop in _stoppers if process == os.getpid()]
-    for stop in stoppers:
-        stop()
-    if not stoppers:  # as in a child that a job has forked
+    is_handled = [stop() for process, stop in _stoppers if process == os.getpid()]
+    if not any(is_handled):
         _restore_handlers()
+        if is_handled:  # otherwise this may be a child that a job has forked
+            signal.signal(number, signal.SIG_DFL)
         signal.raise_signal(number)
 
 

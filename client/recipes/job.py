@@ -3,22 +3,20 @@
 
 import os
 import time
-import weakref
 from contextlib import suppress
-from typing import Any, Generic, Self
+from typing import Any, Self
 
 from ...kv.clerk import op
 from ...kv.clerk.op import Request, V
-from ...kv.clerk.op.compares import AllOf
-from ...kv.commands.transaction import Compare
-from ..errors import KvorumError, LeaseExpired, NotApplied, OutcomeUnknown, UsageError
-from ..hints import ProcessLocal
+from ..errors import KvorumError, LeaseExpired, NotApplied, OutcomeUnknown
+from .attempts import BaseJob
 from .base import ClerkLike
-from .claimer import Claim, Claimer, Ending
-from .tickets import Step, delay_ms, describe_failure
+from .claimer import Claimer
+from .claims import Claim, Ending
+from .tickets import Step, delay_ms
 
 
-class Job(ProcessLocal, Generic[V]):
+class Job(BaseJob[V]):
     """A job that this worker has claimed from a queue.
 
     Use it in a `with` block. The job is completed if the block ends normally. The attempt
@@ -30,59 +28,14 @@ class Job(ProcessLocal, Generic[V]):
         attempt: 1, plus the number of attempts that have failed.
     """
 
-    _instead = "pass its `value`, and its `fence` to guard writes"
+    _claimer: Claimer
 
     def __init__(
-        self,
-        clerk: ClerkLike[V],
-        claimer: Claimer,
-        claim: Claim,
-        time_limit: float,
-        *,
-        owns_lease: bool,
+        self, clerk: ClerkLike[V], claimer: Claimer, claim: Claim, time_limit: float
     ) -> None:
-        self.id = claim.ticket.id.decode()
-        self.attempt = claim.ticket.failures + 1
+        super().__init__(clerk.codec, claimer, claim, time_limit)
         self._clerk = clerk
-        self._claimer = claimer
-        self._claim = claim
-        self._process = os.getpid()
-        self._deadline = time.monotonic() + time_limit  # on the monotonic clock
-        self._is_finished = False
-        self._was_done_called = False
         self._unconfirmed_completions = 0
-        self._unconfirmed_step: Step | None = None
-        # A job that the application has dropped must not stay claimed for as long as it runs.
-        self._on_dropped = owns_lease and weakref.finalize(self, claim.lease._invalidate)  # noqa: SLF001
-        if self._on_dropped:
-            self._on_dropped.atexit = False
-
-    @property
-    def value(self) -> V:
-        """The job's value, decoded by the clerk's codec."""
-        return op.decode_value(self._clerk.codec, self._claim.ticket.id, self._claim.value)
-
-    @property
-    def is_lost(self) -> bool:
-        """Whether this attempt has ended, or another worker may have claimed the job."""
-        return self._is_finished or time.monotonic() >= self._deadline or self._claim.lease.is_lost
-
-    def check(self) -> None:
-        """Raise `LeaseExpired` if `is_lost`.
-
-        The claim can still expire right after this check. To guard a write, use `fence` instead.
-        """
-        if self.is_lost:
-            raise LeaseExpired(f"the claim on job {self.id!r} has ended")
-
-    @property
-    def fence(self) -> Compare:
-        """A transaction condition that holds only during this attempt.
-
-        Add it to the `when` list of a transaction, which may use any space.
-        """
-        is_taken = op.in_space(self._clerk.target.space, op.exists(self._claim.key))
-        return AllOf.of(is_taken, self._claimer.guard(self._claim.lease.id))
 
     def done(self, *writes: Request[Any]) -> None:
         """Remove the job from the queue, and apply `writes` in the same transaction.
@@ -151,23 +104,6 @@ class Job(ProcessLocal, Generic[V]):
                     else:
                         self.requeue()
 
-    def __repr__(self) -> str:
-        state = "finished" if self._is_finished else "lost" if self.is_lost else "claimed"
-        return f"<{type(self).__name__} {self.id!r} {state}>"
-
-    def _step_after(self, error: BaseException | None) -> Step | None:
-        """Return what is left to do once the handler of `work` has returned or raised `error`."""
-        if self._is_finished:
-            return self._unconfirmed_step
-        self._is_finished = True
-        if error is None and not self._was_done_called:
-            return Step(self._claim.key, None)
-        return self._failure(error)
-
-    def _failure(self, error: BaseException | str | None) -> Step:
-        text = describe_failure("its completion failed" if error is None else error)
-        return self._claimer.tickets.fail(self._claim.key, text)
-
     def _release(self, step: Step) -> None:
         self._check_unfinished()
         self._is_finished, self._unconfirmed_step = True, step
@@ -176,11 +112,3 @@ class Job(ProcessLocal, Generic[V]):
             self._unconfirmed_step = None
         finally:
             self._on_ended()
-
-    def _on_ended(self) -> None:
-        if self._on_dropped and self._on_dropped.detach():
-            self._claimer.close(is_reusable=self._unconfirmed_step is None)
-
-    def _check_unfinished(self) -> None:
-        if self._is_finished:
-            raise UsageError(f"{self!r} was already completed or requeued")

@@ -17,6 +17,8 @@ from ...kv.commands.sequences import DeleteFirst
 from ..errors import DecodeError, LeaseExpired, OutcomeUnknown, Overloaded, Unavailable
 from ..hints import AttributeHints
 from ..txn import Transaction
+from .attempts import Workload
+from .background import Wakeups
 from .base import (
     ClerkLike,
     check_clerk,
@@ -27,7 +29,7 @@ from .base import (
     read_clock,
     read_together,
 )
-from .claimer import BATCH_MAX, Claimer
+from .claimer import Claimer
 from .job import Job
 from .schedules import to_datetime
 from .tickets import (
@@ -155,6 +157,7 @@ class Queue(AttributeHints, Generic[V]):
             DiskFull: The store is full, and this clerk has used its share of the headroom.
         """
         deadline, claimer, job = deadline_after(timeout), self._claimer(), None
+        claimer.reuse_lease()
         try:
             while time.monotonic() < deadline:
                 if job := self._claim(claimer, is_waiting=True):
@@ -223,19 +226,17 @@ class Queue(AttributeHints, Generic[V]):
         with suppress(ValueError):  # some built-in functions have no signature
             inspect.signature(handler).bind(None)
         grace_s, (start, end) = delay_ms(grace, "grace") / 1000, op.key_range(self._tickets.root)
+        # Workers that start together must know of each other before their first claims.
+        load = Workload(self._tickets, concurrency, self._time_limit, Wakeups)
         try:
             nothing = Request[int](DeleteFirst(Bound(start), Bound(end), limit=0))
             self._clerk.txn(then=[nothing, op.sort(start=start, end=end, limit=0)])
         except (OutcomeUnknown, Overloaded, Unavailable) as error:
             logger.warning("the worker is waiting for the cluster: %s", error)
-        worker = Worker(
-            self._clerk,
-            self._claimer(),
-            handler,
-            concurrency=concurrency,
-            grace=grace_s,
-            time_limit=self._time_limit,
-        )
+        except BaseException:
+            load.close()
+            raise
+        worker = Worker(self._clerk, self._claimer(), load, handler, grace_s)
         if not background:
             worker._run_until_signal()  # noqa: SLF001
             return None
@@ -255,7 +256,7 @@ class Queue(AttributeHints, Generic[V]):
             self._raw_clerk,
             op.count(start=tickets.waiting, end=tickets.due_before(now_ms)),
             *map(op.count, (tickets.waiting, tickets.dead)),
-            *(op.sort(prefix, keys_only=True) for prefix in (tickets.taken, tickets.workers)),
+            *tickets.read_taken(),
         )
         lost = sum(map(len, tickets.orphans(taken, workers)))
         return QueueCounts(due + lost, waiting - due, len(taken) - lost, dead)
@@ -273,10 +274,8 @@ class Queue(AttributeHints, Generic[V]):
         revision, _ = read_clock(self._clerk, tickets.timer)
         for prefix in tickets.waiting, tickets.dead:
             for items in self._pages(prefix, keys_only=True):
-                keys = [item.key for item in items]
-                old = [key for key in keys if tickets.ticket_of(key).revision <= revision]
-                result = self._raw_clerk.txn(then=[tickets.apply(Step(k, None)) for k in old])
-                count += sum(each.succeeded for each in result.results)
+                old = [item.key for item in items if item.mod_revision <= revision]
+                count += sum(self._claimer().apply([Step(key, None) for key in old]))
         return count
 
     def dead_letters(self) -> Iterator[DeadLetter[V]]:
@@ -334,7 +333,9 @@ class Queue(AttributeHints, Generic[V]):
         with suppress(LeaseExpired):  # this process was paused after a separate grant
             for claim in claimer.claim(1, free=int(is_waiting)):
                 limited = claimer.limit(claim, self._time_limit)
-                return Job(self._clerk, claimer, limited, self._time_limit, owns_lease=True)
+                job = Job(self._clerk, claimer, limited, self._time_limit)
+                job._own_lease()  # noqa: SLF001
+                return job
         return None
 
     def _change(
@@ -342,21 +343,20 @@ class Queue(AttributeHints, Generic[V]):
     ) -> bool:
         """Change or remove the job with an ID, if it is under `prefix`."""
         tickets, encoded = self._tickets, encode_id(job_id)
-        finder = tickets.id_prefix(encoded)
+        finder, last = tickets.id_prefix(encoded), b""
         while found := self._raw_clerk.call(op.sort(finder, limit=1, keys_only=True)):
             name = found[0].key.removeprefix(finder) + encoded
-            new = change(Ticket.parse(name))
-            wake = tickets.wake(1, is_full=True) if new else []
-            steps = [tickets.apply(Step(prefix + name, new)), *wake]
-            result = self._raw_clerk.txn([op.exists(found[0].key)], steps)
-            if result.succeeded:  # otherwise the job has another ticket by now
-                return bool(result.results[0].succeeded)
+            if name == last:  # the job is in another state, and has not just got a new ticket
+                break
+            step, last = Step(prefix + name, change(Ticket.parse(name))), name
+            if all(self._claimer().apply([step])):
+                return True
         return False
 
     def _pages(self, prefix: bytes, *, keys_only: bool = False) -> Iterator[list[Item]]:
         rest: tuple[bytes, bytes] | None = op.key_range(prefix)
         while rest is not None:
-            page = op.page(*rest, limit=BATCH_MAX, keys_only=keys_only)
+            page = op.page(*rest, limit=self._tickets.batch_max, keys_only=keys_only)
             _, items, rest, _ = self._raw_clerk.call(page)
             if items:
                 yield items

@@ -49,6 +49,14 @@ BACKOFF_S_MAX = 3_600
 TIMER_MS = 500
 """How long a job waits for the worker that was woken, before all idle workers look."""
 
+IDLE_S = 3_600
+"""The TTL of an idle worker's key, and of the timer while no job waits."""
+
+BATCH_MAX, BATCH_KEY_BYTES = 256, 100_000
+"""The most jobs that one write claims or changes, and the size of their keys, which it repeats."""
+
+CLAIM_EXPIRED = "the worker died, lost its lease or exceeded the time limit"
+
 ID_BYTES_MAX = 200
 
 ERROR_BYTES_MAX, SHORT_ERROR_BYTES = 4_000, 48
@@ -57,6 +65,7 @@ ERROR_BYTES_MAX, SHORT_ERROR_BYTES = 4_000, 48
 _TAKEN, _FIELDS = b"taken/%016x%06x/", b"%08x%06x%x%012x"
 _PREFIX_BYTES, _FIELDS_BYTES = len(_TAKEN % (0, 0)), len(_FIELDS % (0, 0, 0, 0))
 _ORDERS, _FAILURES_MAX = 16**8, 16**6 - 1
+_SHARED = 0x800000  # the bit of a claim's number which says that its process has other workers
 _NO_ERROR = b" " * SHORT_ERROR_BYTES
 _orders = count()
 
@@ -199,6 +208,8 @@ class Tickets:
         self.idle = root + b"wake/idle/"
         self.timer = root + b"wake/timer"
         self.workers = root + b"wake/worker/"
+        key_bytes_max = len(self.waiting) + STAMP_BYTES + _FIELDS_BYTES + ID_BYTES_MAX
+        self.batch_max = min(BATCH_MAX, BATCH_KEY_BYTES // key_bytes_max)
         self._max_attempts = max_attempts
         self._backoff = backoff if callable(backoff) else delay_ms(backoff, "backoff") / 1000
 
@@ -206,8 +217,8 @@ class Tickets:
         """Return the ticket of a waiting, taken or dead job."""
         return Ticket.parse(key[len(self.waiting) :])
 
-    def claim_prefix(self, lease: int, number: int) -> bytes:
-        return self.root + _TAKEN % (lease, number % 16**6)
+    def claim_prefix(self, lease: int, number: int, *, is_shared: bool) -> bytes:
+        return self.root + _TAKEN % (lease, is_shared * _SHARED + number % _SHARED)
 
     def worker_key(self, lease: int) -> bytes:
         return self.workers + b"%016x" % lease
@@ -221,10 +232,11 @@ class Tickets:
         _, end = op.key_range(self.starts)
         return self.starts + b"%012x" % (now_ms + CLOCK_ERROR_MS), end
 
-    def listed_by(self, start: Item) -> Ticket:
-        """Return the ticket that a key in `future_starts` lists."""
+    def restart(self, start: Item, now_ms: int) -> Step:
+        """Begin a delay again, given its key in `future_starts`."""
         ticket = Ticket.parse(start.key.removeprefix(self.starts))
-        return ticket.delayed(ticket.since_ms, int(start.value), ticket.asked_ms)
+        old = ticket.delayed(ticket.since_ms, int(start.value), ticket.asked_ms)
+        return Step(self.waiting + old.name, old.delayed(now_ms, old.wait_ms, old.due_ms))
 
     def id_prefix(self, job_id: bytes) -> bytes:
         return self.root + b"id/%s\0" % job_id
@@ -234,6 +246,10 @@ class Tickets:
         size = STAMP_BYTES + _FIELDS_BYTES
         return self.id_prefix(name[size:]) + name[:size]
 
+    def read_taken(self) -> list[Request[Any]]:
+        """Read the arguments of `orphans`."""
+        return [op.sort(prefix, keys_only=True) for prefix in (self.taken, self.workers)]
+
     def orphans(self, taken: Iterable[Item], workers: Iterable[Item]) -> list[list[bytes]]:
         """Return the keys of the taken jobs whose workers are gone, grouped by worker."""
         alive, lost = {item.key[len(self.workers) :] for item in workers}, dict[bytes, Any]()
@@ -241,6 +257,15 @@ class Tickets:
             if (lease := item.key[len(self.taken) :][:16]) not in alive:
                 lost.setdefault(lease, []).append(item.key)
         return list(lost.values())
+
+    def recover(self, keys: list[bytes]) -> list[Step]:
+        """Return one batch of a dead worker's jobs. Others may be doing the same."""
+        is_shared = int(keys[0][len(self.taken) + 16 :][:6], 16) >= _SHARED
+        if len(keys) == 1 and (not is_shared or self.ticket_of(keys[0]).is_solo):
+            return [self.fail(keys[0], CLAIM_EXPIRED)]
+        # Nobody knows which job has killed the process. A batch never leaves just one behind.
+        keys = keys[: len(keys) % self.batch_max or self.batch_max]
+        return [Step(key, self.ticket_of(key)._replace(is_solo=True)) for key in keys]
 
     def add(
         self, jobs: Sequence[tuple[bytes, bytes]], wait_ms: int, *, is_unique: bool = False
@@ -259,13 +284,19 @@ class Tickets:
             entries[at : at + LIST_LENGTH_MAX] for at in range(0, len(entries), LIST_LENGTH_MAX)
         )
         puts = [Request[Any](PutStamped(Key(self.root), tuple(part), unless)) for part in parts]
-        return puts + self.wake(1 if wait_ms else len(jobs))
+        return puts + self.wake(1 if wait_ms else len(jobs), wait_ms)
 
-    def wake(self, count: int, *, is_full: bool = False) -> list[Request[Any]]:
-        """Wake the newest idle workers now, and all of them if those do not respond."""
+    def wake(self, count: int, wait_ms: int = 0, *, is_full: bool = False) -> list[Request[Any]]:
+        """Wake the newest idle workers now, and all of them if jobs due in `wait_ms` are left."""
+        ttl_ms = min(wait_ms + TIMER_MS, IDLE_S * 1000)
         start, end = map(Bound, op.key_range(self.idle))
-        timer = PutWithOptions(Key(self.timer), Value(b""), 0, TIMER_MS, KEEP_EARLIER)
+        timer = PutWithOptions(Key(self.timer), Value(b""), 0, ttl_ms, KEEP_EARLIER)
         return [Request(DeleteFirst(start, end, count)), *[Request[Any](timer)] * (not is_full)]
+
+    def wake_for(self, steps: Sequence[Step], *, is_full: bool) -> list[Request[Any]]:
+        """Wake a worker for each job that steps return to the queue."""
+        waits = [step.wait_ms for step in steps if step.new is not None and not step.is_dead]
+        return self.wake(len(waits), min(waits), is_full=is_full) if waits else []
 
     def fail(self, key: bytes, error: str) -> Step:
         """Count a failed attempt, and schedule the next one or make the job a dead letter."""

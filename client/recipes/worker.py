@@ -9,31 +9,21 @@ import logging
 import math
 import os
 import time
-from collections import deque
 from collections.abc import Callable
-from contextlib import suppress
 from functools import partial
 from typing import Any, Self
 
 from ...kv.clerk import op
 from ..errors import ClerkClosed, KvorumError
 from ..hints import ProcessLocal
-from .background import Group, Wakeups, stopping_on_signals
+from .attempts import RETRY_S, Workload
+from .background import Group, stopping_on_signals
 from .base import ClerkLike, deadline_after
-from .claimer import BATCH_MAX, CLAIM_EXPIRED, SURVEY_S, Claim, Claimer, Ending
+from .claimer import Claimer
+from .claims import SURVEY_S, Ending
 from .job import Job
-from .tickets import Step
 
 logger = logging.getLogger("kvorum")
-
-BATCH_S = 0.07
-"""A runner claims ahead for this long, and a completion waits this long to share that write."""
-
-HOARD_S = 0.2
-"""Claimed jobs that have not started after this long go back to the queue."""
-
-RETRY_S = 1.0
-"""The pause after a failed request."""
 
 
 class Worker(ProcessLocal):
@@ -46,45 +36,29 @@ class Worker(ProcessLocal):
         self,
         clerk: ClerkLike[Any],
         claimer: Claimer,
+        load: Workload,
         handler: Callable[[Job[Any]], object],
-        *,
-        concurrency: int,
         grace: float,
-        time_limit: float,
     ) -> None:
         self._clerk = clerk
         self._claimer = claimer
+        self._load = load
         self._handler = handler
-        self._concurrency = concurrency
         self._grace = grace
-        self._time_limit = time_limit
         self._process = os.getpid()
-        self._stop_at = math.inf  # when the grace period ends; infinite until it is told to stop
-        self._is_stopping = False
-        self._job_s = HOARD_S  # a moving average of the handler's duration
-        self._claimed_at = 0.0
-        self._solo: Claim | None = None  # the latest job that had to run alone
-        # Threads share these without a lock. Whoever removes an item is responsible for it.
-        self._unstarted = deque[Claim]()
-        self._running: dict[bytes, Job[Any]] = {}
-        self._unsent = deque[tuple[float, Ending]]()  # each with when it must be sent
-        self._busy: set[bytes] = set()  # the jobs that have or a runner
-        self._held: set[bytes] = set()  # the jobs whose ending the cluster has not confirmed
         self._main, self._requests, self._runners = Group(), Group(), Group()
-        self._for_claims, self._for_runners = Wakeups(), Wakeups()
-        self._for_supervisor = Wakeups()
 
     @property
     def is_running(self) -> bool:
         """Whether the worker claims jobs in this process."""
-        return not self._is_stopping and self._process == os.getpid()
+        return not self._load.is_stopping and self._process == os.getpid()
 
     def stop(self, *, grace: op.Duration | None = None) -> None:
         """Claim no more jobs, return those that have not started, and wait for the running ones.
 
         Jobs that still run after `grace`, by default that of `work`, go back to the queue.
         """
-        self._stop_within(self._grace if grace is None else op.to_seconds(grace, "grace"))
+        self._load.stop_within(self._grace if grace is None else op.to_seconds(grace, "grace"))
         if not self._runners.has_caller:  # a handler would wait for itself
             self.wait()
 
@@ -99,208 +73,113 @@ class Worker(ProcessLocal):
         self.stop()
 
     def __repr__(self) -> str:
-        return f"<{type(self).__name__} {self._claimer.tickets.root!r} jobs={len(self._busy)}>"
-
-    @property
-    def _active(self) -> set[bytes]:
-        return self._busy & self._held
+        return f"<{type(self).__name__} {self._claimer.tickets.root!r} jobs={len(self._load.held)}>"
 
     def _start(self) -> None:
-        for _ in range(self._concurrency):
+        for _ in range(self._load.concurrency):
             self._runners.spawn(self._run_jobs, "kvorum-job")
         self._requests.spawn(self._claim_jobs, "kvorum-worker")
         self._main.spawn(self._supervise, "kvorum-worker")
 
     def _run_until_signal(self) -> None:
-        with stopping_on_signals(
-            lambda: self._stop_within(0 if self._is_stopping else self._grace)
-        ):
-            self._start()
+        with stopping_on_signals(partial(self._load.on_signal, self._grace)):
             try:
+                self._start()
                 self.wait()
             finally:
                 self.stop(grace=0)
 
-    def _stop_within(self, seconds: float) -> None:
-        self._is_stopping, self._stop_at = True, min(self._stop_at, time.monotonic() + seconds)
-        self._for_supervisor.wake()
-
-    # Claiming
-
     def _claim_jobs(self) -> None:
-        while not self._is_stopping:
+        while self.is_running:
             try:
                 self._claim_or_wait()
-            except ClerkClosed:
-                self._stop_within(0)
             except Exception as error:  # noqa: BLE001 - a worker must outlast any outage
-                logger.warning("%r cannot claim jobs, and will retry: %s", self, error)
+                self._on_error("claim", error)
                 self._claimer.leave()
-                self._for_claims.wait(RETRY_S)
+                self._load.for_claims.wait(RETRY_S)
         self._claimer.leave()
 
     def _claim_or_wait(self) -> None:
-        claimer, free = self._claimer, self._concurrency - len(self._busy)
+        claimer, load = self._claimer, self._load
         is_solo = (ticket := claimer.look.next) is not None and ticket.is_solo
-        if free <= 0 or (self._solo and self._solo.key in self._active):
+        if not load.free:
             claimer.leave()
-            self._for_claims.wait()
-        elif is_solo and self._active:
+            load.for_claims.wait()
+        elif is_solo and not load.may_run_solo:
             claimer.leave()
-            self._for_claims.wait(SURVEY_S)
+            load.for_claims.wait(SURVEY_S)
             claimer.survey()  # another worker may have taken it
         else:
-            ahead = self._concurrency * int(BATCH_S / max(self._job_s, BATCH_S / BATCH_MAX))
-            limit = 1 if is_solo else min(free + ahead, BATCH_MAX)
-            endings = self._take_unsent()
+            limit, endings = 1 if is_solo else load.limit, load.take_unsent()
             try:
-                claims = claimer.claim(limit, min(free, limit), endings)
+                free = min(load.free, limit)
+                claims = claimer.claim(limit, free, endings, is_shared=load.is_shared)
             except BaseException:
-                self._send_later(endings, RETRY_S)
+                load.send_later(endings, RETRY_S)
                 raise
-            self._on_sent(endings)
-            self._accept(claims)
-            if claimer.may_sleep and not self._solo and len(self._busy) < self._concurrency:
+            load.on_sent(endings)
+            if returned := load.accept(claims):
+                self._send(returned)
+                claimer.survey()
+            elif claimer.may_sleep and load.free:
                 claimer.sleep(math.inf)
 
-    def _accept(self, claims: list[Claim]) -> None:
-        """Pass claims to the runners, up to the first job that must run alone and would not."""
-        count = next((at for at, claim in enumerate(claims) if claim.ticket.is_solo), len(claims))
-        self._solo = claims[0] if len(claims) == 1 and not (count or self._held) else None
-        accepted, returned = (claims, []) if self._solo else (claims[:count], claims[count:])
-        self._held.update([claim.key for claim in claims])
-        self._busy.update([claim.key for claim in accepted])
-        self._claimed_at = time.monotonic()
-        self._unstarted += accepted
-        self._for_runners.wake(min(len(accepted), self._concurrency))
-        if accepted:
-            self._for_supervisor.wake()
-        if returned:
-            self._send([self._return(claim) for claim in returned])
-            self._claimer.survey()
-
-    # Running
-
     def _run_jobs(self) -> None:
-        while not self._is_stopping and self._process == os.getpid():
-            try:
-                claim = self._unstarted.popleft()
-            except IndexError:
-                self._for_runners.wait()
-            else:
-                self._run(claim)
+        load = self._load
+        while self.is_running:
+            if (claim := load.next_claim()) is None:
+                load.for_runners.wait()
+            elif load.start(job := Job(self._clerk, self._claimer, claim, load.time_limit)):
+                self._run(job)
 
-    def _run(self, claim: Claim) -> None:
-        job = Job(self._clerk, self._claimer, claim, self._time_limit, owns_lease=False)
+    def _run(self, job: Job[Any]) -> None:
         started_at, error = time.monotonic(), None
-        self._running[claim.key] = job
-        if self._is_stopping or job.is_lost:
-            self._end(job, self._return(claim).step)
-        else:
-            try:
-                self._runners.call(partial(self._handler, job))
-            except BaseException as failure:
-                if self._process == os.getpid():
-                    logger.exception("job %r has failed in attempt %d", job.id, job.attempt)
-                error = failure
-            self._job_s += (time.monotonic() - started_at - self._job_s) / 4
-            self._end_if_overdue(job)
-            self._end(job, job._step_after(error))  # noqa: SLF001
-        self._busy.discard(claim.key)
-        if len(self._busy) < self._concurrency:
-            self._for_claims.wake()
-
-    def _end(self, job: Job[Any], step: Step | None) -> None:
-        """End a running attempt, unless that has happened. A step of None has been taken."""
-        claim, job._deadline = job._claim, 0  # noqa: SLF001
-        if self._running.pop(claim.key, None) is None:
-            return
-        if step is None:
-            self._held.discard(claim.key)
-        else:
-            self._send_later([Ending(claim.lease.id, step)], BATCH_S)
-        if self._is_stopping:
-            self._for_supervisor.wake()
-
-    def _end_if_overdue(self, job: Job[Any]) -> None:
-        if 0 < job._deadline <= time.monotonic() and not job._is_finished:  # noqa: SLF001
-            logger.error("job %r has exceeded its time limit of %g s", job.id, self._time_limit)
-            self._end(job, job._failure(CLAIM_EXPIRED))  # noqa: SLF001
-
-    def _return(self, claim: Claim) -> Ending:
-        return Ending(claim.lease.id, self._claimer.tickets.requeue(claim.key))
-
-    # Supervising
+        try:
+            self._runners.call(partial(self._handler, job))
+        except BaseException as failure:
+            if self._process == os.getpid():
+                logger.exception("job %r has failed in attempt %d", job.id, job.attempt)
+            error = failure
+        self._load.on_handled(job, error, time.monotonic() - started_at)
 
     def _supervise(self) -> None:
-        while not self._is_stopping:
-            self._for_supervisor.wait(self._tend())
-        self._claimer.interrupt()
-        self._for_claims.wake()
-        while self._active and (left := self._stop_at - time.monotonic()) > 0:
-            self._for_supervisor.wait(min(self._tend() or BATCH_S, left, BATCH_S))
-        for job in list(self._running.values()):
-            logger.warning("job %r is still running, and goes back to the queue", job.id)
-            self._end(job, self._return(job._claim).step)  # noqa: SLF001
-        self._for_runners.wake(self._concurrency)
-        self._runners.cancel()
-        self._requests.join(math.inf)
-        self._return_unstarted()
-        with suppress(KvorumError):  # the jobs return when the lease expires
-            while endings := self._take_unsent():
-                self._claimer.finish(endings)
-            self._claimer.revoke()
-        self._claimer.close(is_reusable=False)
+        load, claimer = self._load, self._claimer
+        try:
+            while not load.is_stopping:
+                load.for_supervisor.wait(load.tend(self._send_soon))
+            claimer.interrupt()
+            while load.held and time.monotonic() < load.stop_at:
+                load.for_supervisor.wait(load.tend(self._send_soon))
+            load.give_up()
+            self._runners.cancel()
+            self._requests.join(math.inf)
+            while endings := load.take_last():
+                claimer.finish(endings)
+                load.on_sent(endings)
+            claimer.revoke()
+        except KvorumError as error:
+            if load.held:
+                logger.warning("%r has stopped, and its claims will expire: %s", self, error)
+        finally:
+            claimer.close(is_reusable=False)
+            load.close()
 
-    def _tend(self) -> float | None:
-        """Do what is due, and return the seconds until something else may be."""
-        now, times = time.monotonic(), list[float]()
-        if self._time_limit < math.inf and self._busy:
-            for job in (jobs := list(self._running.values())):
-                self._end_if_overdue(job)
-            times += now + self._time_limit, *(job._deadline for job in jobs if job._deadline > now)  # noqa: SLF001
-        if self._unstarted and (self._is_stopping or now >= self._claimed_at + HOARD_S):
-            self._job_s = max(self._job_s, HOARD_S)
-            self._return_unstarted()
-        elif self._unstarted:
-            times.append(self._claimed_at + HOARD_S)
-        while (send_at := min([at for at, _ in self._unsent.copy()], default=math.inf)) <= now:
-            self._requests.spawn(partial(self._send, self._take_unsent()), "kvorum-worker")
-        until = min([*times, send_at])
-        return None if until == math.inf else until - now
-
-    def _return_unstarted(self) -> None:
-        with suppress(IndexError):
-            while True:
-                claim = self._unstarted.pop()
-                self._unsent.append((0, self._return(claim)))
-                self._busy.discard(claim.key)
-        self._for_claims.wake()
-
-    def _take_unsent(self) -> list[Ending]:
-        endings: list[Ending] = []
-        with suppress(IndexError):
-            while len(endings) < BATCH_MAX:
-                endings.append(self._unsent.popleft()[1])
-        return endings
-
-    def _send_later(self, endings: list[Ending], seconds: float) -> None:
-        send_at = time.monotonic() + seconds
-        self._unsent += [(send_at, ending) for ending in endings]
-        with suppress(IndexError):
-            if self._unsent[0][0] >= send_at:  # or the supervisor already waits for an earlier time
-                self._for_supervisor.wake()
+    def _send_soon(self, endings: list[Ending]) -> None:
+        if endings:
+            self._requests.spawn(partial(self._send, endings), "kvorum-worker")
 
     def _send(self, endings: list[Ending]) -> None:
         try:
-            if endings:
-                self._claimer.finish(endings)
+            self._claimer.finish(endings)
         except KvorumError as error:
-            logger.warning("%r cannot finish jobs, and will retry: %s", self, error)
-            self._send_later(endings, RETRY_S)
+            self._load.send_later(endings, RETRY_S)
+            self._on_error("finish", error)
         else:
-            self._on_sent(endings)
-            self._for_claims.wake()
+            self._load.on_sent(endings)
+            self._load.for_claims.wake()
 
-    def _on_sent(self, endings: list[Ending]) -> None:
-        self._held.difference_update([step.key for _, step in endings])
+    def _on_error(self, action: str, error: Exception) -> None:
+        if isinstance(error, ClerkClosed):
+            self._load.stop_within(0)
+        else:
+            logger.warning("%r cannot %s jobs, and will retry: %s", self, action, error)

@@ -87,12 +87,50 @@ def serve_async(clerk: Clerk, name: str) -> None:
     asyncio.run(main())
 
 
+def serve_two(clerk: Clerk, name: str) -> None:
+    """Serve two queues. The job of one crashes the process while that of the other may run."""
+
+    def crash(_job: object) -> None:
+        is_running.wait(TTL_S)
+        os._exit(1)
+
+    def work_a_while(_job: object) -> None:
+        is_running.set()
+        threading.Event().wait(TTL_S)  # a job that takes a while
+        is_running.clear()
+
+    is_running = threading.Event()
+    clerk.queue(f"{name}/other", ttl=TTL_S, max_attempts=1).work(work_a_while, background=True)
+    clerk.queue(name, ttl=TTL_S, max_attempts=1).work(crash)
+
+
+def serve_forks(clerk: Clerk, name: str) -> None:
+    async def fork(_job: object) -> None:
+        if not (child := os.fork()):
+            sys.exit(3)
+        _, status = await asyncio.to_thread(os.waitpid, child, 0)
+        clerk.put(f"{name}/exit code", str(os.waitstatus_to_exitcode(status)))
+
+    asyncio.run(AsyncClerk(clerk.target, timeout=30).queue(name).work(fork))
+
+
+def serve_cut_off(clerk: Clerk, name: str) -> None:
+    """Run `work` with a job after which no request is answered."""
+
+    def cut_off(_job: object) -> None:
+        send = clerk._transport.call
+        clerk._transport.call = lambda _: threading.Event().wait()  # type: ignore[assignment, return-value]
+        send(op.put(f"{name}/started", ""))
+
+    clerk.queue(name).work(cut_off)
+
+
 def handle(clerk: Clerk, name: str, job: Job[bytes] | AsyncJob[bytes]) -> None:
     clerk.append(f"{name}/started", job.value + b" ")
     if job.value == b"crash":
         os._exit(1)
     while job.value == b"hang" or (job.value == b"wait" and not clerk.exists(f"{name}/proceed")):
-        time.sleep(0.01)
+        threading.Event().wait(0.01)
 
 
 def schedule(clerk: Clerk, name: str) -> None:
@@ -114,6 +152,7 @@ def schedule(clerk: Clerk, name: str) -> None:
 if __name__ == "__main__":
     _, endpoints, task, name, calls, number = sys.argv
     functions = report, count, lead, work, serve, serve_async, schedule
-    tasks = {function.__name__: function for function in functions}
+    more = serve_two, serve_forks, serve_cut_off
+    tasks = {function.__name__: function for function in (*functions, *more)}
     with FaultyClerk(endpoints, int(calls), signal.Signals(int(number))) as clerk:
         tasks[task](clerk, name)

@@ -9,6 +9,7 @@ from contextlib import suppress
 import pytest
 
 from kvorum import Clerk, LeaseExpired, TooLarge, UsageError, op
+from kvorum.client.recipes.tickets import Ticket
 from tests.client.conftest import run_in_fork
 from tests.cluster.harness.cluster import until
 
@@ -268,6 +269,14 @@ def test_cancel_and_purge_spare_running_jobs(clerk):
     assert queue.purge() == 601 and queue.counts() == (0, 0, 1, 0)
     job.done()
     assert not job_keys(clerk, "purged")
+
+
+def test_purge_removes_jobs_that_were_copied_from_a_cluster_with_higher_revisions(clerk):
+    tickets = clerk.queue("copied")._tickets
+    clerk.put(
+        tickets.waiting + Ticket(0, 2**60, 0, 0, 0, is_solo=False, asked_ms=0, id=b"a").name, ""
+    )
+    assert clerk.queue("copied").purge() == 1
 
 
 def test_put_many_is_one_write_and_too_many_add_nothing(clerk):

@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from kvorum import Clerk, LeaseExpired, op
+from kvorum import Clerk, LeaseExpired, Unavailable, op
 from tests.cluster.harness.cluster import until
 
 
@@ -47,7 +47,7 @@ def test_a_job_costs_the_same_however_many_workers_are_idle(
 ):
     # On a busy machine, the timer would take a slow worker for a paused one.
     monkeypatch.setattr("kvorum.client.recipes.tickets.TIMER_MS", 30_000)
-    monkeypatch.setattr("kvorum.client.recipes.claimer.TIMER_MS", 30_000)
+    monkeypatch.setattr("kvorum.client.recipes.claims.TIMER_MS", 30_000)
     name, counts, done, jobs = f"idle{delay}", Counter[str](), list[object](), 20
     with ExitStack() as stack:
         clerks = [stack.enter_context(cluster.clerk(timeout=30)) for _ in range(17)]
@@ -60,7 +60,7 @@ def test_a_job_costs_the_same_however_many_workers_are_idle(
             producer.put("job", delay=delay)
             until(lambda: len(done) == number)  # noqa: B023
             wait_for_idle(clerk.space(space), name, 16)
-        assert counts["writes"] <= (6 if delay else 4) * jobs and counts["reads"] <= 4 * jobs
+        assert counts["writes"] <= (5 if delay else 4) * jobs and counts["reads"] <= 4 * jobs
 
 
 @pytest.mark.parametrize("concurrency", [1, 8])
@@ -205,3 +205,86 @@ def test_paused_idle_workers_delay_a_job_by_less_than_a_second(clerk, run):
             assert started.acquire(timeout=30)
             delays.append(time.monotonic() - began)
     assert min(delays) < 1
+
+
+@pytest.mark.slow
+def test_a_crash_takes_no_job_of_another_queue_to_the_dead_letters(clerk, run):
+    def is_drained():
+        if workers[-1].exit_code is not None:
+            workers.append(run("serve_two", "two"))
+        return poisoned.counts().dead
+
+    poisoned, innocent = clerk.queue("two"), clerk.queue("two/other")
+    innocent.put("job")
+    poisoned.put("job")
+    workers = [run("serve_two", "two")]
+    until(is_drained)
+    until(lambda: sum(innocent.counts()[:3]) == 0)
+    assert not innocent.counts().dead
+
+
+def test_a_retried_dead_letter_does_not_wait_for_a_dead_idle_worker(clerk):
+    queue = clerk.queue("revived", max_attempts=1)
+    job_id = queue.put("job")
+    queue.take().fail()
+    assert queue.retry(job_id) and (clerk.ttl("revived//queue/wake/timer") or 0) < 1
+
+
+def test_a_worker_that_a_delayed_job_wakes_is_idle_again_after_one_write(clerk):
+    queue = clerk.queue("alarm")
+    claimer = queue._claimer()
+    claimer.claim(limit=1, free=1)
+    queue.put("job", delay=600)
+    assert not claimer.claim(limit=1, free=1) and claimer.may_sleep
+    assert 500 < clerk.ttl("alarm//queue/wake/timer") < 601
+
+
+def test_a_large_job_that_a_batch_leaves_behind_does_not_wait_for_a_dead_idle_worker(clerk):
+    queue = clerk.queue("behind")
+    queue.put_many([bytes(100_000)] * 2)
+    assert len(queue._claimer().claim(limit=8, free=1)) == 1
+    assert (clerk.ttl("behind//queue/wake/timer") or 0) < 1
+
+
+@pytest.mark.slow
+def test_a_batch_with_long_keys_fits_into_a_request(clerk):
+    queue = clerk.queue("n" * 3_000, backoff=3_600)
+    for _ in range(3):
+        queue.put_many(["job"] * 100)
+    lost = queue._claimer()
+    while len(queue):
+        lost.claim(limit=256, free=0)
+    lost.revoke()
+    queue.take(timeout=0).done()
+    assert queue.purge() == 299
+
+
+def test_a_stopping_worker_retries_its_completions_during_the_grace_period(cluster, monkeypatch):
+    def handle(_job):
+        monkeypatch.setattr(worker._claimer, "finish", fail_once)
+        worker.stop()
+
+    def fail_once(_endings):
+        monkeypatch.undo()
+        raise Unavailable("no leader")
+
+    with cluster.clerk(timeout=30) as db:
+        queue = db.queue("outage")
+        worker = queue.work(handle, background=True)
+        queue.put("job")
+        assert worker.wait(timeout=30) and not any(queue.counts())
+
+
+@pytest.mark.slow
+def test_a_child_that_a_coroutine_forks_can_exit(clerk, run):
+    clerk.queue("forks").put("job")
+    run("serve_forks", "forks")
+    assert until(lambda: clerk.get("forks/exit code")) == b"3"
+
+
+@pytest.mark.slow
+def test_a_further_signal_ends_a_worker_that_waits_for_the_cluster(clerk, run):
+    clerk.queue("cut off").put("job")
+    worker = run("serve_cut_off", "cut off")
+    until(lambda: clerk.exists("cut off/started"))
+    until(lambda: worker.terminate() or worker.exit_code == -signal.SIGTERM)
