@@ -77,9 +77,12 @@ class AsyncWorker(ProcessLocal):
 
     def _start(self) -> None:
         for _ in range(self._load.concurrency):
-            self._runners.spawn(self._run_jobs, "kvorum-job")
+            self._add_runner()
         self._requests.spawn(self._claim_jobs, "kvorum-worker")
         self._main.spawn(self._supervise, "kvorum-worker")
+
+    def _add_runner(self) -> None:
+        self._runners.spawn(self._run_jobs, "kvorum-job")
 
     async def _run_until_signal(self) -> None:
         with stopping_on_signals(partial(self._load.on_signal, self._grace)):
@@ -129,13 +132,15 @@ class AsyncWorker(ProcessLocal):
         while self.is_running:
             if (claim := load.next_claim()) is None:
                 await load.for_runners.wait()
-            elif load.start(job := AsyncJob(self._clerk, self._claimer, claim, load.time_limit)):
-                await self._run(job)
-                # async-only: begin
-                await asyncio.sleep(0)  # a handler that never waits would starve the supervisor
-                # async-only: end
+                continue
+            job = AsyncJob(self._clerk, self._claimer, claim, load.time_limit)
+            if load.start(job) and not await self._run(job):
+                return
+            # async-only: begin
+            await asyncio.sleep(0)  # a handler that never waits would starve the supervisor
+            # async-only: end
 
-    async def _run(self, job: AsyncJob[Any]) -> None:
+    async def _run(self, job: AsyncJob[Any]) -> bool:
         started_at, error = time.monotonic(), None
         try:
             await self._runners.call(partial(self._handler, job))
@@ -147,16 +152,16 @@ class AsyncWorker(ProcessLocal):
             if self._process == os.getpid():
                 logger.exception("job %r has failed in attempt %d", job.id, job.attempt)
             error = failure
-        self._load.on_handled(job, error, time.monotonic() - started_at)
+        return self._load.on_handled(job, error, time.monotonic() - started_at)
 
     async def _supervise(self) -> None:
         load, claimer = self._load, self._claimer
         try:
             while not load.is_stopping:
-                await load.for_supervisor.wait(load.tend(self._send_soon))
+                await load.for_supervisor.wait(load.tend(self._send_soon, self._add_runner))
             claimer.interrupt()
             while load.held and time.monotonic() < load.stop_at:
-                await load.for_supervisor.wait(load.tend(self._send_soon))
+                await load.for_supervisor.wait(load.tend(self._send_soon, self._add_runner))
             load.give_up()
             self._runners.cancel()
             await self._requests.join(math.inf)

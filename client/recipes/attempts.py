@@ -228,11 +228,12 @@ class Workload:
         self._release_runner(claim)
         return False
 
-    def on_handled(self, job: BaseJob[Any], error: BaseException | None, seconds: float) -> None:
+    def on_handled(self, job: BaseJob[Any], error: BaseException | None, seconds: float) -> bool:
+        """End an attempt. Return False if its runner must exit, because it was given up."""
         self._job_s += (seconds - self._job_s) / 4
-        self._end_if_overdue(job)
-        self._end(job, job._step_after(error))  # noqa: SLF001
+        is_own = self._end_if_overdue(job) or self._end(job, job._step_after(error))  # noqa: SLF001
         self._release_runner(job._claim)  # noqa: SLF001
+        return is_own
 
     def give_up(self) -> None:
         """End the running attempts, and let the idle runners exit."""
@@ -246,33 +247,37 @@ class Workload:
         if len(self._busy) < self.concurrency:
             self.for_claims.wake()
 
-    def _end(self, job: BaseJob[Any], step: Step | None) -> None:
-        """End a running attempt, unless that has happened. A step of None has been taken."""
+    def _end(self, job: BaseJob[Any], step: Step | None) -> bool:
+        """End a running attempt, or return False. A step of None has already been taken."""
         claim, job._deadline = job._claim, 0  # noqa: SLF001
         if self._running.pop(claim.key, None) is None:
-            return
+            return False
         if step is None:
             self._forget([claim.key])
         else:
             self.send_later([Ending(claim.lease.id, step)], 0 if self.is_stopping else BATCH_S)
+        return True
 
-    def _end_if_overdue(self, job: BaseJob[Any]) -> None:
-        if 0 < job._deadline <= time.monotonic() and not job._is_finished:  # noqa: SLF001
-            logger.error("job %r has exceeded its time limit of %g s", job.id, self.time_limit)
-            self._end(job, job._failure(CLAIM_EXPIRED))  # noqa: SLF001
+    def _end_if_overdue(self, job: BaseJob[Any]) -> bool:
+        if not 0 < job._deadline <= time.monotonic() or job._is_finished:  # noqa: SLF001
+            return False
+        logger.error("job %r has exceeded its time limit of %g s", job.id, self.time_limit)
+        return self._end(job, job._failure(CLAIM_EXPIRED))  # noqa: SLF001
 
     def _return(self, claim: Claim) -> Ending:
         return Ending(claim.lease.id, self._tickets.requeue(claim.key))
 
     # Sending endings
 
-    def tend(self, send: Callable[[list[Ending]], None]) -> float:
+    def tend(self, send: Callable[[list[Ending]], None], add_runner: Callable[[], None]) -> float:
         """Do what is due, and return the seconds until something else may be."""
         now = time.monotonic()
         times = [now + WAIT_S_MAX, self.stop_at]
         if self.time_limit < math.inf and self._busy:
             for job in (jobs := list(self._running.values())):
-                self._end_if_overdue(job)
+                if self._end_if_overdue(job):  # its handler may never return
+                    add_runner()
+                    self._release_runner(job._claim)  # noqa: SLF001
             times += now + self.time_limit, *(job._deadline for job in jobs if job._deadline > now)  # noqa: SLF001
         if self._unstarted and (self.is_stopping or now >= self._claimed_at + HOARD_S):
             self._job_s = max(self._job_s, HOARD_S)

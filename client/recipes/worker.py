@@ -77,9 +77,12 @@ class Worker(ProcessLocal):
 
     def _start(self) -> None:
         for _ in range(self._load.concurrency):
-            self._runners.spawn(self._run_jobs, "kvorum-job")
+            self._add_runner()
         self._requests.spawn(self._claim_jobs, "kvorum-worker")
         self._main.spawn(self._supervise, "kvorum-worker")
+
+    def _add_runner(self) -> None:
+        self._runners.spawn(self._run_jobs, "kvorum-job")
 
     def _run_until_signal(self) -> None:
         with stopping_on_signals(partial(self._load.on_signal, self._grace)):
@@ -129,10 +132,12 @@ class Worker(ProcessLocal):
         while self.is_running:
             if (claim := load.next_claim()) is None:
                 load.for_runners.wait()
-            elif load.start(job := Job(self._clerk, self._claimer, claim, load.time_limit)):
-                self._run(job)
+                continue
+            job = Job(self._clerk, self._claimer, claim, load.time_limit)
+            if load.start(job) and not self._run(job):
+                return
 
-    def _run(self, job: Job[Any]) -> None:
+    def _run(self, job: Job[Any]) -> bool:
         started_at, error = time.monotonic(), None
         try:
             self._runners.call(partial(self._handler, job))
@@ -140,16 +145,16 @@ class Worker(ProcessLocal):
             if self._process == os.getpid():
                 logger.exception("job %r has failed in attempt %d", job.id, job.attempt)
             error = failure
-        self._load.on_handled(job, error, time.monotonic() - started_at)
+        return self._load.on_handled(job, error, time.monotonic() - started_at)
 
     def _supervise(self) -> None:
         load, claimer = self._load, self._claimer
         try:
             while not load.is_stopping:
-                load.for_supervisor.wait(load.tend(self._send_soon))
+                load.for_supervisor.wait(load.tend(self._send_soon, self._add_runner))
             claimer.interrupt()
             while load.held and time.monotonic() < load.stop_at:
-                load.for_supervisor.wait(load.tend(self._send_soon))
+                load.for_supervisor.wait(load.tend(self._send_soon, self._add_runner))
             load.give_up()
             self._runners.cancel()
             self._requests.join(math.inf)

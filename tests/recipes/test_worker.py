@@ -136,6 +136,16 @@ def test_the_time_limit_ends_one_attempt_and_counts_from_its_start(clerk):
     assert queue.counts() == (0, 0, 0, 1)
 
 
+def test_a_handler_that_hangs_beyond_its_time_limit_does_not_stop_its_worker(clerk):
+    queue, release = clerk.queue("hung", max_attempts=1, time_limit=1), threading.Event()
+    queue.put_many(["hangs", "follows"])
+    with queue.work(lambda job: job.value == b"hangs" and release.wait(), background=True):
+        try:
+            until(lambda: queue.counts() == (0, 0, 0, 1))
+        finally:
+            release.set()
+
+
 def test_an_async_worker_cancels_and_returns_its_jobs_when_it_is_cancelled(cluster, clerk):
     async def main():
         async def handle(_job):
